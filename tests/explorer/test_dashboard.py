@@ -44,7 +44,7 @@ def looked(at: list[str], prefix: str) -> ClusterContents:
 
 def served(cluster: LocalCluster, **more: Any) -> str:
     listener = listen_on(None)
-    Dashboard([cluster.http(id) for id in cluster.ids], **more).serve_beside(listener)
+    Dashboard([cluster.http(id) for id in cluster.ids], **more).serve_in_background(listener)
     return f"http://127.0.0.1:{listener.getsockname()[1]}/"
 
 
@@ -52,7 +52,7 @@ def painted(failed: dict[int, str] | None = None, services: Any = None, **more: 
     """Serve a page of a cluster that is well, and nowhere."""
     board = Dashboard([], **more)
     found = [said(id, services=services or {}) for id in (1, 2, 3) if id not in (failed or {})]
-    board.watch.note(0, told(*found, failed=failed))
+    board.monitor.note(0, told(*found, failed=failed))
     listener = listen_on(None)
     running = server(board.app())
     Thread(target=running.run, kwargs={"sockets": [listener]}, daemon=True).start()
@@ -107,9 +107,9 @@ def test_any_service_is_shown_with_its_figures_alarms_keys_and_locks(
 def test_only_a_process_that_does_not_answer_can_be_let_go_on(tab: Any) -> None:
     chaos = dict.fromkeys(("kill", "pause", "resume"), print)
     tab.goto(painted({3: "timed out"}, chaos=chaos), wait_until="domcontentloaded")
-    for id, deeds in ((1, ["Kill it", "Pause it"]), (3, ["Kill it", "Let it go on"])):
+    for id, actions in ((1, ["Kill it", "Pause it"]), (3, ["Kill it", "Let it go on"])):
         tab.locator(f"[data-node='{id}']").click()
-        playwright.expect(tab.get_by_role("menuitem")).to_contain_text(deeds)
+        playwright.expect(tab.get_by_role("menuitem")).to_contain_text(actions)
         node, menu = (
             tab.locator(at).bounding_box() for at in (f"[data-node='{id}'] .body", ".menu")
         )

@@ -14,7 +14,7 @@ playwright = pytest.importorskip("playwright.sync_api")
 pytestmark = [pytest.mark.slow, pytest.mark.peer("chromium")]
 
 OFFERED = """async ([scenario, actions, at]) => {
-    const {nodeDeeds, linkDeeds} = await import('deeds')
+    const {nodeActions, linkActions} = await import('actions')
     const {Trace} = await import('trace')
     const {protocols} = JSON.parse(document.getElementById('about').textContent)
     const protocol = protocols.find(known => known.name === scenario.protocol)
@@ -24,8 +24,8 @@ OFFERED = """async ([scenario, actions, at]) => {
     const state = new Trace().add(told.events, told.starts).at(at)
     const ids = Object.keys(state.nodes).map(Number)
     const links = ids.flatMap(a => ids.filter(b => a < b).map(b => [a, b]))
-    return [...ids.flatMap(id => nodeDeeds(state.nodes[id], state, protocol)),
-        ...links.flatMap(link => linkDeeds(link, state))].map(([, text]) => text)
+    return [...ids.flatMap(id => nodeActions(state.nodes[id], state, protocol)),
+        ...links.flatMap(link => linkActions(link, state))].map(([, text]) => text)
 }"""
 
 

@@ -49,9 +49,9 @@ def test_going_back_and_on_again_gives_the_same_run() -> None:
 def test_going_back_runs_little_again(monkeypatch: pytest.MonkeyPatch) -> None:
     session, run = Session(Scenario(protocol="raft")), list[int]()
     session.at(3000)
-    go_on = ManualSimulation.go_on
+    advance = ManualSimulation.advance
     monkeypatch.setattr(
-        ManualSimulation, "go_on", lambda stage: run.append(stage.moment) or go_on(stage)
+        ManualSimulation, "advance", lambda stage: run.append(stage.moment) or advance(stage)
     )
     assert session.at(1099).moment == 1099
     assert run == list(range(1000, 1099))
@@ -163,7 +163,7 @@ def test_clients_are_told_and_their_history_is_judged() -> None:
         ("5 crash", "write: crash NODE"),
         ("5 crash 7", "there is no node 7"),
         ("5 start 1", "n1 is up"),
-        ("5 drop 2", "no message 2 is under way"),
+        ("5 drop 2", "no message 2 is in flight"),
         ("5 fire 1 alarm", "n1 has no timer alarm"),
         ("5 delay 3 soon", "soon is no whole number"),
         ("5 begin 1", "nobody begins anything in raft"),
@@ -196,7 +196,7 @@ def test_a_member_may_begin_to_lie_where_the_protocol_bears_it() -> None:
     one = play("pbft", moments=1500, seed=2, actions=f"{usual}\n60 lie 1")
     assert one.broken is None and one.liars == {1}
     assert [op.f for op in one.by_process] == []
-    with pytest.raises(ValueError, match="raft bears no member that lies"):
+    with pytest.raises(ValueError, match="raft tolerates no Byzantine nodes"):
         play("raft", moments=90, actions="60 lie 1")
     with pytest.raises(ValueError, match="n1 lies already"):
         play("pbft", moments=90, actions="60 lie 1\n70 lie 1")

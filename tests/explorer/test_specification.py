@@ -43,7 +43,7 @@ def path(tmp_path: Path) -> str:
 
 def told(path: str, **where: Any) -> dict[str, Any]:
     wanted = SavedBehaviour(specification=path)
-    return SpecificationPage(wanted, wanted.load()).told(WalkRequest(**where))
+    return SpecificationPage(wanted, wanted.load()).describe_run(WalkRequest(**where))
 
 
 def test_the_page_is_told_the_run_and_what_may_follow(path: str) -> None:

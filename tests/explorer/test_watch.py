@@ -52,9 +52,9 @@ def told(*found: Status, failed: dict[int, str] | None = None) -> ClusterStatus:
 
 def new(watch: ClusterMonitor, now_ms: int, survey: ClusterStatus) -> list[ClusterChange]:
     """What is told now and was not before."""
-    before = len(watch.picture.changes)
+    before = len(watch.view.changes)
     watch.note(now_ms, survey)
-    return watch.picture.changes[before:]
+    return watch.view.changes[before:]
 
 
 def test_who_leads_is_told_once_in_a_term() -> None:
@@ -88,46 +88,48 @@ def test_commands_a_second_are_those_of_all_nodes_and_one_that_started_again_cou
     watch = ClusterMonitor([])
     watch.note(1000, told(said(1, commands=500), said(2, commands=100)))
     watch.note(3000, told(said(1, commands=600), said(2, commands=40)))
-    assert watch.picture.rates == [(3000, (100 + 40) / 2)]
+    assert watch.view.rates == [(3000, (100 + 40) / 2)]
 
 
 def test_what_the_page_itself_asks_is_no_load() -> None:
     watch = ClusterMonitor([])
     watch.note(1000, told(said(1, commands=500)))
-    watch.asks(200)  # 20 of them are answered before the next look, the others after it
+    watch.count_own_commands(
+        200
+    )  # 20 of them are answered before the next look, the others after it
     watch.note(2000, told(said(1, commands=520)))
     watch.note(3000, told(said(1, commands=720)))
-    assert watch.picture.rates == [(2000, 0), (3000, 20)]
-    watch.asks(200)
-    watch.asks(-200)  # all were refused, and no node counts them
+    assert watch.view.rates == [(2000, 0), (3000, 20)]
+    watch.count_own_commands(200)
+    watch.count_own_commands(-200)  # all were refused, and no node counts them
     watch.note(4000, told(said(1, commands=740)))
     watch.note(5000, told(said(1, commands=760)))
-    assert watch.picture.rates[2:] == [(4000, 20), (5000, 20)]
+    assert watch.view.rates[2:] == [(4000, 20), (5000, 20)]
 
 
 def test_a_member_that_is_down_stays_on_the_page_with_the_reason() -> None:
     watch = ClusterMonitor([])
     refused = {3: "Connection refused"}
     watch.note(1000, told(said(1, troubles={"n3": "n3 does not answer"}), said(2), failed=refused))
-    one, two, three = watch.picture.members
+    one, two, three = watch.view.members
     assert (one.up, two.up, three.up) == (True, True, False)
     assert three.trouble == "n3 does not answer"
-    assert watch.picture.verdict == "DEGRADED"
+    assert watch.view.verdict == "DEGRADED"
 
 
 def test_a_link_is_cut_where_one_that_runs_does_not_reach_another_that_does() -> None:
     watch = ClusterMonitor([])
     alone = [peer(1), peer(2, connected=False)]
     watch.note(1000, told(said(1), said(2), said(3, peers=alone)))
-    assert watch.picture.cut == ["3>2"]
+    assert watch.view.cut == ["3>2"]
 
 
 def test_when_nobody_answers_the_last_picture_stays_and_says_so() -> None:
     watch = ClusterMonitor(["127.0.0.1:1"])
     watch.note(1000, told(said(1), said(2), said(3)))
-    watch.look(2000)
-    assert "127.0.0.1:1" in watch.picture.unreachable
-    assert len(watch.picture.members) == 3
+    watch.poll(2000)
+    assert "127.0.0.1:1" in watch.view.unreachable
+    assert len(watch.view.members) == 3
 
 
 def test_services_are_summed_over_the_members_and_a_restart_is_no_negative_rate() -> None:
@@ -139,18 +141,18 @@ def test_services_are_summed_over_the_members_and_a_restart_is_no_negative_rate(
     watch = ClusterMonitor([])
     watch.note(0, told(member(1, 100), member(2, 100), said(3)))
     watch.note(2000, told(member(1, 160), member(2, 20), said(3)))
-    [service] = watch.picture.services
+    [service] = watch.view.services
     assert service.figures == {"clients": 3, "keys": 9}
     assert service.addresses == [f"127.0.0.1:700{id}" for id in (1, 2, 3)]
-    assert watch.picture.service_rates["redis"] == {"requests": 40}
+    assert watch.view.service_rates["redis"] == {"requests": 40}
 
 
 def test_a_member_that_tells_its_feature_level_only_to_its_peers_is_named() -> None:
     peers = [replace(peer(2), level=2), replace(peer(3), level=3)]
     watch = ClusterMonitor([])
     watch.note(0, told(said(1, level=3, peers=peers), said(2), said(3, level=3)))
-    assert watch.picture.verdict == "HEALTHY"
-    [note] = watch.picture.notes
+    assert watch.view.verdict == "HEALTHY"
+    [note] = watch.view.notes
     assert note.startswith("some members are below feature level 3 (n2: 2)")
 
 
@@ -159,7 +161,7 @@ def test_a_quota_and_a_budget_are_named_before_they_refuse_anybody() -> None:
     budget = {"unread_replies_bytes": Usage(used=85, limit=100, refused=0)}
     watch = ClusterMonitor([])
     watch.note(0, told(said(1, services=services), said(2, budget=budget), said(3)))
-    assert watch.picture.notes == [
+    assert watch.view.notes == [
         "redis uses 90% of its quota: delete data, or raise it",
         "n2: clients use 85% of its budget for unread replies",
     ]

@@ -1,4 +1,4 @@
-"""Play with a protocol: run it, break it, go back, understand.
+"""The explorer: runs a protocol step by step, with faults injected by hand, and rewinds it.
 
     from comitia.explorer import play
 
@@ -6,7 +6,7 @@
     assert run.broken is None
 
 `manual_simulation.py` is the simulator, one event at a time and under manual control; `session.py`
-goes back and tries alternatives; `server.py` serves the page, which is in `web/`.
+rewinds and branches runs; `server.py` serves the page, which is in `web/`.
 """
 
 from comitia.explorer.session import Scenario, Session, play

@@ -1,7 +1,7 @@
-"""The contents of a cluster: some of its keys, and holders of locks.
+"""Fetches a sample of a running cluster's keys, and its held locks, for the dashboard.
 
-Redis is read like any client, with the user's permissions.  The other services give operators an
-excerpt: see `comitia.system.service_reports`.
+The dashboard reads Redis as an ordinary client, with the user's permissions.  The other services
+give operators an excerpt over HTTP: see `comitia.system.service_reports`.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from comitia.system.service_reports import LENGTH, MOST, Excerpt, Held, Key, beg
 
 TIMEOUT_S: Final = 3.0
 MAX_SCANS: Final = 20
-"""How often another thousand keys are searched for some with the wanted prefix."""
+"""The most SCAN commands, of a thousand keys each, in one search for a prefix."""
 SIZE_COMMANDS: Final = {
     b"string": b"STRLEN",
     b"list": b"LLEN",
@@ -32,21 +32,21 @@ SIZE_COMMANDS: Final = {
 
 
 class ClusterContents(Excerpt, kw_only=True):
-    """The result of a search in Redis."""
+    """The keys and locks found in Redis, with the excerpts of the other services."""
 
     services: dict[str, Excerpt] = msgspec.field(default_factory=dict)
-    """The results of the other services, by name."""
+    """The excerpts of the other services, by name."""
 
 
 class CountingClient:
-    """A client whose commands somebody counts: nodes count them as load."""
+    """A Redis client that counts its commands, so that they can be subtracted from the load."""
 
     def __init__(self, client: RedisConnection, count: Callable[[int], None]) -> None:
         self._client, self._count = client, count
 
     async def execute(self, *commands: Sequence[bytes]) -> list[Any]:
-        """Return the replies, as `RedisConnection.ask` does."""
-        self._count(len(commands))  # before: a node may be asked for its load meanwhile
+        """Send `commands` and return their replies, as `RedisConnection.execute` does."""
+        self._count(len(commands))  # count first: the monitor may poll at any time
         replies = await self._client.execute(*commands)
         self._count(-sum(isinstance(reply, hiredis.ReplyError) for reply in replies))
         return replies
@@ -57,7 +57,7 @@ async def contents(
 ) -> ClusterContents:
     """Return keys that begin with `prefix`, and all locks, from the first node that answers.
 
-    `count` receives how many commands this takes; those that are refused are taken back.
+    `count` is called with the number of commands sent, and with minus the number refused.
     """
     error = "no node serves clients"
     for at in addresses:
@@ -75,7 +75,7 @@ async def contents(
 
 
 def excerpts(nodes: Iterable[str], services: Iterable[str], prefix: str) -> dict[str, Excerpt]:
-    """Return the excerpts of `services` from the first of the HTTP addresses that gives them."""
+    """Return the excerpts of `services` from the first of `nodes` (HTTP addresses) that answers."""
     error = "no node answers"
     for at in nodes:
         try:
@@ -87,7 +87,7 @@ def excerpts(nodes: Iterable[str], services: Iterable[str], prefix: str) -> dict
             error = f"{at}: {failure}"
             continue
         error = said.get("error", str(code))
-        if code != 404:  # a node of an earlier version; all others refuse alike
+        if code != 404:  # after a 404 (an older version) another node may answer
             break
     return {name: Excerpt(error=error) for name in services}
 
@@ -112,7 +112,7 @@ async def _scan(client: CountingClient, prefix: bytes) -> ClusterContents:
 
 
 async def _keys(client: CountingClient, names: Sequence[bytes]) -> list[Key]:
-    """Return the keys that the user may see.  Raises ValueError, with the reason, if none."""
+    """Describe those of `names` that the user may read; raise ValueError if all are denied."""
     types = await _ask_per_key(client, b"TYPE", names)
     if names and all(isinstance(kind, hiredis.ReplyError) for kind in types):
         raise ValueError(types[0])
@@ -137,7 +137,7 @@ async def _keys(client: CountingClient, names: Sequence[bytes]) -> list[Key]:
             text=beginning(start) if isinstance(start := starts.get(name), bytes) else "",
         )
         for name, kind, ttl, size in zip(names, types, ttls, sizes, strict=True)
-        if isinstance(kind, bytes) and kind != b"none"  # its time came meanwhile
+        if isinstance(kind, bytes) and kind != b"none"  # "none": the key has expired meanwhile
     ]
 
 
@@ -148,7 +148,7 @@ async def _ask_per_key(client: CountingClient, word: bytes, names: Sequence[byte
 async def _held_locks(client: CountingClient) -> list[Held]:
     [places] = await client.execute([b"COORDINATION.ASK", b"PLACES"])
     if isinstance(places, hiredis.ReplyError):
-        return []  # no log, or some member does not know of locks yet
+        return []  # the protocol has no log, or a member does not support locks yet
     return [
         Held(
             name=text_of(name),

@@ -1,4 +1,4 @@
-"""Observes a running cluster: the state of its nodes, its leaders, and all changes."""
+"""Polls a running cluster and keeps the state of its nodes, its leader and recent changes."""
 
 from __future__ import annotations
 
@@ -17,18 +17,18 @@ from comitia.ops.cluster_health import ClusterHealth, assess_health
 from comitia.ops.cluster_status import ClusterStatus, poll_nodes
 
 POLL_INTERVAL_S: Final = 1.0
-"""The pause between two looks while somebody watches the page."""
+"""The time between two polls while somebody has the page open."""
 IDLE_POLL_INTERVAL_S: Final = 10.0
-"""The pause while nobody watches: changes are still recorded."""
+"""The time between two polls while nobody has the page open; changes are still recorded."""
 TIMEOUT_S: Final = 1.0
 MAX_CHANGES: Final = 200
 MAX_RATES: Final = 300
 
-_amounts = re.compile(r"(?<![n\d.,])\d[\d.,]*")  # those of a sentence, not the number of a node
+_amounts = re.compile(r"(?<![n\d.,])\d[\d.,]*")  # numbers, except in node names such as n2
 
 
 class MemberView(msgspec.Struct, kw_only=True):
-    """A node in the form that the page shows."""
+    """One member of the cluster, as the dashboard shows it."""
 
     id: int
     up: bool
@@ -39,9 +39,9 @@ class MemberView(msgspec.Struct, kw_only=True):
     lag: int | None = None
     """How many slots it is behind the most advanced node; None if there is no log."""
     rtt_ms: float | None = None
-    """The time of a message to the leader and back."""
+    """The round-trip time between this member and the leader."""
     sync_ms: float | None = None
-    """The time within which 99 of 100 syncs of its disk finish."""
+    """The 99th percentile of the time that a sync of its disk takes."""
     log_bytes: int = 0
     version: str = ""
     redis: str = ""
@@ -50,11 +50,11 @@ class MemberView(msgspec.Struct, kw_only=True):
 
 
 class ClusterChange(msgspec.Struct, kw_only=True, omit_defaults=True):
-    """A change since the last look."""
+    """A change in the cluster between two polls."""
 
     at_ms: int
     kind: str
-    """leads, nobody, joined, left, note, over."""
+    """leads, nobody (no leader), joined, left, note (a problem began) or over (it ended)."""
     who: int = 0
     epoch: int = 0
     text: str = ""
@@ -69,7 +69,7 @@ class ClusterView(msgspec.Struct, kw_only=True):
     verdict: str = ""
     tolerates: int = 0
     unreachable: str = ""
-    """The reason why no node answers, if none does; all other data are then older."""
+    """Why no node answered the last poll, if none did; the other fields are then stale."""
     leader: int | None = None
     led: bool = True
     members: list[MemberView] = []
@@ -77,86 +77,84 @@ class ClusterView(msgspec.Struct, kw_only=True):
     """Broken links, written as 1>2."""
     notes: list[str] = []
     changes: list[ClusterChange] = []
-    """The newest last."""
+    """The recent changes, oldest first."""
     rates: list[tuple[int, float]] = []
-    """Commands of clients per second, by time in ms."""
+    """The clients' throughput over time, as (time in ms, commands per second)."""
     services: list[Service] = []
     service_rates: dict[str, dict[str, float]] = {}
-    """By service: how fast each of its totals has grown since the look before, per second."""
+    """For each service, the growth per second of each counter since the previous poll."""
 
 
 class ClusterMonitor:
-    """Observes a cluster regularly, in a separate thread."""
+    """Polls a cluster periodically, in a thread of its own."""
 
     def __init__(self, nodes: Iterable[str]) -> None:
-        """`nodes` are the HTTP addresses of some nodes, which know the others."""
+        """`nodes` are the HTTP addresses of some nodes; the monitor discovers the others."""
         self._nodes = tuple(nodes)
         self._changes: deque[ClusterChange] = deque(maxlen=MAX_CHANGES)
         self._rates: deque[tuple[int, float]] = deque(maxlen=MAX_RATES)
         self._before: tuple[int, ClusterStatus, ClusterHealth] | None = None
         self._asked: deque[int] = deque()
         self._own = 0
-        """Commands of the page itself that no node has counted yet."""
+        """The dashboard's own commands that have not appeared in any node's counter yet."""
         self._wanted = Event()
         self.watchers = 0
-        """The present viewers of the page."""
-        self.picture = ClusterView(at_ms=0)
+        """The number of browsers that have the page open."""
+        self.view = ClusterView(at_ms=0)
 
     def start(self) -> None:
-        """Begin to observe, for as long as the process lives."""
+        """Start the polling thread, which runs until the process exits."""
         Thread(target=self._run, name="watches the cluster", daemon=True).start()
 
-    def hurry(self) -> None:
-        """A viewer has come: look at once."""
+    def poll_now(self) -> None:
+        """Wake the polling thread, so that it polls now."""
         self._wanted.set()
 
-    def asks(self, commands: int) -> None:
-        """The page itself asks for so many commands, which are no load of clients."""
+    def count_own_commands(self, commands: int) -> None:
+        """Note that the dashboard sends this many commands, which must not count as client load."""
         self._asked.append(commands)
 
-    def _of_clients(self, answered: int) -> int:
-        """Return how many of the commands that were answered are not the page's own."""
+    def _client_commands(self, answered: int) -> int:
+        """Return the number of `answered` commands minus the dashboard's own."""
         new = 0
         while self._asked:
             new += self._asked.popleft()
         own = min(answered, max(0, self._own + new))
-        self._own = max(0, min(new, self._own + new - own))  # what is older was never executed
+        self._own = max(0, min(new, self._own + new - own))  # older ones were never executed
         return answered - own
 
     def _run(self) -> None:
         while True:
-            self.look(time.time_ns() // 1_000_000)
+            self.poll(time.time_ns() // 1_000_000)
             self._wanted.wait(POLL_INTERVAL_S if self.watchers else IDLE_POLL_INTERVAL_S)
             self._wanted.clear()
 
-    def look(self, now_ms: int) -> None:
-        """Ask all nodes, and note the changes."""
+    def poll(self, now_ms: int) -> None:
+        """Poll all nodes once, and update the view of the cluster."""
         try:
-            told = poll_nodes(self._nodes, TIMEOUT_S)
+            polled = poll_nodes(self._nodes, TIMEOUT_S)
         except ConnectionError as error:
-            self.picture = msgspec.structs.replace(
-                self.picture, at_ms=now_ms, unreachable=str(error)
-            )
+            self.view = msgspec.structs.replace(self.view, at_ms=now_ms, unreachable=str(error))
             return
-        self.note(now_ms, told)
-        self._nodes = tuple(dict.fromkeys((*told.where.values(), *self._nodes)))
+        self.note(now_ms, polled)
+        self._nodes = tuple(dict.fromkeys((*polled.where.values(), *self._nodes)))
 
-    def note(self, now_ms: int, told: ClusterStatus) -> None:
-        """Make the next picture from the statuses `told` by the nodes."""
-        outlook = assess_health(told.found, told.failed)
+    def note(self, now_ms: int, polled: ClusterStatus) -> None:
+        """Update the view of the cluster from the statuses that the nodes reported."""
+        outlook = assess_health(polled.found, polled.failed)
         service_rates = {}
         if self._before is not None:
             before_ms, before, was = self._before
             self._changes += _changes(now_ms, was, outlook)
             if now_ms > before_ms:
-                answered = self._of_clients(_answered(before.found, told.found))
+                answered = self._client_commands(_answered(before.found, polled.found))
                 self._rates.append((now_ms, round(1000 * answered / (now_ms - before_ms), 1)))
-                service_rates = _rates(before.found, told.found, now_ms - before_ms)
+                service_rates = _rates(before.found, polled.found, now_ms - before_ms)
         else:
             self._changes += _leader_change(now_ms, outlook)
-        self._before = now_ms, told, outlook
+        self._before = now_ms, polled, outlook
         lookout = outlook.reference
-        self.picture = ClusterView(
+        self.view = ClusterView(
             at_ms=now_ms,
             cluster=lookout.cluster,
             protocol=lookout.protocol,
@@ -164,8 +162,8 @@ class ClusterMonitor:
             tolerates=outlook.tolerates,
             leader=lookout.leader,
             led=lookout.led,
-            members=_members(told, outlook),
-            cut=_broken_links(told.found),
+            members=_members(polled, outlook),
+            cut=_broken_links(polled.found),
             notes=outlook.notes,
             changes=list(self._changes),
             rates=list(self._rates),
@@ -177,7 +175,7 @@ class ClusterMonitor:
 def _answered(before: dict[int, Status], now: dict[int, Status]) -> int:
     """Return how many commands all nodes have answered since `before`."""
     return sum(
-        # One that was started again counts from 0.
+        # A node that has restarted counts from 0 again.
         status.commands - (was.commands if was.commands <= status.commands else 0)
         for id, status in now.items()
         if (was := before.get(id)) is not None
@@ -187,7 +185,7 @@ def _answered(before: dict[int, Status], now: dict[int, Status]) -> int:
 def _rates(
     before: dict[int, Status], now: dict[int, Status], span_ms: int
 ) -> dict[str, dict[str, float]]:
-    """Return the growth per second of each service's totals, on the nodes that told both."""
+    """Return the growth per second of each service's counters, on nodes present in both polls."""
     grown: dict[str, Counter[str]] = {}
     for id in before.keys() & now.keys():
         for service in before[id].services.keys() & now[id].services.keys():
@@ -230,19 +228,19 @@ def _changes(now_ms: int, was: ClusterHealth, now: ClusterHealth) -> list[Cluste
 
 
 def _kind_of(note: str) -> str:
-    """Return `note` without its amounts, which change all the time."""
+    """Return `note` without its numbers, which change from poll to poll."""
     return _amounts.sub("", note)
 
 
-def _members(told: ClusterStatus, outlook: ClusterHealth) -> list[MemberView]:
+def _members(polled: ClusterStatus, outlook: ClusterHealth) -> list[MemberView]:
     lookout = outlook.reference
-    last = max(status.committed for status in told.found.values())
+    last = max(status.committed for status in polled.found.values())
     rtts = {peer.node: peer.rtt_ms for peer in lookout.peers}
     members = []
-    for id in sorted({*told.found, *told.failed, *outlook.members}):
-        status, trouble = told.found.get(id), outlook.troubles.get(id, "")
+    for id in sorted({*polled.found, *polled.failed, *outlook.members}):
+        status, trouble = polled.found.get(id), outlook.troubles.get(id, "")
         if status is None:
-            why = trouble or told.failed.get(id, "")
+            why = trouble or polled.failed.get(id, "")
             members.append(MemberView(id=id, up=False, trouble=why))
             continue
         role = status.role
@@ -266,7 +264,7 @@ def _members(told: ClusterStatus, outlook: ClusterHealth) -> list[MemberView]:
                 log_bytes=status.log_bytes,
                 version=status.version,
                 redis=status.doors.get("redis", ""),
-                http=told.where.get(id, ""),
+                http=polled.where.get(id, ""),
                 trouble=trouble or status.outside or "",
             )
         )
@@ -283,15 +281,15 @@ def _broken_links(found: dict[int, Status]) -> list[str]:
     ]
 
 
-def redis_addresses(picture: ClusterView) -> Sequence[str]:
-    """Return the addresses that serve clients, the leader's first."""
-    up = [member for member in picture.members if member.redis]
-    up.sort(key=lambda member: member.id != picture.leader)
+def redis_addresses(view: ClusterView) -> Sequence[str]:
+    """Return the Redis addresses of the members that answer, the leader's first."""
+    up = [member for member in view.members if member.redis]
+    up.sort(key=lambda member: member.id != view.leader)
     return [member.redis for member in up]
 
 
-def http_addresses(picture: ClusterView) -> Sequence[str]:
+def http_addresses(view: ClusterView) -> Sequence[str]:
     """Return the HTTP addresses of the members that answer, the leader's first."""
-    up = [member for member in picture.members if member.http]
-    up.sort(key=lambda member: member.id != picture.leader)
+    up = [member for member in view.members if member.http]
+    up.sort(key=lambda member: member.id != view.leader)
     return [member.http for member in up]

@@ -1,4 +1,4 @@
-"""The state of a cluster, event by event: the goals and hints of lessons depend on it."""
+"""The state of a simulated cluster, rebuilt from trace events for the goals of lessons."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ Views = Mapping[NodeId, Mapping[str, Any]]
 
 
 class ClusterState:
-    """The cluster after an event of its trace."""
+    """The state of a simulated cluster after the latest event of its trace."""
 
     def __init__(self) -> None:
         self.event = TraceEvent(-1, 0, "note")
@@ -20,19 +20,19 @@ class ClusterState:
         self.views: dict[NodeId, dict[str, Any]] = {}
         """The views of the nodes that are up."""
         self.attributes: dict[NodeId, dict[str, Any]] = {}
-        """Plain attributes of nodes that are up; of logs, the last change."""
+        """The attributes of each node that is up, as JSON; for a log, only its last change."""
         self.began: Views = {}
-        """`views` at the beginning of the present task, ..."""
+        """A copy of `views` from the beginning of the current task."""
         self.since = 0
-        """... which was at this time."""
+        """The time at which the current task began."""
         self.done: list[dict[str, Any]] = []
-        """Operations that clients know to have happened since then, with their results."""
+        """The client operations acknowledged during the current task, with their results."""
         self.gone: list[NodeId] = []
-        """The nodes that are down, the latest last."""
+        """The nodes that are down, in the order in which they crashed."""
         self.broken = ""
 
     def take(self, event: TraceEvent) -> None:
-        """Apply `event`."""
+        """Update the state with the next event of the trace."""
         self.event, self.time = event, event.t
         if event.kind == "violation":
             self.broken = event.text
@@ -54,7 +54,7 @@ class ClusterState:
             self.attributes.setdefault(event.node, {}).update(event.patch)
 
     def next_task(self) -> None:
-        """The goal is reached: begin another task."""
+        """Remember the present state as the beginning of the next task."""
         self.began = {id: dict(view) for id, view in self.views.items()}
         self.since, self.done = self.time, []
 
@@ -84,7 +84,7 @@ class ClusterState:
         return found
 
     def names(self) -> dict[str, Any]:
-        """Return the names that the text of a hint may use."""
+        """Return the values for the placeholders in a hint, such as `{leader}`."""
         leader = self.leader or self.leader_before or 0
         others = [id for id in self.views if id != leader]
         return {

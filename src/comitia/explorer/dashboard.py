@@ -1,4 +1,4 @@
-"""The page of a running cluster, for `comitia dashboard` and `comitia up`."""
+"""The web dashboard of a running cluster, for `comitia dashboard` and `comitia up`."""
 
 from __future__ import annotations
 
@@ -32,24 +32,24 @@ from comitia.explorer.server import LOOPBACK, body, server
 from comitia.node.admin.json_http import answer, deny
 
 FaultInjector = Callable[[int], None]
-"""Breaks a node, or mends it.  Raises LookupError if it cannot."""
+"""Injects a fault into the node with this id, or undoes one; raises LookupError if it is down."""
 
 
 class ContentsRequest(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
-    """The prefix of the keys to show."""
+    """The page's request for the keys that begin with `prefix`."""
 
     prefix: str = ""
 
 
 class FaultRequest(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
-    """An action on a node."""
+    """The page's request to apply the fault or repair named `what` to a node."""
 
     node: int
     what: str
 
 
 class Dashboard:
-    """Shows one cluster to users of this machine."""
+    """Serves the dashboard of one cluster to browsers on this host."""
 
     def __init__(
         self,
@@ -57,23 +57,21 @@ class Dashboard:
         redis: str = "",
         chaos: Mapping[str, FaultInjector] | None = None,
     ) -> None:
-        """`nodes` are HTTP addresses; `redis` is the address that serves clients, if not the
-        nodes'.
+        """`nodes` are HTTP addresses; `redis` overrides the Redis addresses that they report.
 
-        `chaos` names the actions that the page may carry out on a node; without it the page breaks
-        nothing.
+        `chaos` has the faults that the page may inject, by name; without it the page is read-only.
         """
-        self.watch = ClusterMonitor(nodes)
+        self.monitor = ClusterMonitor(nodes)
         self._redis, self._chaos = redis, dict(chaos or {})
         self.path = f"/{token_urlsafe(12)}/" if credentials.password else "/"
-        """The path of the page: nobody can guess it if other users need a password."""
+        """The URL path of the page: a random secret if the cluster requires a password."""
 
     def app(self) -> Starlette:
-        """Return the application, which answers only pages of this machine."""
+        """Return the ASGI application, which accepts only requests addressed to localhost."""
         return Starlette(
             routes=[
                 Route(self.path, self.page),
-                Route(self.path + "watch", self.pictures),
+                Route(self.path + "watch", self.stream_views),
                 Route(self.path + "contents", self.contents, methods=["POST"]),
                 Route(self.path + "act", self.act, methods=["POST"]),
             ],
@@ -82,66 +80,66 @@ class Dashboard:
             ],
         )
 
-    def serve_beside(self, listener: socket.socket) -> None:
-        """Watch the cluster, and answer on `listener`, in threads, as long as the process lives."""
-        self.watch.start()
+    def serve_in_background(self, listener: socket.socket) -> None:
+        """Poll the cluster and serve HTTP on `listener` in daemon threads."""
+        self.monitor.start()
         running = server(self.app())
         Thread(
             target=running.run, kwargs={"sockets": [listener]}, name="dashboard", daemon=True
         ).start()
 
     async def page(self, request: Request) -> Response:
-        """Return everything that a browser needs."""
+        """Return the self-contained HTML page."""
         known = [describe_protocol(protocols.load(name)) for name in protocols.names()]
         about: dict[str, Any] = {"version": __version__, "protocols": known}
         about["chaos"] = list(self._chaos)
         return HTMLResponse(await run_in_threadpool(page, about, "cluster"))
 
-    async def pictures(self, request: Request) -> Response:
-        """Stream pictures of the present cluster."""
+    async def stream_views(self, request: Request) -> Response:
+        """Stream each new view of the cluster as a server-sent event."""
         now = {"cache-control": "no-cache", "x-accel-buffering": "no"}  # also through a proxy
-        return StreamingResponse(self._pictures(), media_type="text/event-stream", headers=now)
+        return StreamingResponse(self._views(), media_type="text/event-stream", headers=now)
 
-    async def _pictures(self) -> AsyncIterator[bytes]:
-        watch, shown = self.watch, None
-        watch.watchers += 1
-        watch.hurry()
+    async def _views(self) -> AsyncIterator[bytes]:
+        monitor, shown = self.monitor, None
+        monitor.watchers += 1
+        monitor.poll_now()
         try:
             while True:
-                if watch.picture is not shown:
-                    shown = watch.picture
+                if monitor.view is not shown:
+                    shown = monitor.view
                     yield b"data: " + msgspec.json.encode(shown) + b"\n\n"
                 await asyncio.sleep(POLL_INTERVAL_S / 4)
         finally:
-            watch.watchers -= 1
+            monitor.watchers -= 1
 
     async def contents(self, request: Request) -> Response:
         """Return some of the keys, and the locks."""
         asked = await body(request, ContentsRequest)
         if isinstance(asked, Response):
             return asked
-        picture = self.watch.picture
-        addresses = [self._redis] if self._redis else redis_addresses(picture)
-        found = await contents(addresses, asked.prefix, self.watch.asks)
-        stores = [each.name for each in picture.services if "keys" in each.figures]
+        view = self.monitor.view
+        addresses = [self._redis] if self._redis else redis_addresses(view)
+        found = await contents(addresses, asked.prefix, self.monitor.count_own_commands)
+        stores = [each.name for each in view.services if "keys" in each.figures]
         if others := [name for name in stores if name != "redis"]:
             if not addresses:
                 found.error = ""  # the Redis ports are off
-            nodes = http_addresses(picture)
+            nodes = http_addresses(view)
             found.services = await run_in_threadpool(excerpts, nodes, others, asked.prefix)
         return answer(found)
 
     async def act(self, request: Request) -> Response:
-        """Break a node, if that is allowed."""
+        """Inject a fault into a node, or undo one, if the dashboard was started with `chaos`."""
         asked = await body(request, FaultRequest)
         if isinstance(asked, Response):
             return asked
-        deed = self._chaos.get(asked.what)
-        if deed is None:
+        inject = self._chaos.get(asked.what)
+        if inject is None:
             return deny(403, "this page breaks nothing: comitia up --chaos")
         try:
-            await run_in_threadpool(deed, asked.node)
+            await run_in_threadpool(inject, asked.node)
         except LookupError:
             return deny(409, f"n{asked.node} does not run")
-        self.watch.hurry()
+        self.monitor.poll_now()
         return answer({"done": True})

@@ -1,4 +1,4 @@
-"""A lesson: tasks with a question and a goal, which is detected in the events."""
+"""Lessons of the explorer: tasks whose goals are detected in the events of a simulated run."""
 
 from __future__ import annotations
 
@@ -14,11 +14,11 @@ from comitia.history.trace import TraceEvent
 
 Goal = Callable[[ClusterState], bool]
 MAX_HINT_MOMENTS: Final = 3_000
-"""Hints must lead to the goal within this many moments."""
+"""Following a lesson's hints must reach all its goals within this many moments."""
 
 
 class Text(msgspec.Struct, frozen=True):
-    """A text that is the same in both languages."""
+    """A text in English and in Chinese."""
 
     en: str
     zh: str
@@ -26,7 +26,10 @@ class Text(msgspec.Struct, frozen=True):
 
 @dataclass(frozen=True)
 class Hint:
-    """The next step as soon as `when` is true; `{leader}` and similar words stand for nodes."""
+    """One step of a task's solution: perform the action `does` as soon as `when` is true.
+
+    Placeholders in `does`, such as `{leader}`, are filled in from `ClusterState.names`.
+    """
 
     does: str
     when: Goal
@@ -34,46 +37,46 @@ class Hint:
 
 @dataclass(frozen=True)
 class Task:
-    """One event for the reader to bring about."""
+    """One exercise of a lesson: an instruction, and a goal that the reader must reach."""
 
     says: Text
     goal: Goal
     because: Text
-    """The lesson of this task."""
+    """The explanation that is shown once the goal is reached."""
     answers: tuple[Text, ...] = ()
-    """Guesses to choose from before the attempt."""
+    """The answers from which the reader guesses before trying; `right` indexes the correct one."""
     right: int = 0
     hints: tuple[Hint, ...] = ()
 
 
 @dataclass(frozen=True)
 class Lesson:
-    """Tasks on one cluster."""
+    """A sequence of tasks on one simulated cluster."""
 
     name: str
     title: Text
     scenario: Scenario
     tasks: tuple[Task, ...]
     before: tuple[Hint, ...] = ()
-    """The events before the lesson begins, ..."""
+    """The actions that prepare the cluster before the lesson begins."""
     begins: Goal | None = None
-    """... until this was true."""
+    """The condition on which the first task begins; None: at once."""
 
-    def told(self) -> dict[str, Any]:
-        """Return the data that the page shows."""
+    def page_data(self) -> dict[str, Any]:
+        """Return the lesson's texts and scenario for the page, without its goals and hints."""
         shown = ("says", "because", "answers", "right")
         tasks = [{name: getattr(task, name) for name in shown} for task in self.tasks]
         return {"name": self.name, "title": self.title, "scenario": self.scenario, "tasks": tasks}
 
     def reached(self, events: Iterable[TraceEvent]) -> list[int]:
-        """Return the events that reached the goals, in order, up to the first goal not reached."""
+        """Return the number of the event that reached each goal, for the goals reached so far."""
         progress = LessonProgress(self)
         for event in events:
             progress.take(event)
         return progress.reached
 
     def start(self) -> tuple[list[Action], int]:
-        """Return the actions before the lesson begins, and the moment at which it begins."""
+        """Return the actions that prepare the lesson, and the moment at which it begins."""
         actions, moments = self._follow(0)
         return actions, moments[0]
 
@@ -86,47 +89,47 @@ class Lesson:
     def _follow(self, tasks: int) -> tuple[list[Action], list[int]]:
         """Follow the hints until this many goals are reached."""
         session = Session(self.scenario)
-        stage, progress, done, seen = session.at(0), LessonProgress(self), list[Action](), 0
+        run, progress, done, seen = session.at(0), LessonProgress(self), list[Action](), 0
         coming, moments = list(self.before), list[int]()
-        while stage.moment < MAX_HINT_MOMENTS:
-            for event in stage.told[seen:]:
+        while run.moment < MAX_HINT_MOMENTS:
+            for event in run.told[seen:]:
                 if progress.take(event):
-                    moments.append(stage.moment)
+                    moments.append(run.moment)
                     at = len(progress.reached)
                     coming = list(self.tasks[at].hints) if at < len(self.tasks) else []
-            seen = len(stage.told)
+            seen = len(run.told)
             if len(moments) > tasks:
                 return done, moments
-            if coming and coming[0].when(progress.scene):
-                text = coming.pop(0).does.format(**progress.scene.names())
-                done.append(Action.parse(f"{stage.moment} {text}"))
-                act(stage, session.protocol, done[-1])
-            elif not stage.go_on():
+            if coming and coming[0].when(progress.state):
+                text = coming.pop(0).does.format(**progress.state.names())
+                done.append(Action.parse(f"{run.moment} {text}"))
+                act(run, session.protocol, done[-1])
+            elif not run.advance():
                 break
         way = "; ".join(map(str, done))
         raise AssertionError(f"{self.name}: {len(progress.reached)} goals reached by {way}")
 
 
 class LessonProgress:
-    """A reader's progress in a lesson."""
+    """Tracks which goals of a lesson a run has reached."""
 
     def __init__(self, lesson: Lesson) -> None:
-        self.lesson, self.scene = lesson, ClusterState()
+        self.lesson, self.state = lesson, ClusterState()
         self.begun = False
         self.reached: list[int] = []
-        """The events that reached the goals, in their order."""
+        """The number of the event that reached each goal so far."""
 
     def take(self, event: TraceEvent) -> bool:
         """Apply `event`; return whether another task begins with it."""
-        scene, lesson = self.scene, self.lesson
-        scene.take(event)
+        state, lesson = self.state, self.lesson
+        state.take(event)
         if not self.begun:
-            self.begun = another = lesson.begins is None or lesson.begins(scene)
+            self.begun = another = lesson.begins is None or lesson.begins(state)
         else:
             at = len(self.reached)
-            another = at < len(lesson.tasks) and lesson.tasks[at].goal(scene)
+            another = at < len(lesson.tasks) and lesson.tasks[at].goal(state)
             if another:
                 self.reached.append(event.i)
         if another:
-            scene.next_task()
+            state.next_task()
         return another

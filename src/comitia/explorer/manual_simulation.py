@@ -1,8 +1,8 @@
 """The simulator, one event at a time, under manual control.
 
-Apart from the network faults chosen in the options, nothing goes wrong by itself: a person crashes
+Apart from the network faults chosen in the options, nothing goes wrong by itself: the user crashes
 nodes, cuts links and delays messages.  A *moment* is one event with all its immediate consequences;
-a person's action is a moment as well.  Equal seeds with equal actions give equal moments.
+an action of the user is a moment as well.  The same seed and actions always give the same run.
 """
 
 from __future__ import annotations
@@ -33,17 +33,17 @@ FOREVER: Final = 1 << 60
 SLOW_LINK_DELAY: Final = 200_000
 """The additional delay of a slow link, in microseconds."""
 CLIENT_TIMEOUT: Final = 3_000_000
-"""How long a client waits for one node before it asks another."""
+"""How long a client waits for one node before it tries another, in microseconds."""
 RequestFactory = Callable[[int, str, str, bytes], Request]
 NETWORK_EVENTS: Final = (MESSAGE, FORWARD, SNAPSHOT)
 
 
 class ImpossibleAction(ValueError):
-    """The action is impossible at this moment; the text gives the reason."""
+    """The user's action is impossible at this moment; the message gives the reason."""
 
 
 class CopyableRng(Dice):
-    """Dice with which a copy of the run continues from the present position."""
+    """A counter-based random generator, so that a copy of a run draws the same numbers."""
 
     __slots__ = ("drawn", "text")
 
@@ -59,7 +59,7 @@ class CopyableRng(Dice):
 
 @dataclass(frozen=True)
 class EnabledEvent:
-    """A possible next event."""
+    """An event that the user may choose to happen next."""
 
     kind: str
     """deliver, fire, sync or client."""
@@ -70,11 +70,11 @@ class EnabledEvent:
     """The type of the message, or the name of the timer."""
     peer: NodeId | None = None
     message: int | None = None
-    """The event that sent it."""
+    """For a delivery, the number of the trace event that sent the message."""
 
 
 class ManualSimulation(Telling, Simulation):
-    """One run up to the present moment."""
+    """A simulated cluster that advances one moment at a time and accepts the user's actions."""
 
     def __init__(self, *arguments: Any) -> None:
         *_, view, _, _, _ = arguments
@@ -85,19 +85,19 @@ class ManualSimulation(Telling, Simulation):
         self.chaos.dice = CopyableRng(self.seed, "chaos")
         self.laws = False
         self.starts = [0]
-        """The first event of every moment."""
+        """For each moment, the number of its first trace event."""
         self.broken: Violation | None = None
-        """The broken invariant; no further events happen after it."""
+        """The violation of an invariant, if any; it ends the run."""
         self.sends: dict[int, int] = {}
-        """The messages on the wires: by number in the heap, the event that sent each."""
+        """The messages in flight: sequence number in the event heap -> trace event that sent it."""
         self.arriving: int | None = None
         self.was: dict[str, Any] = {}
         self.written = 0
         self.jitter = self.least = 0
-        self.worn: dict[tuple[NodeId, NodeId], str] = {}
-        """Links that do not cut messages off, but are slow, lossy or double."""
+        self.degraded: dict[tuple[NodeId, NodeId], str] = {}
+        """The degraded links, each with its fault: slow, lossy or double."""
         self.carried: dict[tuple[NodeId, NodeId], int] = {}
-        """The number of messages that each of these carried: a lossy link loses every other one."""
+        """The number of messages sent over each degraded link; a lossy one drops every second."""
 
     @property
     def moment(self) -> int:
@@ -126,38 +126,38 @@ class ManualSimulation(Telling, Simulation):
         for id in sorted(self.liars):
             self.tell("note", id, what="liar", text="lies")
 
-    def go_on(self) -> bool:
+    def advance(self) -> bool:
         """Let the next event happen; return False if there will be none."""
         while self.broken is None and (event := self._next()) is not None:
             before = len(self.told)
-            self._happen(event)
+            self._execute(event)
             if len(self.told) > before:
                 self.starts.append(before)
                 return True
         return False
 
     def _next(self) -> tuple[Any, ...] | None:
-        """Return the first event that is not held back by a stopped process."""
-        free = [event for event in self.heap if not self._held(event)]
+        """Return the earliest event that no paused process or stalled disk holds back."""
+        free = [event for event in self.heap if not self._is_blocked(event)]
         return min(free, key=lambda event: event[:2]) if free else None
 
-    def _held(self, event: tuple[Any, ...]) -> bool:
+    def _is_blocked(self, event: tuple[Any, ...]) -> bool:
         host = event[3]
-        if event[0] >= FOREVER:  # a disk that takes no writes
+        if event[0] >= FOREVER:  # the sync of a stalled disk
             return True
         return host is not None and host.node is not None and self.stopped[host.id] > self.time
 
-    def _happen(self, event: tuple[Any, ...]) -> None:
+    def _execute(self, event: tuple[Any, ...]) -> None:
         self.heap.remove(event)
         heapify(self.heap)
         self.arriving = self.sends.pop(event[1], None)
-        # An event that was held back, or left behind by a choice, is late.
+        # An event that was held back, or that the user skipped, happens now and not in the past.
         late = (max(event[0], self.time), *event[1:])
         self.guard(lambda: self.take(late))
         self.arriving = None
 
     def guard(self, act: Callable[[], object]) -> None:
-        """Report every exception of a node, an invariant or a law as a finding."""
+        """Call `act`; record an exception from a node or an invariant as the run's violation."""
         try:
             act()
         except ImpossibleAction:
@@ -170,7 +170,7 @@ class ManualSimulation(Telling, Simulation):
             self.broken = self.name(error)
             self.tell("violation", node, text=str(self.broken))
 
-    # The report of each event.
+    # Tracing.
 
     def _begin(self, kind: str, host: Host, **fields: Any) -> dict[str, Any]:
         self.was = super()._begin(kind, host, **fields)
@@ -188,8 +188,8 @@ class ManualSimulation(Telling, Simulation):
         super().transmit(src, to, message, kind)
         for number in range(before + 1, self.number + 1):
             self.sends[number] = sent.i
-        if (src, to) in self.worn and self.number > before:
-            self._wear(src, to, before, sent.i)
+        if (src, to) in self.degraded and self.number > before:
+            self._apply_link_fault(src, to, before, sent.i)
         if before == self.number:
             self.tell("drop", to, peer=src, what=_body(message), cause=sent.i)
 
@@ -206,7 +206,7 @@ class ManualSimulation(Telling, Simulation):
         self.step = self.tell("recv", host.id, what=_body(op), cause=self.arriving).i
         super().take_forwarded(host, op)
 
-    # Clients do one thing each, when a person wants it.
+    # Clients: each performs one operation, which the user starts.
 
     def completed(self, op: Op) -> None:
         self.by_process.pop(op.client).attempt += 1
@@ -215,8 +215,8 @@ class ManualSimulation(Telling, Simulation):
         self.end(op, "info")
         del self.by_process[client.process]
 
-    def client_asks(self, host: Host, f: str, key: str, protocol: Protocol) -> None:
-        """Let a new client ask `host` for `f`, and then other hosts if there is no answer."""
+    def start_operation(self, host: Host, f: str, key: str, protocol: Protocol) -> None:
+        """Start a client that sends operation `f` to `host`, and to other hosts on a timeout."""
         client = Client(len(self.clients) + 1)
         self.clients.append(client)
         self.by_process[client.process] = client
@@ -238,14 +238,14 @@ class ManualSimulation(Telling, Simulation):
             client.refused = True
         self.step = None
 
-    # The possible events, and a person's choice among them.
+    # The enabled events, and the user's choice among them.
 
     def choices(self) -> list[EnabledEvent]:
         """Return the possible next events, in their order if nobody interferes."""
         found = [
             choice
             for event in sorted(self.heap, key=lambda event: event[:2])
-            if not self._held(event) and (choice := self._choice(event)) is not None
+            if not self._is_blocked(event) and (choice := self._choice(event)) is not None
         ]
         return [] if self.broken is not None else sorted(found, key=lambda choice: choice.due)
 
@@ -263,40 +263,40 @@ class ManualSimulation(Telling, Simulation):
             return EnabledEvent("client", None, due, f"client {a.process}")
         return None
 
-    def on_wire(self, message: int) -> tuple[Any, ...]:
+    def find_in_flight(self, message: int) -> tuple[Any, ...]:
         """Return the event in the heap that delivers the message sent by event `message`."""
         for event in sorted(self.heap, key=lambda event: event[:2]):
             if self.sends.get(event[1]) == message:
                 return event
-        raise ImpossibleAction(f"no message {message} is under way")
+        raise ImpossibleAction(f"no message {message} is in flight")
 
     def deliver_now(self, message: int) -> None:
-        """Deliver the message of event `message` at once."""
-        event = self.on_wire(message)
-        if self._held(event):
+        """Deliver now the message that trace event `message` sent."""
+        event = self.find_in_flight(message)
+        if self._is_blocked(event):
             raise ImpossibleAction(f"n{event[3].id} is paused")
-        self._happen(self._move(event, self.time))
+        self._execute(self._move(event, self.time))
 
     def fire_now(self, host: Host, timer: str) -> None:
         """Let `timer` fire before any other event; postpone the others accordingly."""
         entry = host.timers.get(timer)
         for event in self.heap:
             mine = event[2] == TIMER and event[3] is host and event[5] is entry
-            if entry is not None and mine and not self._held(event):
-                self._put_off(max(0, entry[0] - self.time), event)
-                self._happen(self._move(event, entry[0]))
+            if entry is not None and mine and not self._is_blocked(event):
+                self._postpone_others(max(0, entry[0] - self.time), event)
+                self._execute(self._move(event, entry[0]))
                 return
         raise ImpossibleAction(f"n{host.id} has no timer {timer} that could fire")
 
     def sync_now(self, host: Host) -> None:
-        """The disk of `host` has taken what it was given."""
+        """Complete the pending disk sync of `host` now."""
         for event in self.heap:
             if event[2] == SYNC and event[3] is host and event[4] == host.incarnation:
-                self._happen(self._move(event, self.time))
+                self._execute(self._move(event, self.time))
                 return
         raise ImpossibleAction(f"the disk of n{host.id} has nothing to write")
 
-    def _put_off(self, by: int, but: tuple[Any, ...]) -> None:
+    def _postpone_others(self, by: int, but: tuple[Any, ...]) -> None:
         for n, event in enumerate(self.heap):
             if event is not but:
                 self.heap[n] = (event[0] + by, *event[1:])
@@ -312,8 +312,8 @@ class ManualSimulation(Telling, Simulation):
         return moved
 
     def drop(self, message: int) -> None:
-        """Lose the message of event `message`."""
-        self._remove(self.on_wire(message), "")
+        """Drop the message that trace event `message` sent."""
+        self._remove(self.find_in_flight(message), "")
 
     def _remove(self, event: tuple[Any, ...], text: str) -> None:
         self.heap.remove(event)
@@ -325,15 +325,15 @@ class ManualSimulation(Telling, Simulation):
         self.tell("drop", event[3].id, peer=src, what=_body(message), cause=sent, text=text)
 
     def repeat(self, message: int) -> None:
-        """Deliver the message of event `message` twice."""
-        event = self.on_wire(message)
+        """Duplicate the message that trace event `message` sent."""
+        event = self.find_in_flight(message)
         self.at(event[0] - self.time + self.least, *event[2:])
         self.sends[self.number] = message
         self.tell("dup", event[3].id, peer=event[4], what=_body(event[5]), cause=message)
 
-    def hold_up(self, message: int, by: int) -> None:
-        """Deliver the message of event `message` `by` microseconds later."""
-        event = self.on_wire(message)
+    def delay_message(self, message: int, by: int) -> None:
+        """Delay the message that trace event `message` sent by `by` microseconds."""
+        event = self.find_in_flight(message)
         self._move(event, event[0] + by)
         what, text = _body(event[5]), f"arrives {by // 1000} ms later"
         self.tell("note", event[3].id, peer=event[4], what=what, cause=message, text=text)
@@ -341,14 +341,14 @@ class ManualSimulation(Telling, Simulation):
     # Hosts.
 
     def pause(self, host: Host, stop: bool) -> None:
-        """Pause the process of `host`, or let it continue as if nothing had happened."""
+        """Pause the process of `host` if `stop` is true, otherwise resume it."""
         if (self.stopped[host.id] > self.time) == stop:
             raise ImpossibleAction(f"n{host.id} is paused" if stop else f"n{host.id} is not paused")
         self.stopped[host.id] = FOREVER if stop else 0
         self.tell("pause", host.id, what=stop, text="" if stop else "it goes on")
 
     def stall(self, host: Host, stop: bool) -> None:
-        """Stall the disk of `host`, or let it accept all waiting writes."""
+        """Stall the disk of `host` if `stop` is true, otherwise let it complete its writes."""
         if (self.disk_free_at[host.id] > self.time) == stop:
             raise ImpossibleAction(
                 f"the disk of n{host.id} {'takes no' if stop else 'takes'} writes"
@@ -362,8 +362,8 @@ class ManualSimulation(Telling, Simulation):
             heapify(self.heap)
             self.begin_sync(host)
 
-    def turn(self, host: Host, lies: Lies) -> None:
-        """End the process of `host`, and let a lying one take over its disk."""
+    def make_byzantine(self, host: Host, lies: Lies) -> None:
+        """Restart `host` as a Byzantine node, with the same disk."""
         if host.id in self.liars:
             raise ImpossibleAction(f"n{host.id} lies already")
         if host.node is not None:
@@ -376,25 +376,25 @@ class ManualSimulation(Telling, Simulation):
     # Links.
 
     def cut(self, links: Sequence[tuple[NodeId, NodeId]]) -> None:
-        """Cut these links, and lose the messages on them."""
+        """Cut these links, and drop the messages in flight on them."""
         self.chaos.pairs |= set(links)
         self._link("partition")
         for event in list(self.heap):
             if event[2] in NETWORK_EVENTS and (event[4], event[3].id) in links:
                 self._remove(event, "the link is cut")
 
-    def wear(self, links: Sequence[tuple[NodeId, NodeId]], how: str) -> None:
-        """Make these links slow, lossy, double, or normal again, as `how` says."""
+    def degrade_links(self, links: Sequence[tuple[NodeId, NodeId]], how: str) -> None:
+        """Set the state of these links to `how`: slow, lossy, double or fine."""
         for link in links:
             self.carried[link] = 0
-            self.worn[link] = how
-        self.worn = {link: how for link, how in sorted(self.worn.items()) if how != "fine"}
-        text = ", ".join(f"n{src} to n{to} is {how}" for (src, to), how in self.worn.items())
+            self.degraded[link] = how
+        self.degraded = {link: how for link, how in sorted(self.degraded.items()) if how != "fine"}
+        text = ", ".join(f"n{src} to n{to} is {how}" for (src, to), how in self.degraded.items())
         self.tell("note", None, what="links", text=text or "every link is fine")
 
-    def _wear(self, src: NodeId, to: NodeId, before: int, sent: int) -> None:
-        """Apply the state of the link to the messages put on it since number `before`."""
-        how = self.worn[src, to]
+    def _apply_link_fault(self, src: NodeId, to: NodeId, before: int, sent: int) -> None:
+        """Delay, duplicate or drop the messages put on a degraded link after number `before`."""
+        how = self.degraded[src, to]
         self.carried[src, to] += 1
         for event in [event for event in self.heap if event[1] > before]:
             if how == "slow":
@@ -405,8 +405,8 @@ class ManualSimulation(Telling, Simulation):
             elif self.carried[src, to] % 2 == 0:
                 self._remove(event, "the link loses every other message")
 
-    def mend(self, links: Sequence[tuple[NodeId, NodeId]]) -> None:
-        """Mend these links, or all of them if none is named."""
+    def heal_links(self, links: Sequence[tuple[NodeId, NodeId]]) -> None:
+        """Restore these cut links, or all of them if `links` is empty."""
         self.chaos.pairs -= set(links) if links else self.chaos.pairs
         self._link("heal")
 
@@ -416,14 +416,14 @@ class ManualSimulation(Telling, Simulation):
         text = ", ".join(f"n{src} to n{to}" for src, to in cut) or "every link works"
         self.tell(kind, None, what=cut, text=text)
 
-    # The requests of clients.
+    # Queries about the run.
 
     def roles(self) -> dict[NodeId, str]:
         """Return the role of every honest node that is up."""
         return {id: self.view(node).role for id, node in self.nodes.items()}
 
     def verdict(self) -> Verdict:
-        """Judge the answers that clients have seen so far."""
+        """Check that the clients' history so far is linearizable."""
         return check(operations(self.ledger.history), Register())
 
 
@@ -451,12 +451,13 @@ def start_simulation(
     delay_ms: int,
     loss: int,
 ) -> ManualSimulation:
-    """Return the stage of `seed`, opened.  Messages take `delay_ms` and a little more; `loss` in
-    100 get lost.
+    """Start a simulated cluster, and return it at moment 0.
+
+    Messages take `delay_ms` plus some jitter, and `loss` percent of them are dropped.
     """
-    stage = build(replace(protocol, stress={}), seed, settings, ManualSimulation)
-    assert isinstance(stage, ManualSimulation)
-    stage.least, stage.jitter = delay_ms * 1000, delay_ms * 300
-    stage.plan = replace(stage.plan, loss=threshold(loss, 100))
-    stage.open()
-    return stage
+    run = build(replace(protocol, stress={}), seed, settings, ManualSimulation)
+    assert isinstance(run, ManualSimulation)
+    run.least, run.jitter = delay_ms * 1000, delay_ms * 300
+    run.plan = replace(run.plan, loss=threshold(loss, 100))
+    run.open()
+    return run

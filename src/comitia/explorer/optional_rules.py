@@ -1,4 +1,4 @@
-"""Rules of protocols that can be left out, to show their purpose."""
+"""Safety rules of protocols that a lesson can switch off, to show why they are needed."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""The page as one file: markup, style, modules and, without a server, the recorded events.
+"""Builds the explorer's page as one HTML file, with its styles, scripts and data inlined.
 
-Modules import each other by bare names, which an import map connects to their text.  So the served
-page and the saved page are the same, and neither fetches anything.
+The JavaScript modules import each other by bare names, which an import map resolves to data URLs.
+So the served page and the saved page are the same, and neither loads further files.
 """
 
 from __future__ import annotations
@@ -23,15 +23,15 @@ WEB_DIRECTORY = Path(__file__).parent / "web"
 CONSEQUENCE_KINDS = frozenset(
     {"send", "choose", "deliver", "answer", "refuse", "install", "ok", "violation"}
 )
-"""Events that are consequences of another event in the same moment."""
+"""The kinds of events that begin no moment, because an earlier event of the moment caused them."""
 
 DOCS = "docs/{}.md"
 PAGES = {"redlock": "locks"}
-"""Protocols that have no page of their own name."""
+"""The manual's page for each protocol whose page has another name."""
 
 
 def page(about: dict[str, Any], start: str = "app") -> str:
-    """Return the page started by the module `start`; the page contains `about`."""
+    """Return the HTML page, with `about` as its data and the module `start` as its entry point."""
     modules = {path.stem: path.read_bytes() for path in sorted(WEB_DIRECTORY.glob("*.js"))}
     imports = {
         name: f"data:text/javascript;base64,{b64encode(text).decode()}"
@@ -97,7 +97,7 @@ def protocols_data(own: Protocol | None = None) -> dict[str, Any]:
     return {
         "version": __version__,
         "protocols": [describe_protocol(protocol) for protocol in known],
-        "lessons": [lesson.told() for lesson in LESSONS],
+        "lessons": [lesson.page_data() for lesson in LESSONS],
     }
 
 
@@ -113,7 +113,7 @@ def trace_data(header: Header, events: Sequence[TraceEvent]) -> dict[str, Any]:
 
 
 def moments(events: Sequence[TraceEvent]) -> list[int]:
-    """Return the events that began a moment; moment 0 is the start of all nodes."""
+    """Return the number of the first event of each moment; moment 0 is the start of all nodes."""
     starting = ("start", "choose", "send")
     first = next((event.i for event in events if event.kind not in starting), len(events))
     return [0, *(e.i for e in events if e.i >= first and e.kind not in CONSEQUENCE_KINDS)]

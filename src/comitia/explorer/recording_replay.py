@@ -1,8 +1,7 @@
-"""From a recording to a live run: the actions that make a cluster do what was recorded.
+"""Turns a recorded trace into the actions that reproduce it in a manual simulation.
 
-A recording knows nothing of seeds and delays, so every step is done by hand: a message is delivered
-when it was, a timer fires when it did.  Events that cannot happen here are left out, as in
-`sim.replay`.
+A trace has no seed and no delays, so every delivery and every timer becomes an explicit action, in
+the recorded order.  Events that are impossible in the simulation are skipped, as in `sim.replay`.
 """
 
 from __future__ import annotations
@@ -17,14 +16,15 @@ from comitia.sim.host import Received
 
 
 def follow(header: Header, events: Sequence[TraceEvent]) -> tuple[Scenario, list[Action], bool]:
-    """Return a scenario with actions that repeat `events`, and whether all nodes end as they did.
+    """Return a scenario, actions that repeat `events`, and whether the replay was faithful.
 
-    Raises ValueError when no such cluster can be made.
+    It was if every node ends with its recorded role, epoch and leader.  Raises ValueError if the
+    recorded cluster cannot be simulated.
     """
     options = header.settings.get("options", {})
     scenario = Scenario(protocol=header.protocol, nodes=len(header.nodes), options=options)
     session = Session(scenario)
-    stage, done = session.at(0), list[Action]()
+    run, done = session.at(0), list[Action]()
     views: dict[int, dict[str, Any]] = {}
     op = ("write", "x")
     for event in events:
@@ -35,29 +35,29 @@ def follow(header: Header, events: Sequence[TraceEvent]) -> tuple[Scenario, list
         if event.kind in ("start", "crash"):
             views[event.node] = {}
         views.setdefault(event.node, {}).update(event.view or {})
-        for text in _actions_for(stage, event, op):
-            action = Action.parse(f"{stage.moment} {text}")
+        for text in _actions_for(run, event, op):
+            action = Action.parse(f"{run.moment} {text}")
             try:
-                act(stage, session.protocol, action)
+                act(run, session.protocol, action)
             except ValueError:
-                continue  # it makes no sense here
+                continue  # the action is impossible in this run
             done.append(action)
-        if stage.broken is not None:
+        if run.broken is not None:
             break
-    return scenario, done, all(_same_view(stage, id, view) for id, view in views.items())
+    return scenario, done, all(_same_view(run, id, view) for id, view in views.items())
 
 
-def _same_view(stage: ManualSimulation, id: int, view: dict[str, Any]) -> bool:
-    now = stage.views.get(id, {})
+def _same_view(run: ManualSimulation, id: int, view: dict[str, Any]) -> bool:
+    now = run.views.get(id, {})
     return all(now.get(name) == view[name] for name in ("role", "epoch", "leader") if name in view)
 
 
-def _actions_for(stage: ManualSimulation, event: TraceEvent, op: tuple[str, str]) -> Iterator[str]:
-    """Yield what to do so that `event` happens."""
+def _actions_for(run: ManualSimulation, event: TraceEvent, op: tuple[str, str]) -> Iterator[str]:
+    """Yield the actions that make `event` happen in the simulation."""
     node = event.node
     assert node is not None
     match event.kind:
-        case "start" if stage.hosts[node].node is None:
+        case "start" if run.hosts[node].node is None:
             yield f"start {node}"
         case "crash":
             yield f"{'lose' if event.text else 'crash'} {node}"
@@ -70,23 +70,23 @@ def _actions_for(stage: ManualSimulation, event: TraceEvent, op: tuple[str, str]
         case "sync":
             yield f"sync {node}"
         case "recv":
-            if (message := _sent(stage, event)) is None:
+            if (message := _sent(run, event)) is None:
                 yield f"sync {event.peer}"  # the message waits for its sender's disk
-                message = _sent(stage, event)
+                message = _sent(run, event)
             if message is not None:
                 yield f"deliver {message}"
 
 
-def _sent(stage: ManualSimulation, event: TraceEvent) -> int | None:
-    """Return the event that sent what `event` receives, or the message most like it."""
+def _sent(run: ManualSimulation, event: TraceEvent) -> int | None:
+    """Return the send event of the message in flight that best matches what `event` received."""
     found, wanted = [], _fields(event.what)
-    for number, kind, host, src, message in (entry[1:6] for entry in stage.heap):
+    for number, kind, host, src, message in (entry[1:6] for entry in run.heap):
         if kind in NETWORK_EVENTS and host.id == event.node and src == event.peer:
             body = _fields(plain(message.message if isinstance(message, Received) else message))
-            if body["type"] == wanted["type"] and number in stage.sends:
+            if body["type"] == wanted["type"] and number in run.sends:
                 alike = sum(body.get(name) == value for name, value in wanted.items())
                 found.append((-alike, number))
-    return stage.sends[min(found)[1]] if found else None
+    return run.sends[min(found)[1]] if found else None
 
 
 def _fields(message: Any) -> dict[str, Any]:

@@ -1,4 +1,4 @@
-"""The page and its requests: the events until some moment, and the possible next ones."""
+"""The HTTP routes of the explorer."""
 
 from __future__ import annotations
 
@@ -34,13 +34,13 @@ LOOPBACK: Final = "127.0.0.1"
 
 
 class RunRequest(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
-    """A request of the page."""
+    """The page's request for the run of `scenario` with `actions`, up to `moment`."""
 
     scenario: Scenario
     actions: list[str] = []
     moment: int
     since: int = -1
-    """The last moment that the page knows already, on the same path."""
+    """The last moment of this run that the page already has."""
     lesson: str = ""
     """The lesson whose goals are checked."""
 
@@ -50,11 +50,11 @@ class LessonRequest(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
 
     lesson: str
     task: int | None = None
-    """The task to demonstrate; None: the reader solves it."""
+    """The task whose solution is to be shown; None: open the lesson at its beginning."""
 
 
 class FollowRequest(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
-    """The page's request to continue from a moment of its recording."""
+    """The page's request to continue its recorded trace as a live run from `moment`."""
 
     moment: int
 
@@ -64,16 +64,16 @@ RunReporter = Callable[[ManualSimulation, RunRequest], dict[str, Any]]
 
 
 class Explorer:
-    """Answers one page, or several."""
+    """The explorer's HTTP application, with a cache of the sessions that pages have opened."""
 
     def __init__(self, about: dict[str, Any], own: Protocol | None = None) -> None:
-        """`about` is the page's initial data; `own` is a protocol of the user."""
+        """`about` is the page's initial data; `own` is a protocol that the user wrote."""
         self._about, self._own = about, own
         self._sessions: OrderedDict[bytes, Session] = OrderedDict()
         self._lock = Lock()
 
     def app(self) -> Starlette:
-        """Return the application, which answers only pages of this machine."""
+        """Return the ASGI application, which accepts only requests addressed to localhost."""
         return Starlette(
             routes=[
                 Route("/", self.page),
@@ -88,106 +88,111 @@ class Explorer:
         )
 
     async def page(self, request: Request) -> Response:
-        """Return everything that a browser needs."""
+        """Return the self-contained HTML page."""
         return HTMLResponse(await run_in_threadpool(page, self._about))
 
     async def run(self, request: Request) -> Response:
-        """Return the events since the moment that the page knows."""
+        """Return the trace events after the last moment that the page already has."""
         return await handle_json(request, RunRequest, partial(self._ask, _events))
 
     async def next(self, request: Request) -> Response:
-        """Return the possible events at a moment, and the answers of clients until then."""
+        """Return the events enabled at a moment, and the verdict on the clients' history."""
         return await handle_json(request, RunRequest, partial(self._ask, _choices))
 
     async def lesson(self, request: Request) -> Response:
-        """Return the beginning of a lesson, or one of its tasks with the actions to its goals."""
+        """Return the scenario, actions and moment that open a lesson or show its solution."""
         return await handle_json(request, LessonRequest, _open_lesson)
 
     async def follow(self, request: Request) -> Response:
-        """A live run that has come as far as the recording at a moment."""
-        return await handle_json(request, FollowRequest, self._followed)
+        """Return a scenario and actions that reproduce the recorded trace up to a moment."""
+        return await handle_json(request, FollowRequest, self._replay_trace)
 
-    def _followed(self, asked: FollowRequest) -> dict[str, Any]:
+    def _replay_trace(self, query: FollowRequest) -> dict[str, Any]:
         if (trace := self._about.get("trace")) is None:
             raise ValueError("this page shows no recording")
         starts, events = trace["starts"], trace["events"]
-        if not 0 <= asked.moment < len(starts):
+        if not 0 <= query.moment < len(starts):
             raise ValueError(f"the recording has moments 0 to {len(starts) - 1}")
-        end = [*starts, len(events)][asked.moment + 1]
+        end = [*starts, len(events)][query.moment + 1]
         scenario, done, alike = follow(trace["header"], events[:end])
         moment = done[-1].at + 1 if done else 0
         actions = list(map(str, done))
         return {"scenario": scenario, "actions": actions, "moment": moment, "alike": alike}
 
-    def _ask(self, tell: RunReporter, asked: RunRequest) -> dict[str, Any]:
-        actions = [Action.parse(text) for text in asked.actions]
-        key = msgspec.json.encode(asked.scenario)
+    def _ask(self, handler: RunReporter, query: RunRequest) -> dict[str, Any]:
+        actions = [Action.parse(text) for text in query.actions]
+        key = msgspec.json.encode(query.scenario)
         with self._lock:
             session = self._sessions.get(key)
             if session is None:
-                mine = self._own is not None and self._own.name == asked.scenario.protocol
-                session = Session(asked.scenario, self._own if mine else None)
+                mine = self._own is not None and self._own.name == query.scenario.protocol
+                session = Session(query.scenario, self._own if mine else None)
                 self._sessions[key] = session
                 if len(self._sessions) > MAX_SESSIONS:
                     self._sessions.popitem(last=False)
             self._sessions.move_to_end(key)
-            return tell(session.at(min(asked.moment, MAX_MOMENTS), actions), asked)
+            return handler(session.at(min(query.moment, MAX_MOMENTS), actions), query)
 
 
 async def handle_json(
-    request: Request, kind: type[T], tell: Callable[[T], dict[str, Any]]
+    request: Request, kind: type[T], handler: Callable[[T], dict[str, Any]]
 ) -> Response:
-    asked = await body(request, kind)
-    if isinstance(asked, Response):
-        return asked
+    """Decode a request as `kind`, run its handler in a thread, and answer with JSON or 400."""
+    query = await body(request, kind)
+    if isinstance(query, Response):
+        return query
     try:
-        return answer(await run_in_threadpool(tell, asked))
+        return answer(await run_in_threadpool(handler, query))
     except ValueError as error:
         return deny(400, str(error))
 
 
-def _open_lesson(asked: LessonRequest) -> dict[str, Any]:
-    lesson = lessons.named(asked.lesson)
-    if asked.task is None:
+def _open_lesson(query: LessonRequest) -> dict[str, Any]:
+    lesson = lessons.named(query.lesson)
+    if query.task is None:
         actions, moment = lesson.start()
     else:
         actions, moments = lesson.solution()
-        moment = moments[min(asked.task, len(moments) - 1)]
+        moment = moments[min(query.task, len(moments) - 1)]
     return {"scenario": lesson.scenario, "actions": list(map(str, actions)), "moment": moment}
 
 
-def _events(stage: ManualSimulation, asked: RunRequest) -> dict[str, Any]:
-    starts = stage.starts[asked.since + 1 :]
-    lesson = lessons.named(asked.lesson) if asked.lesson else None
+def _events(simulation: ManualSimulation, query: RunRequest) -> dict[str, Any]:
+    starts = simulation.starts[query.since + 1 :]
+    lesson = lessons.named(query.lesson) if query.lesson else None
     return {
-        "moment": stage.moment,
+        "moment": simulation.moment,
         "starts": starts,
-        "events": stage.told[starts[0] :] if starts else [],
-        "over": stage.moment < asked.moment or stage.broken is not None,
-        "reached": lesson.reached(stage.told) if lesson else [],
-        "usual": _solution_moments(asked.lesson) if lesson else [],
+        "events": simulation.told[starts[0] :] if starts else [],
+        "over": simulation.moment < query.moment or simulation.broken is not None,
+        "reached": lesson.reached(simulation.told) if lesson else [],
+        "usual": _solution_moments(query.lesson) if lesson else [],
     }
 
 
 @cache
 def _solution_moments(lesson: str) -> list[int]:
-    """Return when a lesson begins, and when whoever follows its hints reaches each goal."""
+    """Return the moments at which a lesson begins and its hints reach each goal."""
     return lessons.named(lesson).solution()[1]
 
 
-def _choices(stage: ManualSimulation, asked: RunRequest) -> dict[str, Any]:
-    verdict = stage.verdict()
-    refinement = next((each for each in stage.watch.late if isinstance(each, Refinement)), None)
+def _choices(simulation: ManualSimulation, query: RunRequest) -> dict[str, Any]:
+    verdict = simulation.verdict()
+    refinement = next(
+        (each for each in simulation.watch.late if isinstance(each, Refinement)), None
+    )
     return {
-        "specification": refinement and refinement.shown(stage.hosts),
-        "choices": stage.choices(),
-        "unsynced": {id: len(host.pending) for id, host in stage.hosts.items() if host.pending},
+        "specification": refinement and refinement.shown(simulation.hosts),
+        "choices": simulation.choices(),
+        "unsynced": {
+            id: len(host.pending) for id, host in simulation.hosts.items() if host.pending
+        },
         "verdict": {"ok": verdict.ok, "text": str(verdict)},
     }
 
 
 async def body(request: Request, kind: type[T]) -> T | Response:
-    """Return the request of the page as a `kind`, or an error response."""
+    """Return the JSON body of `request` decoded as `kind`, or an error response."""
     text = foreign(request) or await sent(request, BODY_BYTES)
     if isinstance(text, Response):
         return text
@@ -198,7 +203,7 @@ async def body(request: Request, kind: type[T]) -> T | Response:
 
 
 def listen_on(port: int | None) -> socket.socket:
-    """Return a socket on `port` of the loopback address; on any free one for None.
+    """Return a socket that listens on `port` of the loopback address; None: any free port.
 
     Raises OSError if another program uses it.
     """
@@ -214,7 +219,7 @@ def listen_on(port: int | None) -> socket.socket:
 
 
 def listen_with_default(port: int | None, usual: int) -> socket.socket:
-    """Return a socket on `port` or, for None, on the `usual` one or any that is free.
+    """Return a socket that listens on `port`; for None, on `usual` or else any free port.
 
     Raises OSError if another program uses `port`.
     """
@@ -227,7 +232,7 @@ def listen_with_default(port: int | None, usual: int) -> socket.socket:
 
 
 def server(app: Starlette) -> uvicorn.Server:
-    """Return a server that answers, with `run(sockets=[listener])`, until Ctrl-C."""
+    """Return a quiet uvicorn server for `app`; start it with `run(sockets=[listener])`."""
     return uvicorn.Server(
         uvicorn.Config(app, log_level="warning", access_log=False, lifespan="off", ws="none")
     )

@@ -1,7 +1,7 @@
-"""A seed and the actions of a person: they determine all events.
+"""Sessions of the explorer: a run is determined by its scenario and the user's actions.
 
-To go back, or to try an alternative in the past, the session repeats the run.  It keeps copies of
-the run every few moments, so that this never takes long.
+To rewind, or to try another action in the past, a session replays the run.  It keeps a copy of the
+run every few moments as a checkpoint, so that a replay is always short.
 """
 
 from __future__ import annotations
@@ -20,26 +20,26 @@ from comitia.sim.host import Host
 from comitia.sim.run import Settings
 
 CHECKPOINT_INTERVAL: Final = 100
-"""The number of moments between two copies."""
+"""The number of moments between two checkpoints."""
 MAX_CHECKPOINTS: Final = 600
 MAX_MOMENTS: Final = 20_000
-"""The limit for the length of a run: nobody looks at longer ones."""
+"""The greatest length of a run."""
 
 
 class Scenario(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """The settings of a run, before any action of a person."""
+    """The protocol, cluster size, seed and network of a run."""
 
     protocol: str
     seed: int = 1
     nodes: int | None = None
-    """None: the number that shows the protocol best."""
+    """The number of nodes; None: the protocol's default for the explorer."""
     liars: int = 0
     attacks: tuple[str, ...] = ()
-    """The attacks of lying members; empty: the seed draws them."""
+    """The attacks that Byzantine nodes use; if empty, the seed chooses them."""
     delay: int = 10
-    """The least time that a message takes, in ms."""
+    """The minimum delay of a message, in ms."""
     loss: int = 0
-    """The number of messages in 100 that get lost."""
+    """The percentage of messages that are dropped."""
     options: dict[str, Any] = {}
     """Options of the protocol."""
     without: str = ""
@@ -47,7 +47,7 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
 
 
 class Action(NamedTuple):
-    """A person's action after `at` moments: it is the next one."""
+    """An action of the user, such as a crash, that follows moment `at`."""
 
     at: int
     verb: str
@@ -55,7 +55,7 @@ class Action(NamedTuple):
 
     @classmethod
     def parse(cls, text: str) -> Self:
-        """Read `40 crash 1`.  Raises ValueError."""
+        """Parse a text such as `40 crash 1`.  Raises ValueError."""
         at, *words = text.split() or [""]
         if not at.isdecimal() or not words:
             raise ValueError(f"{text!r} is no action; write MOMENT VERB ..., as in: 40 crash 1")
@@ -68,10 +68,10 @@ class Action(NamedTuple):
 
 
 class Session:
-    """All runs of one scenario."""
+    """Computes the runs of one scenario for any actions, and caches checkpoints of them."""
 
     def __init__(self, scenario: Scenario, protocol: Protocol | None = None) -> None:
-        """`protocol` is the user's own, if given.  Raises ValueError for an impossible cluster."""
+        """`protocol` overrides the scenario's.  Raises ValueError for an invalid scenario."""
         self.scenario = scenario
         try:
             self.protocol = protocol or protocols.load(scenario.protocol)
@@ -79,15 +79,15 @@ class Session:
             raise ValueError(str(error)) from error
         if scenario.without:
             self.protocol = without(self.protocol, scenario.without)
-        self._kept: dict[tuple[int, tuple[Action, ...]], ManualSimulation] = {}
+        self._checkpoints: dict[tuple[int, tuple[Action, ...]], ManualSimulation] = {}
         self._last: tuple[tuple[Action, ...], ManualSimulation] | None = None
-        self._keep((), self._opened())
+        self._checkpoint((), self._start_run())
 
-    def _opened(self) -> ManualSimulation:
+    def _start_run(self) -> ManualSimulation:
         asked, protocol = self.scenario, self.protocol
         nodes = asked.nodes or protocol.look.nodes
         if not 1 <= nodes <= 9 or not 0 <= asked.liars <= nodes:
-            raise ValueError("a page shows 1 to 9 nodes, and no more liars than nodes")
+            raise ValueError("a page shows 1 to 9 nodes, and no more Byzantine nodes than nodes")
         if not 0 <= asked.loss <= 100 or not 0 <= asked.delay <= 10_000:
             raise ValueError("loss is 0 to 100 in 100, delay 0 to 10000 ms")
         voters = tuple(range(1, nodes + 1))
@@ -98,7 +98,7 @@ class Session:
             raise ValueError(f"no cluster of {protocol.name} can be made so: {error}") from error
         lies = protocol.lies
         if asked.liars and lies is None:
-            raise ValueError(f"{protocol.name} bears no member that lies")
+            raise ValueError(f"{protocol.name} tolerates no Byzantine nodes")
         for name in asked.attacks:
             if lies is None or name not in lies.attacks:
                 raise ValueError(
@@ -115,80 +115,80 @@ class Session:
         return start_simulation(protocol, asked.seed, settings, asked.delay, asked.loss)
 
     def at(self, moment: int, actions: Sequence[Action] = ()) -> ManualSimulation:
-        """Return the run after `moment` moments, which include these `actions`.
+        """Return the run with these `actions`, advanced to `moment`.
 
-        The caller may only look at the run, which stays unchanged until the next call.  It is
-        shorter if no further event is possible.  Raises ValueError for an impossible action.
+        The caller must not modify the run, which is valid until the next call.  It ends earlier if
+        no further event is possible.  Raises ValueError for an impossible action.
         """
         if not 0 <= moment <= MAX_MOMENTS:
             raise ValueError(f"a run has 0 to {MAX_MOMENTS} moments, not {moment}")
         done = tuple(sorted((a for a in actions if a.at < moment), key=lambda a: a.at))
-        stage = self._nearest(moment, done)
-        coming = [action for action in done if action.at >= stage.moment]
-        while stage.moment < moment:
-            if coming and coming[0].at == stage.moment:
-                act(stage, self.protocol, coming.pop(0))
-            elif not stage.go_on():
+        run = self._nearest(moment, done)
+        coming = [action for action in done if action.at >= run.moment]
+        while run.moment < moment:
+            if coming and coming[0].at == run.moment:
+                act(run, self.protocol, coming.pop(0))
+            elif not run.advance():
                 break
-            if stage.moment % CHECKPOINT_INTERVAL == 0:
-                self._keep(done, stage.copy())
+            if run.moment % CHECKPOINT_INTERVAL == 0:
+                self._checkpoint(done, run.copy())
         if coming:
             raise ImpossibleAction(f"{coming[0]}: the run was over before")
-        self._last = done, stage
-        return stage
+        self._last = done, run
+        return run
 
-    def _keep(self, actions: Sequence[Action], stage: ManualSimulation) -> None:
-        before = tuple(action for action in actions if action.at < stage.moment)
-        self._kept[stage.moment, before] = stage
-        if len(self._kept) > MAX_CHECKPOINTS:
-            oldest = next(key for key in self._kept if key[0])
-            del self._kept[oldest]
+    def _checkpoint(self, actions: Sequence[Action], run: ManualSimulation) -> None:
+        before = tuple(action for action in actions if action.at < run.moment)
+        self._checkpoints[run.moment, before] = run
+        if len(self._checkpoints) > MAX_CHECKPOINTS:
+            oldest = next(key for key in self._checkpoints if key[0])
+            del self._checkpoints[oldest]
 
     def _nearest(self, moment: int, actions: tuple[Action, ...]) -> ManualSimulation:
-        """Return our own run that is nearest to the wanted moment on this path."""
+        """Return a run that may be advanced: the latest cached one that leads to `moment`."""
 
         def leads(reached: int, done: tuple[Action, ...]) -> bool:
             return reached <= moment and done == tuple(a for a in actions if a.at < reached)
 
-        reached = [key for key in self._kept if leads(*key)]
+        reached = [key for key in self._checkpoints if leads(*key)]
         best = max(reached, key=lambda key: key[0])
         if self._last is not None:
-            (done, stage), self._last = self._last, None
-            if stage.moment >= best[0] and leads(stage.moment, done):
-                return stage  # goes on where it stopped
-        return self._kept[best].copy()
+            (done, run), self._last = self._last, None
+            if run.moment >= best[0] and leads(run.moment, done):
+                return run  # continue the previous call's run, which needs no copy
+        return self._checkpoints[best].copy()
 
 
-# The actions of a person.
+# The user's actions.
 
 
-def act(stage: ManualSimulation, protocol: Protocol, action: Action) -> None:
+def act(run: ManualSimulation, protocol: Protocol, action: Action) -> None:
     """Carry out `action` as the next moment.  Raises ValueError, without effect, if impossible."""
-    if stage.broken is not None:
+    if run.broken is not None:
         raise ImpossibleAction("an invariant is violated: go back to a moment before that")
-    before, does = len(stage.told), ACTIONS[action.verb]
+    before, does = len(run.told), ACTIONS[action.verb]
     text = " ".join((action.verb, *action.arguments))
     try:
-        inspect.signature(does).bind(stage, protocol, *action.arguments)
+        inspect.signature(does).bind(run, protocol, *action.arguments)
     except TypeError as error:
         words = " ".join(name.upper() for name in list(inspect.signature(does).parameters)[2:])
         raise ImpossibleAction(f"{text!r} is no action; write: {action.verb} {words}") from error
     try:
-        does(stage, protocol, *action.arguments)
+        does(run, protocol, *action.arguments)
     except ValueError as error:
         raise ImpossibleAction(f"{text}: {error}") from error
-    stage.starts.append(before)
+    run.starts.append(before)
 
 
-def _host(stage: ManualSimulation, name: str) -> Host:
+def _host(run: ManualSimulation, name: str) -> Host:
     number = name.removeprefix("n")
-    if not number.isdecimal() or int(number) not in stage.hosts:
+    if not number.isdecimal() or int(number) not in run.hosts:
         raise ImpossibleAction(f"there is no node {name}")
-    return stage.hosts[int(number)]
+    return run.hosts[int(number)]
 
 
-def _up(stage: ManualSimulation, name: str) -> Host:
-    host = _host(stage, name)
+def _up(run: ManualSimulation, name: str) -> Host:
+    host = _host(run, name)
     if host.node is None:
         raise ImpossibleAction(f"n{host.id} is down")
     return host
@@ -200,120 +200,120 @@ def _integer(text: str) -> int:
     return int(text)
 
 
-def _links(stage: ManualSimulation, sides: tuple[str, ...]) -> list[tuple[NodeId, NodeId]]:
-    """Return every link from the first side to the second, from the third to the fourth, ..."""
+def _links(run: ManualSimulation, sides: tuple[str, ...]) -> list[tuple[NodeId, NodeId]]:
+    """Return the directed links from the nodes of each odd side to those of the next side."""
     if len(sides) % 2:
         raise ImpossibleAction("name two sides, as in 1,2 3")
-    ids = [[_host(stage, name).id for name in side.split(",")] for side in sides]
+    ids = [[_host(run, name).id for name in side.split(",")] for side in sides]
     pairs = zip(ids[::2], ids[1::2], strict=True)
     return [(a, b) for here, there in pairs for a in here for b in there if a != b]
 
 
-def _crash(stage: ManualSimulation, protocol: Protocol, node: str) -> None:
-    host = _up(stage, node)
-    stage.crash(host, len(host.pending))
+def _crash(run: ManualSimulation, protocol: Protocol, node: str) -> None:
+    host = _up(run, node)
+    run.crash(host, len(host.pending))
 
 
-def _lose(stage: ManualSimulation, protocol: Protocol, node: str) -> None:
-    stage.crash(_up(stage, node), 0)
+def _lose(run: ManualSimulation, protocol: Protocol, node: str) -> None:
+    run.crash(_up(run, node), 0)
 
 
-def _start(stage: ManualSimulation, protocol: Protocol, node: str) -> None:
-    host = _host(stage, node)
+def _start(run: ManualSimulation, protocol: Protocol, node: str) -> None:
+    host = _host(run, node)
     if host.node is not None:
         raise ImpossibleAction(f"n{host.id} is up")
-    stage.stopped[host.id] = 0
-    stage.guard(lambda: stage.start(host))
+    run.stopped[host.id] = 0
+    run.guard(lambda: run.start(host))
 
 
-def _pause(stage: ManualSimulation, protocol: Protocol, node: str) -> None:
-    stage.pause(_up(stage, node), True)
+def _pause(run: ManualSimulation, protocol: Protocol, node: str) -> None:
+    run.pause(_up(run, node), True)
 
 
-def _resume(stage: ManualSimulation, protocol: Protocol, node: str) -> None:
-    stage.pause(_up(stage, node), False)
+def _resume(run: ManualSimulation, protocol: Protocol, node: str) -> None:
+    run.pause(_up(run, node), False)
 
 
-def _stall(stage: ManualSimulation, protocol: Protocol, node: str) -> None:
-    stage.stall(_up(stage, node), True)
+def _stall(run: ManualSimulation, protocol: Protocol, node: str) -> None:
+    run.stall(_up(run, node), True)
 
 
-def _flush(stage: ManualSimulation, protocol: Protocol, node: str) -> None:
-    stage.stall(_up(stage, node), False)
+def _flush(run: ManualSimulation, protocol: Protocol, node: str) -> None:
+    run.stall(_up(run, node), False)
 
 
-def _sync(stage: ManualSimulation, protocol: Protocol, node: str) -> None:
-    stage.sync_now(_up(stage, node))
+def _sync(run: ManualSimulation, protocol: Protocol, node: str) -> None:
+    run.sync_now(_up(run, node))
 
 
-def _clock(stage: ManualSimulation, protocol: Protocol, node: str, ms: str) -> None:
-    stage.chaos.jump(_up(stage, node), _integer(ms) * 1000)
+def _clock(run: ManualSimulation, protocol: Protocol, node: str, ms: str) -> None:
+    run.chaos.jump(_up(run, node), _integer(ms) * 1000)
 
 
-def _lie(stage: ManualSimulation, protocol: Protocol, node: str) -> None:
+def _lie(run: ManualSimulation, protocol: Protocol, node: str) -> None:
     if protocol.lies is None:
-        raise ImpossibleAction(f"{protocol.name} bears no member that lies")
-    stage.turn(_host(stage, node), protocol.lies)
+        raise ImpossibleAction(f"{protocol.name} tolerates no Byzantine nodes")
+    run.make_byzantine(_host(run, node), protocol.lies)
 
 
-def _cut(stage: ManualSimulation, protocol: Protocol, here: str, there: str, *more: str) -> None:
-    links = _links(stage, (here, there, *more))
-    stage.cut([*links, *((b, a) for a, b in links)])
+def _cut(run: ManualSimulation, protocol: Protocol, here: str, there: str, *more: str) -> None:
+    links = _links(run, (here, there, *more))
+    run.cut([*links, *((b, a) for a, b in links)])
 
 
-def _oneway(stage: ManualSimulation, protocol: Protocol, here: str, there: str, *more: str) -> None:
-    stage.cut(_links(stage, (here, there, *more)))
+def _oneway(run: ManualSimulation, protocol: Protocol, here: str, there: str, *more: str) -> None:
+    run.cut(_links(run, (here, there, *more)))
 
 
 def _degrade(how: str) -> Callable[..., None]:
-    def wear(
-        stage: ManualSimulation, protocol: Protocol, here: str, there: str, *more: str
+    def degrade_links(
+        run: ManualSimulation, protocol: Protocol, here: str, there: str, *more: str
     ) -> None:
-        links = _links(stage, (here, there, *more))
-        stage.wear([*links, *((b, a) for a, b in links)], how)
+        links = _links(run, (here, there, *more))
+        run.degrade_links([*links, *((b, a) for a, b in links)], how)
 
-    return wear
-
-
-def _heal(stage: ManualSimulation, protocol: Protocol, *sides: str) -> None:
-    links = _links(stage, sides)
-    stage.mend([*links, *((b, a) for a, b in links)])
+    return degrade_links
 
 
-def _write(stage: ManualSimulation, protocol: Protocol, node: str, key: str = "x") -> None:
-    stage.guard(lambda: stage.client_asks(_host(stage, node), "write", key, protocol))
+def _heal(run: ManualSimulation, protocol: Protocol, *sides: str) -> None:
+    links = _links(run, sides)
+    run.heal_links([*links, *((b, a) for a, b in links)])
 
 
-def _read(stage: ManualSimulation, protocol: Protocol, node: str, key: str = "x") -> None:
-    stage.guard(lambda: stage.client_asks(_host(stage, node), "read", key, protocol))
+def _write(run: ManualSimulation, protocol: Protocol, node: str, key: str = "x") -> None:
+    run.guard(lambda: run.start_operation(_host(run, node), "write", key, protocol))
 
 
-def _begin(stage: ManualSimulation, protocol: Protocol, node: str) -> None:
+def _read(run: ManualSimulation, protocol: Protocol, node: str, key: str = "x") -> None:
+    run.guard(lambda: run.start_operation(_host(run, node), "read", key, protocol))
+
+
+def _begin(run: ManualSimulation, protocol: Protocol, node: str) -> None:
     request = protocol.look.begins
     if request is None:
         raise ImpossibleAction(f"nobody begins anything in {protocol.name}")
-    host = _up(stage, node)
-    stage.guard(lambda: stage.request(host, request))
+    host = _up(run, node)
+    run.guard(lambda: run.request(host, request))
 
 
-def _deliver(stage: ManualSimulation, protocol: Protocol, message: str) -> None:
-    stage.deliver_now(_integer(message))
+def _deliver(run: ManualSimulation, protocol: Protocol, message: str) -> None:
+    run.deliver_now(_integer(message))
 
 
-def _fire(stage: ManualSimulation, protocol: Protocol, node: str, timer: str) -> None:
-    stage.fire_now(_up(stage, node), timer)
+def _fire(run: ManualSimulation, protocol: Protocol, node: str, timer: str) -> None:
+    run.fire_now(_up(run, node), timer)
 
 
-def _drop(stage: ManualSimulation, protocol: Protocol, message: str) -> None:
-    stage.drop(_integer(message))
+def _drop(run: ManualSimulation, protocol: Protocol, message: str) -> None:
+    run.drop(_integer(message))
 
 
-def _repeat(stage: ManualSimulation, protocol: Protocol, message: str) -> None:
-    stage.repeat(_integer(message))
+def _repeat(run: ManualSimulation, protocol: Protocol, message: str) -> None:
+    run.repeat(_integer(message))
 
 
-def _delay(stage: ManualSimulation, protocol: Protocol, message: str, ms: str) -> None:
-    stage.hold_up(_integer(message), _integer(ms) * 1000)
+def _delay(run: ManualSimulation, protocol: Protocol, message: str, ms: str) -> None:
+    run.delay_message(_integer(message), _integer(ms) * 1000)
 
 
 ACTIONS: Final[Mapping[str, Callable[..., None]]] = {
@@ -343,7 +343,7 @@ ACTIONS: Final[Mapping[str, Callable[..., None]]] = {
     "repeat": _repeat,
     "delay": _delay,
 }
-"""By name, as in `40 crash 1`; `docs/explorer.md` describes each."""
+"""The function for each action, by its name in `40 crash 1`; `docs/explorer.md` describes them."""
 
 
 def play(
@@ -351,8 +351,8 @@ def play(
 ) -> ManualSimulation:
     """Return the run of `protocol` after this many moments, for a test.
 
-    A name stands for one of the protocols that come with Comitia.  `actions` are lines such as `40
-    crash 1`; the other arguments are those of `Scenario`.
+    `protocol` may be the name of a built-in protocol.  `actions` has lines such as `40 crash 1`;
+    the other arguments are those of `Scenario`.
     """
     own = protocol if isinstance(protocol, Protocol) else None
     name = protocol if isinstance(protocol, str) else protocol.name

@@ -1,4 +1,4 @@
-"""The page of a TLA+ specification: a run that a person makes, one step after the other."""
+"""Serves the page on which the user steps through the states of a TLA+ specification."""
 
 from __future__ import annotations
 
@@ -26,18 +26,18 @@ from comitia.tla.stdlib.files import drawing, svg_text
 from comitia.tla.values import EvalError, show
 
 MAX_CACHED_SPECS: Final = 4
-"""The number of specifications, with other constants each, that stay compiled."""
+"""How many compiled variants of the specification, with different constants, are cached."""
 MAX_STEPS: Final = 300
-"""The page offers no more steps at once."""
+"""The most next steps that the page offers in one state."""
 DRAWING_DEFINITIONS: Final = ("AnimDoc", "AnimView")
-"""Definitions that draw a state with the module SVG, as other tools know them."""
+"""The names, shared with other TLA+ tools, of a definition that draws a state as SVG."""
 AREA: Final = (0, 0, 800, 600)
 MAX_PARTS: Final = 60
-"""Functions with more elements are shown as one text."""
+"""A function or sequence with more elements is shown as one text, not element by element."""
 
 
 class WalkRequest(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
-    """A request of the page: a run, and the state at which a person looks."""
+    """The page's request for the states of a run, and for the steps enabled in state `at`."""
 
     steps: list[str] = []
     """The names of the steps, the initial state first."""
@@ -47,7 +47,7 @@ class WalkRequest(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
 
 
 class SpecificationPage:
-    """Answers the page of one specification."""
+    """The HTTP application that serves the page of one specification."""
 
     def __init__(self, recording: step_navigation.SavedBehaviour, spec: Spec) -> None:
         """`recording` says what `spec` was loaded from, and with which run the page opens."""
@@ -56,14 +56,14 @@ class SpecificationPage:
         self._lock = Lock()
 
     def app(self) -> Starlette:
-        """Return the application, which answers only pages of this machine."""
+        """Return the ASGI application, which accepts only requests addressed to localhost."""
         return Starlette(
             routes=[Route("/", self.page), Route("/walk", self.walk, methods=["POST"])],
             middleware=[Middleware(TrustedHostMiddleware, allowed_hosts=[LOOPBACK, "localhost"])],
         )
 
     async def page(self, request: Request) -> Response:
-        """Return everything that a browser needs."""
+        """Return the self-contained HTML page."""
         spec, run = self.spec, self._recording
         about = {
             "version": __version__,
@@ -76,7 +76,7 @@ class SpecificationPage:
 
     async def walk(self, request: Request) -> Response:
         """Return the states of a run, and the steps that are possible at one of them."""
-        return await handle_json(request, WalkRequest, self.told)
+        return await handle_json(request, WalkRequest, self.describe_run)
 
     def _spec(self, constants: Mapping[str, str]) -> Spec:
         if not constants:
@@ -89,8 +89,8 @@ class SpecificationPage:
         self._specs.move_to_end(key)
         return self._specs[key]
 
-    def told(self, where: WalkRequest) -> dict[str, Any]:
-        """Return what the page shows of a run."""
+    def describe_run(self, where: WalkRequest) -> dict[str, Any]:
+        """Return the states of the requested run, their violations, and the enabled steps."""
         with self._lock:
             spec = self._spec(where.constants)
             run = step_navigation.follow(spec, where.steps)
@@ -151,7 +151,7 @@ class SpecificationPage:
 
 
 def _picture(spec: Spec, draw: Callable[[Any], Any], state: Any, level: int) -> str:
-    """Return what the specification draws of a state, as SVG, or why it cannot."""
+    """Return the specification's drawing of `state` as SVG, or an error message."""
     with spec.running as now:
         now.level = level
         try:
@@ -163,7 +163,7 @@ def _picture(spec: Spec, draw: Callable[[Any], Any], state: Any, level: int) -> 
 
 
 def _check_invariant(spec: Spec, test: Callable[[Any], Any], state: Any) -> bool | str:
-    """Return whether an invariant is true in `state`, or why it has no value."""
+    """Return whether an invariant holds in `state`, or the message of an evaluation error."""
     try:
         return bool(spec.run(test, state))
     except SpecError as error:
@@ -171,9 +171,10 @@ def _check_invariant(spec: Spec, test: Callable[[Any], Any], state: Any) -> bool
 
 
 def _evaluator(spec: Spec, text: str) -> Callable[[Any], str]:
-    """Return what says the value of an expression in a state.
+    """Return a function that evaluates the expression `text` in a state and formats the result.
 
-    Links carry expressions, so one that acts, for example by writing a file, is refused.
+    Expressions can arrive in a shared link, so one with side effects, such as writing a file, is
+    refused.
     """
     try:
         if spec.compiler.traits(spec.named(text).node, spec.scope) & IMPURE:
@@ -193,7 +194,7 @@ def _evaluator(spec: Spec, text: str) -> Callable[[Any], str]:
 
 
 def _value(value: Any) -> str | list[tuple[str, str]]:
-    """Return a value as text; a function part by part."""
+    """Format a value as text, or a small function or sequence as (key, value) pairs of texts."""
     if isinstance(value, Function) and len(value) <= MAX_PARTS:
         record = all(isinstance(key, str) for key in value)
         return [(key if record else show(key), show(item)) for key, item in value.items()]

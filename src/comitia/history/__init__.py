@@ -4,8 +4,8 @@
     verdict = check(read(text), Register())
     assert verdict, str(verdict)
 
-The engines judge `Operation`s; `Recorder` records them around any client, and `read` parses
-them from text.
+The checkers take `Operation`s.  `Recorder` records them from the calls of any client, and `read`
+parses them from text.
 """
 
 from comitia.history.checker import check

@@ -68,15 +68,15 @@ from comitia.history.verdict import (
 )
 
 EngineResult = tuple[str, Answer]
-"""(engine, answer)."""
+"""The name of the engine that decided, and its answer."""
 
 
 def check(operations: Iterable[Operation], model: Model, *, expired: Expired = never) -> Verdict:
     """Return whether `operations` are linearizable with respect to `model`.
 
-    A search calls `expired` regularly, and answers `unknown` (`ok` is None) once that returns True:
+    The search calls `expired` regularly; once that returns True, the verdict's `ok` is None:
     `end = time.monotonic() + 10; check(..., expired=lambda: time.monotonic() > end)`.  Raises
-    HistoryError for questions and answers that the model does not have.
+    HistoryError for a function or an output that the model does not support.
     """
     history = normalize_history(operations, model)
     parts = model.parts(history)
@@ -89,7 +89,7 @@ def check(operations: Iterable[Operation], model: Model, *, expired: Expired = n
 
 
 def check_part(key: Any, operations: Sequence[Operation], model: Model, expired: Expired) -> Part:
-    """Judge the operations of one independent object."""
+    """Check the operations of one independent object, with the fastest engine that applies."""
     count = len(operations)
     if isinstance(model, SetFull | Bank):
         tally = elements if isinstance(model, SetFull) else partial(balances, model)
@@ -198,8 +198,9 @@ def _impossible_sum(sums: CounterSearch, place: int, key: Any) -> Contradiction:
 def _set(
     operations: Sequence[Operation], model: Model, key: Any, expired: Expired
 ) -> EngineResult | None:
-    """Judge a set member by member, since they are independent unless a client reads
-    the whole set.
+    """Check a set as grow-only, or else member by member; None if neither is possible.
+
+    Members are independent of each other unless a client reads the whole set.
     """
     answer = check_grow_only_set(operations, key)
     if answer is not None:
@@ -217,7 +218,7 @@ def _set(
 
 
 def merged(orders: Iterable[Order]) -> Order:
-    """Return one linearization of independent objects, given one of each.
+    """Merge the linearizations of independent objects into one.
 
     Every operation takes effect as early as its own call and the operations before it allow.
     """

@@ -1,10 +1,10 @@
-"""Distinguishes clients' answers from mere repetitions of the question.
+"""Normalizes the outputs in a history, and tells real outputs from echoes of the argument.
 
-Jepsen writes every `ok` with the argument of its call, unless the answer says more: `add 5` is
-completed by `add 5`.  That is an echo, which shows only that the operation took place.  But a
-client that records its server's answers writes the same line for a counter that has reached 5.  So
-all answers of a function together show whether it echoes: it does if each one repeats its argument,
-and if either the file has Jepsen's format or one of them cannot be an answer.
+Jepsen writes every `ok` with the argument of its call, unless there is a result: `add 5` is
+completed by `add 5`.  That is an *echo*, which shows only that the operation took place.  But a
+client that records its server's replies writes the same line for a counter that has reached 5.  So
+the decision is made per function, from all its outputs: they are echoes if each one repeats its
+argument, and if either the file has Jepsen's format or one of them is not a valid output.
 """
 
 from __future__ import annotations
@@ -37,9 +37,7 @@ from comitia.history.strict_equality import has_confusable_types, to_strict
 from comitia.kernel.message import replace
 
 OutputParser = Callable[[Any], Any]
-"""Converts an answer that a client recorded into the form that the model compares; raises
-ValueError for an impossible answer.
-"""
+"""Converts a recorded output to the form that the model compares; raises ValueError if invalid."""
 
 
 def _boolean(output: Any) -> Any:
@@ -69,7 +67,7 @@ def _token(output: Any) -> Any:
 
 
 def _outcome(output: Any) -> Any:
-    """Convert a refusal, which scripts answer as text, too."""
+    """Convert the output of a cas; scripts may report a failure as the text "0" or "false"."""
     return False if output in ("0", b"0", "false", "False") else output
 
 
@@ -103,29 +101,29 @@ _OUTPUT_PARSERS: dict[type[Model], Mapping[str, OutputParser | None]] = {
     Counter: _each(READS | {"add", "incr", "inc", "decr", "dec"}, _number),
     Lock: {"acquire": _token, "release": _boolean},
 }
-"""The possible answers of each function of each model; None: anything, and the model decides."""
+"""For each model, its functions and their output parsers; None leaves the output as it is."""
 
 _SHOWN = READS | REMOVES - {"remove"}
-"""Functions whose answers contain values that were put in."""
+"""The functions whose outputs contain values that were written or inserted."""
 
 _SHOW = _SHOWN | {"contains", "drain", "txn"}
-"""Functions whose answer may equal the argument and still be an observation."""
+"""The functions whose output is a real result even if it equals the argument."""
 
 _PUT_IN = WRITES | INSERTS | {"append"}
-"""Functions that put in nothing if they have no argument."""
+"""The functions that write or insert their argument."""
 
 _KEEPS = (Register, Store, AppendLog, Set, SetFull, Queue, UnorderedQueue, Stack)
-"""Models that return any value exactly as it was put in."""
+"""The models that return values exactly as they were written or inserted."""
 
 
 def normalize_history(
     operations: Iterable[Operation], model: Model, *, whole: bool = True
 ) -> tuple[Operation, ...]:
-    """Return the operations as `model` compares them.
+    """Return the operations with their outputs in the form that `model` compares.
 
-    Raises HistoryError for a function that the model lacks, wherever it occurs, and for an answer
-    that the function cannot give.  A user's own model gets all answers as recorded.  If the
-    operations are not the `whole` history, the rest may contain other kinds of values.
+    Raises HistoryError for a function that the model lacks, and for an output that its function
+    cannot have.  A user-defined model gets all outputs as recorded.  If `whole` is false, the
+    operations are only part of a history, so their values always get strict equality.
     """
     history = tuple(operations)
     table = _OUTPUT_PARSERS.get(type(model))
@@ -146,7 +144,7 @@ def normalize_history(
 def _parse_outputs(
     history: tuple[Operation, ...], telling: Mapping[str, OutputParser]
 ) -> tuple[Operation, ...]:
-    """Return the operations with their answers converted for the model."""
+    """Return the operations with echoes removed, drains expanded and outputs parsed."""
     for f in echoing_functions(history) & telling.keys():
         if any(_is_invalid(telling[f], o.output) for o in history if o.f == f and _has_output(o)):
             history = without_echoes(history, {f})
@@ -156,7 +154,7 @@ def _parse_outputs(
 
 
 def _values(operations: Iterable[Operation]) -> Iterator[Any]:
-    """Yield all values that were put in or observed."""
+    """Yield every argument, and every output that contains stored values."""
     for o in operations:
         yield o.value
         if o.f in _SHOWN:
@@ -164,13 +162,13 @@ def _values(operations: Iterable[Operation]) -> Iterator[Any]:
 
 
 def _exact(o: Operation) -> Operation:
-    """Return an operation whose booleans equal no number, and whose maps equal no list."""
+    """Return the operation with strict values: True differs from 1, and a map from a list."""
     output = to_strict(o.output) if o.f in _SHOWN else o.output
     return replace(o, value=to_strict(o.value), output=output)
 
 
 def echoing_functions(operations: Sequence[Operation]) -> set[str]:
-    """Return the functions whose answers all repeat the argument."""
+    """Return the functions whose output equals the argument in every operation."""
     repeat: dict[str, bool] = {}
     for o in operations:
         if o.value is not None and o.f not in _SHOW and _has_output(o):
@@ -181,7 +179,7 @@ def echoing_functions(operations: Sequence[Operation]) -> set[str]:
 def without_echoes(
     operations: Iterable[Operation], functions: Collection[str]
 ) -> tuple[Operation, ...]:
-    """Return the operations without the answers of these functions, which are echoes."""
+    """Return the operations with the echoed outputs of `functions` replaced by None."""
     return tuple(
         [
             replace(o, output=None) if o.f in functions and o.output == o.value else o
@@ -191,10 +189,10 @@ def without_echoes(
 
 
 def resolve_jepsen_echoes(operations: Iterable[Operation]) -> list[Operation]:
-    """Return the operations of a history in which every `ok` repeats the completed call.
+    """Interpret a history in Jepsen's convention, where every `ok` repeats its call.
 
-    An `ok` that only repeats the call is not an answer.  If the call does not name the value that
-    was put in, the `ok` does: the client may have chosen it at random.
+    An `ok` that only repeats the argument has no output.  If a write's call has no value, its `ok`
+    supplies it: the client may have chosen the value at random.
     """
     named = [
         replace(o, value=o.output) if o.f in _PUT_IN and o.value is None and _has_output(o) else o
@@ -204,10 +202,10 @@ def resolve_jepsen_echoes(operations: Iterable[Operation]) -> list[Operation]:
 
 
 def ambiguous_function(operations: Sequence[Operation], model: Model) -> str | None:
-    """Return a function whose answers may be real ones or echoes, if there is one.
+    """Return a function whose outputs could be either real results or echoes, if there is one.
 
-    Two sums, tokens or booleans that each equal an argument by chance are as rare as a server that
-    loses data, which a checker must detect.
+    Two sums, tokens or booleans that each equal their argument are unlikely to be chance.  But a
+    server that loses data can produce them, so the checker must not assume that they are echoes.
     """
     table = _OUTPUT_PARSERS.get(type(model), {})
     for f in sorted(echoing_functions(operations)):
@@ -223,9 +221,10 @@ def ambiguous_function(operations: Sequence[Operation], model: Model) -> str | N
 def resolve_echoes(
     operations: list[Operation], model: Model, echoes: bool, told: bool | None
 ) -> list[Operation]:
-    """Return the operations without echoes; raise HistoryError if echoes look like answers.
+    """Return the operations without echoes; raise HistoryError if the history is ambiguous.
 
-    `echoes`: the file has Jepsen's format.  `told`: the user's word on it, which decides.
+    `echoes` says that the file has Jepsen's format.  `told` is the user's `--echo` or `--no-echo`,
+    which takes precedence.
     """
     if echoes if told is None else told:
         return resolve_jepsen_echoes(operations)
@@ -238,9 +237,9 @@ def resolve_echoes(
 
 
 def kind_of(operation: Operation, model: Model) -> tuple[object, ...]:
-    """Return all that this module concludes from one operation about the others.
+    """Return the features of an operation that influence how the others are normalized.
 
-    With two operations of each kind, a part of a history is understood like the whole.
+    A part of a history that keeps two operations of each kind is normalized like the whole.
     """
     f, value, output = operation.f, operation.value, operation.output
     if not _has_output(operation):
@@ -259,7 +258,7 @@ def _same(one: Any, two: Any) -> bool:
 
 
 def _is_invalid(heard: OutputParser, output: Any) -> bool:
-    """Is `output` an answer that the function cannot give?"""
+    """Does the parser reject `output`?"""
     try:
         heard(output)
     except ValueError:
@@ -291,7 +290,7 @@ def _unsupported_message(model: Model, functions: set[str], lacks: set[str]) -> 
 
 
 def _expand_drains(operations: Sequence[Operation]) -> tuple[Operation, ...]:
-    """Return each drain as its individual removals, one after the other, the last one in vain."""
+    """Replace each drain with one dequeue per item, and a last one that finds nothing."""
     drains = [o for o in operations if o.f == "drain"]
     for drain in drains:
         if drain.end is None:

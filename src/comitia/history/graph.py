@@ -13,7 +13,7 @@ Edge = tuple[int, int, Any]
 
 
 class Graph:
-    """A graph whose nodes are numbers; between two nodes the first reason is kept."""
+    """A directed graph on integers.  Each edge keeps the reason with which it was first added."""
 
     def __init__(self) -> None:
         self.edges: dict[int, dict[int, Any]] = {}
@@ -24,7 +24,7 @@ class Graph:
             self.edges.setdefault(source, {}).setdefault(target, why)
 
     def components(self, keep: Callable[[Any], bool]) -> list[list[int]]:
-        """Return the strong components of more than one node, by kept edges."""
+        """Return the strongly connected components of several nodes, using edges `keep` accepts."""
 
         def after(node: int) -> list[int]:
             return [to for to, why in self.edges.get(node, {}).items() if keep(why)]
@@ -34,7 +34,7 @@ class Graph:
     def path(
         self, source: int, target: int, inside: Iterable[int], keep: Callable[[Any], bool]
     ) -> list[Edge] | None:
-        """Return a shortest path along kept edges within some nodes, or None."""
+        """Return a shortest path within the nodes `inside`, using edges `keep` accepts; or None."""
         allowed = set(inside)
         came: dict[int, Edge] = {}
         todo = deque([source])
@@ -48,14 +48,14 @@ class Graph:
                     todo.append(to)
         return None
 
-    def circle(self, component: list[int], keep: Callable[[Any], bool]) -> list[Edge]:
+    def cycle(self, component: list[int], keep: Callable[[Any], bool]) -> list[Edge]:
         """Return a short cycle through a strong component."""
         best: list[Edge] | None = None
         for node in component[:50]:
             found = self.path(node, node, component, keep)
             if found is not None and (best is None or len(found) < len(best)):
                 best = found
-        assert best is not None, "a strong component has a circle"
+        assert best is not None, "a strong component has a cycle"
         return best
 
 

@@ -54,7 +54,7 @@ for (const op of document.querySelectorAll(".op")) {
 
 
 def page(verdict: Verdict, title: str = "") -> str:
-    """Return the page."""
+    """Return an HTML page that draws the contradiction in `verdict`, or else a linearization."""
     head = escape(title or f"history of a {verdict.model}")
     return (
         f'<!doctype html>\n<html lang="en"><head><meta charset="utf-8"><title>{head}</title>'
@@ -158,7 +158,7 @@ def _drawing(
 def _layout(
     operations: Sequence[Operation],
 ) -> tuple[dict[Operation, int], dict[Operation, int], int]:
-    """Return the beginning and end of each bar: in order, and wide enough for its text."""
+    """Return the left and right x of each bar, wide enough for its text, and the total width."""
     moments: list[tuple[int, int, int]] = []
     for n, o in enumerate(operations):
         moments.append((o.call, 0, n))

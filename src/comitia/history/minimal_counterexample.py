@@ -1,9 +1,10 @@
-"""Finds the smallest contradiction: operations that cannot all be correct, whatever the others did.
+"""Shrinks a history that is not linearizable to a minimal set of contradicting operations.
 
 To *relax* an operation is to forget that it returned: it may have taken effect at any time after
 its call, or never, with any output; one that only observes is left out.  Relaxing makes a history
 easier to explain, never harder.  So there are minimal sets of operations that no order explains
 though all others are relaxed, and Junker's QuickXplain (2004) finds one with few checks.
+Operations that are not relaxed are called *hard*.
 """
 
 from __future__ import annotations
@@ -26,21 +27,19 @@ T = TypeVar("T")
 _FIRST_WINDOW = 8
 _FIRST_EVENTS = 64
 _MAX_STEPS = 20_000
-"""A check that examines more configurations than this proves nothing."""
+"""A check of a subset is abandoned as inconclusive after this many configurations."""
 _MAX_DESCRIBED = 20
 """With more operations than this, an explanation does not list which returned before which."""
 _POLLS_PER_CHECK = 40
-"""The number of looks at the clock that one check may take; after that the operation stays."""
+"""One check may poll the timeout this often; then it is abandoned and its operations are kept."""
 _TOTAL_POLLS = 200
-"""The number of looks at the clock that all checks may take together, which keeps
-them to seconds.
-"""
+"""All checks together may poll the timeout this often, which limits them to seconds."""
 
 
 def minimal(items: Sequence[T], broken: Callable[[Sequence[T]], bool]) -> list[T]:
-    """Return a minimal part of `items` that is still broken, if all of them together are.
+    """Return a minimal subset of `items` for which `broken` is true, by QuickXplain.
 
-    Every set that contains a broken one must be broken.
+    `broken` must be true for all of `items`, and for every superset of a broken subset.
     """
 
     def explain(background: list[T], fresh: bool, rest: Sequence[T]) -> list[T]:
@@ -58,7 +57,7 @@ def minimal(items: Sequence[T], broken: Callable[[Sequence[T]], bool]) -> list[T
 
 
 def minimal_near_end(items: Sequence[T], broken: Callable[[Sequence[T]], bool]) -> list[T]:
-    """Do as `minimal`, but try the last few items first, then four times as many, and so on."""
+    """Like `minimal`, but search growing suffixes of `items` first."""
     width = _FIRST_WINDOW
     while width < len(items) and not broken(items[-width:]):
         width *= 4
@@ -70,9 +69,9 @@ def minimal_near_end(items: Sequence[T], broken: Callable[[Sequence[T]], bool]) 
 def of_register(
     moves: RegisterHistory, stuck: DeadEnd, key: Any, expired: Expired = never
 ) -> Contradiction:
-    """Return the contradiction near the moment where a sweep got stuck.
+    """Return a minimal contradiction near the point where a register's sweep failed.
 
-    Once time runs out no set counts as broken, so this returns the smallest one found until then.
+    If time runs out, return the smallest one found until then.
     """
     operations = moves.operations
     window = Window(moves, stuck, _FIRST_EVENTS, expired)
@@ -114,7 +113,7 @@ def contradicts(
 
 
 class Window:
-    """The operations near a moment, without assumptions about earlier or later ones.
+    """The operations of a register near a point in time, checked apart from the rest.
 
     A change called before the window may or may not have happened, unless it is a blind write that
     returns within.  The same is true of operations that return after the window, and the window may
@@ -124,7 +123,7 @@ class Window:
     def __init__(
         self, moves: RegisterHistory, stuck: DeadEnd, events: int, expired: Expired = never
     ) -> None:
-        """`events`: how many calls and returns before the moment `stuck` the window begins."""
+        """The window begins `events` calls and returns before the dead end `stuck`."""
         self.events, self._expired = events, expired
         self._moves = moves
         calls, ends = ranks(moves.operations)
@@ -132,11 +131,11 @@ class Window:
         moment, horizon = stuck
         self._begin = moment - events
         self.whole = self._begin <= 0
-        """Does the window begin with the history?"""
+        """Whether the window reaches back to the beginning of the history."""
         self.items: list[int] = []
-        """Operations that return within the window, the nearest to the moment last."""
+        """The operations that return within the window, those nearest to the dead end last."""
         self._soft: list[int] = []
-        """Other changes, which may have happened."""
+        """The other writes and compare-and-sets, which are always relaxed."""
         for i, (call, end) in enumerate(zip(calls, ends, strict=True)):
             if call > horizon or end < self._begin:
                 continue
@@ -148,7 +147,7 @@ class Window:
         self.items.sort(key=lambda i: (-abs(ends[i] - moment), ends[i]))
 
     def broken(self, hard: Sequence[int]) -> bool:
-        """Is it certain that these items have no order, even if the others are relaxed?"""
+        """Is it certain that `hard` has no linearization, even with all others relaxed?"""
         if self._expired():
             return False
         chosen = set(hard)
@@ -166,7 +165,7 @@ class Window:
 
 
 def _broken(moves: RegisterHistory, expired: Expired, hard: Sequence[int]) -> bool:
-    """Is it certain that `hard` has no order, even if the others are relaxed?"""
+    """Like `Window.broken`, but for the whole history."""
     if expired():
         return False
     less = moves.only(hard)
@@ -222,7 +221,7 @@ def relaxed(operation: Operation) -> Operation:
 
 
 LinearizabilityTest = Callable[[Sequence[Operation], Expired], bool]
-"""Can these operations be explained?"""
+"""Returns whether the operations are linearizable; may raise SearchTimeout."""
 
 
 def of_search(
@@ -232,7 +231,7 @@ def of_search(
     expired: Expired,
     possible: LinearizabilityTest | None = None,
 ) -> Contradiction:
-    """Return a contradiction among operations that the general search cannot explain.
+    """Return a minimal contradiction in a history of any model that is not linearizable.
 
     Operations that are too expensive to check again stay, so the set may not be minimal.
     """
@@ -242,21 +241,21 @@ def of_search(
         return Search(history, model, expired).explain(initial) is not None
 
     explained = possible or by_search
-    tired = bounded(expired, _TOTAL_POLLS)
+    exhausted = bounded(expired, _TOTAL_POLLS)
 
     def broken(hard: Sequence[Operation]) -> bool:
-        if tired():
+        if exhausted():
             return False
         kept = set(hard)
         history = [o if o in kept else relaxed(o) for o in operations]
         try:
-            return not explained(history, bounded(tired))
+            return not explained(history, bounded(exhausted))
         except SearchTimeout:
             return False
 
     returned = sorted((o for o in operations if o.end is not None), key=lambda o: o.end or 0)
     low, high = 0, len(returned)
-    while low < high:  # find the shortest beginning that is broken
+    while low < high:  # find the shortest prefix that is broken
         middle = (low + high) // 2
         low, high = (low, middle) if broken(returned[:middle]) else (middle + 1, high)
     chosen = minimal_near_end(returned[:low], broken)
@@ -265,7 +264,7 @@ def of_search(
 
 
 def bounded(expired: Expired, most: int = _POLLS_PER_CHECK) -> Expired:
-    """Return a function that also returns True after `most` calls."""
+    """Return a timeout check that is true when `expired` is, and after `most` calls."""
     looks = 0
 
     def stop() -> bool:

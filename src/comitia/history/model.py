@@ -1,4 +1,4 @@
-"""The base of models: a model is a sequential object that determines the correct answers."""
+"""Base classes of models: sequential specifications that say which outputs are correct."""
 
 from __future__ import annotations
 
@@ -20,8 +20,8 @@ IMPOSSIBLE: Final = _Impossible.IMPOSSIBLE
 class Model:
     """A sequential object.  Subclass it and define `step`, or derive from `Machine`.
 
-    Operations on different keys are judged apart (linearizability composes: Herlihy and Wing,
-    1990, section 3.2); a model of an object that keys share sets `partitioned = False`.
+    Operations on different keys are checked separately (linearizability composes: Herlihy and
+    Wing, 1990, section 3.2); a model whose keys share state sets `partitioned = False`.
     """
 
     name: ClassVar[str] = "user-defined"
@@ -51,7 +51,7 @@ class Model:
         return operation.f, operation.value
 
     def part(self, operation: Operation) -> Any:
-        """Return the independent object that `operation` belongs to."""
+        """Return the key of the independent object that `operation` belongs to."""
         return operation.key if self.partitioned else None
 
     def parts(self, operations: Iterable[Operation]) -> dict[Any, list[Operation]]:
@@ -63,8 +63,8 @@ class Model:
 
 
 class Nondeterministic(Model):
-    """An object with several possible next states: define `starts` and `steps`, not
-    `initial` and `step`.
+    """An object with several possible next states: define `starts` and `steps`, not `initial` and
+    `step`.
 
     For the engines its state is the set of all states that it may be in.
     """
@@ -86,10 +86,10 @@ class Nondeterministic(Model):
 
 
 class Machine(Model):
-    """A deterministic object defined by its answers: `apply` replaces `step`."""
+    """A model of a deterministic object: define `apply`, which computes outputs, not `step`."""
 
     def apply(self, state: Any, input: tuple[str, Any]) -> tuple[Any, Any]:
-        """Return (state after, answer)."""
+        """Return the state after `input` (function, argument), and the correct output."""
         raise NotImplementedError
 
     def step(self, state: Any, input: tuple[str, Any], output: Any) -> Any:

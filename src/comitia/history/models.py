@@ -1,4 +1,4 @@
-"""The objects that clients commonly use, by name in `MODELS`.
+"""The built-in models (register, queue, set, lock and others), listed by name in `MODELS`.
 
 Functions have the names that histories use: `read` and `get` are one function, so are `write`,
 `put` and `set`, `enqueue` and `enq`, and so on.  An output of None is always correct, even for a
@@ -25,10 +25,9 @@ def _unsupported(model: Model, f: str) -> HistoryError:
 
 
 class Register(Model):
-    """One value: read, write, and cas (compare-and-set) of (expected, new).
+    """A single value with `read`, `write`, and `cas` (compare-and-set) of (expected, new).
 
-    A cas with the output False, or 0 as scripts answer, found another value; any other output
-    means success.
+    A cas whose output is False or 0 has failed; any other output means success.
     """
 
     name = "register"
@@ -60,7 +59,7 @@ class Register(Model):
 
 
 class Store(Register):
-    """Keys with values: one register per key, with append and delete.
+    """A key-value store: one register per key, which also has `append` and `delete`.
 
     A missing value reads as `""`.
 
@@ -84,7 +83,7 @@ class Store(Register):
 
 
 class AppendLog(Model):
-    """A list that only grows: append of an item, read of the whole list."""
+    """An append-only list: `append` adds an item, and `read` returns the whole list."""
 
     name = "log"
     observers = READS
@@ -102,8 +101,7 @@ class AppendLog(Model):
 
 
 class Set(Model):
-    """add, remove and contains of a member, which answer whether it was present; read
-    of all members.
+    """A set with `add`, `remove` and `contains` of one member, and `read` of all members.
 
     `add` answers True when the member is new, `remove` when it was present.  A read shows each
     member once.
@@ -164,7 +162,7 @@ class _Container(Model):
 
 
 class Queue(_Container):
-    """First in, first out: enqueue, dequeue."""
+    """A FIFO queue, with `enqueue` and `dequeue`."""
 
     name = "queue"
 
@@ -173,7 +171,7 @@ class Queue(_Container):
 
 
 class UnorderedQueue(Nondeterministic):
-    """enqueue, and dequeue of any item inside; `drain` takes all remaining items."""
+    """A queue whose `dequeue` may return any item; `drain` removes all remaining items."""
 
     name = "unordered-queue"
 
@@ -202,7 +200,7 @@ def _without(held: dict[Any, int], item: Any) -> frozenset[tuple[Any, int]]:
 
 
 class Stack(_Container):
-    """Last in, first out: push, pop."""
+    """A LIFO stack, with `push` and `pop`."""
 
     name = "stack"
 
@@ -211,7 +209,7 @@ class Stack(_Container):
 
 
 class PriorityQueue(_Container):
-    """The smallest leaves first: insert, pop."""
+    """A queue with `insert` and `pop`, which removes the smallest item."""
 
     name = "priority-queue"
 
@@ -220,7 +218,7 @@ class PriorityQueue(_Container):
 
 
 class Counter(Model):
-    """A number: add of an amount (by default one), which may answer with the new sum; read.
+    """A counter with `read`, and `add` of an amount (default 1), which may return the new sum.
 
     A missing counter reads as nothing, and counts as 0.
     """
@@ -300,9 +298,10 @@ class SetFull(Set):
 
 
 class Bank(Model):
-    """Accounts between which money moves: reads of all of them show one total, none below zero.
+    """Accounts with transfers: every read must show the same total, and no negative balance.
 
-    `total` is the sum of all accounts; by default the sum that most reads show.
+    `total` is the sum of all accounts; by default the sum that most reads show.  `negative` allows
+    balances below zero.
     """
 
     name = "bank"

@@ -1,7 +1,7 @@
-"""Checks a history while it grows.
+"""Checks linearizability incrementally, while the history is being recorded.
 
 An object is quiescent when no client waits for an answer about it.  At each such moment the
-checker judges the operations since the last one, from every state that the object could be in, and
+checker checks the operations since the last one, from every state that the object could be in, and
 forgets them.  It keeps only the states that are possible now, and the operations of unknown
 outcome, which may still take effect.  So memory is bounded by the longest busy stretch, and not by
 the length of the history.
@@ -34,13 +34,11 @@ from comitia.history.verdict import (
 )
 
 State = tuple[Any, frozenset[Operation]]
-"""(state, operations of unknown outcome that took effect on the way)."""
+"""A possible state of an object, and the operations of unknown outcome applied to reach it."""
 
 
 class _ObjectState:
-    """One independent object: its possible states, and its operations since it was
-    last quiescent.
-    """
+    """One object's possible states, and its operations since it was last quiescent."""
 
     def __init__(self, initial: Any) -> None:
         self.states: set[State] = {(initial, frozenset())}
@@ -114,7 +112,7 @@ class Online:
         found = self._object(invoke)
         found.waiting -= 1
         found.count += len(new)
-        if not found.ok:  # decided, or given up: keep nothing more of it
+        if not found.ok:  # violated or timed out: ignore this object from now on
             return None
         for operation in new:
             (found.lost if operation.end is None else found.busy).append(operation)
@@ -128,7 +126,7 @@ class Online:
             return None
         if states:
             found.states = states
-            # Operations that took effect in every possible past are finished.
+            # Forget the operations of unknown outcome that took effect in every possible state.
             done = frozenset.intersection(*(used for _, used in states))
             if done:
                 found.lost = [o for o in found.lost if o not in done]

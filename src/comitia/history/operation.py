@@ -1,6 +1,6 @@
-"""The calls and answers of clients: events, and the operations that pairs of events form.
+"""Events and operations: an operation is a client's call paired with its return.
 
-An operation whose outcome is unknown (the client crashed or gave up) has no end: it may take
+An operation whose outcome is unknown (the client crashed or timed out) has no end: it may take
 effect at any moment after its call, or never.  An operation that failed did not happen and is left
 out.
 """
@@ -21,7 +21,7 @@ class HistoryError(Error, ValueError):
 
 
 class EventError(HistoryError):
-    """One event cannot follow those before it."""
+    """The event at index `position` is invalid, such as a return without a call."""
 
     def __init__(self, position: int, why: str) -> None:
         super().__init__(f"event {position}: {why}")
@@ -38,11 +38,11 @@ class _Unknown(Enum):
 
 
 UNKNOWN: Final = _Unknown.UNKNOWN
-"""The output of an operation whose client never learnt it: every answer is correct."""
+"""The output of an operation that never returned; models accept it as any output."""
 
 
 class Event(Record):
-    """A client called (`invoke`) or learnt (`ok`, `fail`, `info`) something."""
+    """One line of a history: a client's call (`invoke`) or its outcome (`ok`, `fail`, `info`)."""
 
     type: str
     """invoke; ok: it happened; fail: it did not happen; info: the outcome is unknown."""
@@ -52,9 +52,9 @@ class Event(Record):
     value: Any = None
     """Argument of the function in an invoke, result in an ok."""
     key: Any = None
-    """The independent object that is concerned; None if there is only one."""
+    """The key of the object that is accessed; None if there is only one object."""
     time_ns: int | None = None
-    """The time, for people.  Only the order of events in the history counts."""
+    """A timestamp for display.  The checkers use only the order of the events."""
 
 
 class Operation(Record):
@@ -73,7 +73,7 @@ class Operation(Record):
     """None if the operation never returned.  Then `output` is UNKNOWN."""
     key: Any = None
     call_ns: int | None = None
-    """Wall or virtual time, for people only."""
+    """The wall-clock or virtual time of the call, for display only."""
     end_ns: int | None = None
 
     @property
@@ -90,7 +90,7 @@ class Operation(Record):
 
 
 _OTHERWISE = re.compile(r"|[-+]?[\d.]+|None|null|nil|true|false|\?|nothing", re.IGNORECASE)
-"""Text that without quotes would look like another value."""
+"""Strings that are shown in quotes, because they would look like a number, boolean or None."""
 
 
 def in_words(value: Any, width: int = 60) -> str:

@@ -6,8 +6,8 @@
 
 If an exception leaves the block, the outcome of the operation is unknown, unless the exception is
 one of `refusals`, which guarantee that nothing happened.  Threads and asyncio tasks may share a
-recorder.  Appending to a list is atomic, and the recorder notes a call before the client begins and
-a return after it has answered, so the order of the events is correct.
+recorder.  Appending to a list is atomic, and the recorder notes a call before it is sent and
+a return after the reply has arrived, so the order of the events is correct.
 """
 
 from __future__ import annotations
@@ -29,13 +29,13 @@ R = TypeVar("R")
 
 @dataclass
 class OpenOperation:
-    """An operation under way; set `output` to the client's answer."""
+    """An operation in flight; set `output` to the reply that the client received."""
 
     output: Any = None
 
 
 class Appendable(Protocol):
-    """A file open for bytes, unbuffered."""
+    """An unbuffered binary file that is open for appending."""
 
     def write(self, data: bytes, /) -> object:
         """Append `data` in one step."""
@@ -56,7 +56,7 @@ def appending(file: Appendable) -> Callable[[Event], None]:
 
 
 class Recorder:
-    """Collects events."""
+    """Records the calls and returns of clients as the events of a history."""
 
     def __init__(
         self,
@@ -64,8 +64,7 @@ class Recorder:
         refusals: tuple[type[BaseException], ...] | Callable[[BaseException], bool] = (),
         sink: Callable[[Event], None] | None = None,
     ) -> None:
-        """`clock_ns` supplies times for people (time.monotonic_ns); `sink` receives each
-        event at once.
+        """`clock_ns` supplies timestamps for display; `sink` is called with each event.
 
         `refusals` are the exceptions that guarantee that nothing happened: their types, or a
         function that recognises them.  With a sink the recorder does not keep the events.
@@ -75,7 +74,7 @@ class Recorder:
         self._clock_ns = clock_ns
         self._refusals = refusals
         self._busy: dict[Any, object] = {}
-        """The process of each open call, with that call."""
+        """The processes that have a decorated call in flight, each with a token for that call."""
 
     def note(self, type: str, process: Any, f: str, value: Any = None, key: Any = None) -> None:
         """Record one event now, for clients that call and return in different places."""
@@ -86,7 +85,7 @@ class Recorder:
     def operation(
         self, process: Any, f: str, value: Any = None, key: Any = None
     ) -> Iterator[OpenOperation]:
-        """Record one operation around the block."""
+        """Record a call when the block begins, and its outcome when the block ends."""
         operation = OpenOperation()
         self.note("invoke", process, f, value, key)
         try:
@@ -108,7 +107,7 @@ class Recorder:
         key: Callable[..., Any] | None = None,
         value: Callable[..., Any] | None = None,
     ) -> Callable[[Callable[P, R]], Callable[P, R]]:
-        """Decorate a function of (key, argument...): each call is an operation.
+        """Return a decorator that records each call of a client's function as operation `f`.
 
         `process` returns the caller: threading.get_ident, or the name of an asyncio task.  `key`
         and `value` extract these from the arguments; by default the key is the first argument and
@@ -151,9 +150,7 @@ class Recorder:
 
     @contextmanager
     def _called(self, process: Any, f: str, key: Any, value: Any) -> Iterator[OpenOperation]:
-        """Record one operation; a caller that awaits several at once counts as
-        several processes.
-        """
+        """Record one operation; concurrent calls of one caller get different process names."""
         names = itertools.chain((process,), (f"{process}#{n}" for n in itertools.count(2)))
         call = object()
         name = next(name for name in names if self._busy.setdefault(name, call) is call)

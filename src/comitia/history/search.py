@@ -1,4 +1,4 @@
-"""The general search, for any model: Wing and Gong's, with Lowe's memory of configurations.
+"""The linearizability search for any model: Wing and Gong's algorithm with Lowe's memoization.
 
 Wing and Gong, "Testing and verifying concurrent objects" (1993); Lowe, "Testing for
 linearizability" (2017).  A configuration consists of the operations linearized so far and the
@@ -7,7 +7,7 @@ a bit mask of the linearized ones after it, an exact Python integer.  The window
 operations overlap, so a configuration stays small however long the history, and at a quiescent
 moment it is a state alone: nothing before such a moment is searched twice from the same state.
 
-Three things cut the search, each exact:
+Three rules prune the search without losing a linearization:
 
 1. An operation that never changes the state is linearized as soon as it fits: any explanation that
    has it later remains valid with it here.
@@ -28,21 +28,21 @@ from comitia.history.timeline import NEVER, ranks
 from comitia.history.verdict import Expired, SearchTimeout, never
 
 _TIMEOUT_CHECK_INTERVAL = 2048
-"""The number of configurations examined between two looks at the clock."""
+"""The number of configurations examined between two checks of the timeout."""
 
 Configuration = tuple[int, int, int, int]
-"""(first operation not linearized, mask of linearized ones after it, mask of pending
-ones used, state).
+"""(first operation not linearized, mask of linearized ones after it, mask of pending ones used,
+state).
 """
 
 
 class Search:
-    """A search for explanations of the operations of one object."""
+    """A depth-first search for a linearization of the operations of one object."""
 
     def __init__(
         self, operations: Sequence[Operation], model: Model, expired: Expired = never
     ) -> None:
-        """Give up once `expired` returns True."""
+        """The search raises SearchTimeout once `expired` returns True."""
         calls, ends = ranks(operations)
         order = sorted(range(len(operations)), key=calls.__getitem__)
         returned = [i for i in order if ends[i] != NEVER]
@@ -88,7 +88,7 @@ class Search:
         return after
 
     def explain(self, initial: Any) -> list[Operation] | None:
-        """Return an order that explains every output, or None if there is none.
+        """Return a linearization that starts in state `initial`, or None if there is none.
 
         Raises SearchTimeout if time runs out.
         """
@@ -115,9 +115,7 @@ class Search:
         path: list[list[Operation]],
         found: set[tuple[int, int]] | None,
     ) -> bool:
-        """Search depth first from `roots`; stop at the first explanation unless all
-        ends are wanted.
-        """
+        """Search from `roots`: stop at the first linearization, or collect all ends in `found`."""
         seen: set[Configuration] = set()
         total = len(self.returned)
         for root in roots:
@@ -134,7 +132,7 @@ class Search:
                 if configuration in seen:
                     continue
                 seen.add(configuration)
-                self._look_at_clock()
+                self._check_timeout()
                 path[-1] = steps
                 if configuration[0] == total:
                     if found is None:
@@ -145,13 +143,13 @@ class Search:
                 path.append([])
         return False
 
-    def _look_at_clock(self) -> None:
+    def _check_timeout(self) -> None:
         self._steps += 1
         if self._steps % _TIMEOUT_CHECK_INTERVAL == 0 and self._expired():
             raise SearchTimeout(f"out of time after {self._steps} configurations")
 
     def _window(self, base: int, mask: int) -> tuple[list[int], int]:
-        """Return the operations that may go next, and the rank before which one must."""
+        """Return the operations that may be linearized next, and the earliest of their returns."""
         call, end = self._call, self._end
         deadline, index, bit = NEVER, base, 1
         open_now: list[int] = []
@@ -185,8 +183,8 @@ class Search:
     def _choices(
         self, configuration: Configuration
     ) -> Iterator[tuple[Configuration, list[Operation]]]:
-        """Yield the operations that may be linearized next, the most urgent first,
-        pending ones last.
+        """Yield the operations that may be linearized next, the most urgent first, pending ones
+        last.
         """
         base, mask, used, state = configuration
         open_now, deadline = self._window(base, mask)

@@ -1,5 +1,5 @@
-"""Distinguishes values that are equal in Python but not on servers: True and 1, a map and a
-list of its pairs.
+"""Distinguishes values that are equal in Python but not on servers: True and 1, a map and a list of
+its pairs.
 
 A server that received 0 and answers false, or received `{}` and answers `[]`, has changed a value.
 The engines compare with `==` and look values up in dictionaries.  So if a history has both booleans
@@ -18,7 +18,7 @@ _COLLECTIONS = (tuple, frozenset, Pairs)
 
 
 class StrictBool:
-    """True or False, and neither 1 nor 0."""
+    """A boolean that does not equal 1 or 0."""
 
     __slots__ = ("_value",)
 
@@ -75,8 +75,7 @@ def _kinds(values: Collection[Any], found: set[type]) -> None:
 
 
 def to_strict(value: Any) -> Any:
-    """Return a value with its booleans as `StrictBool` and its maps as `StrictMap`, at any
-    depth."""
+    """Replace the booleans in `value` by `StrictBool` and the maps by `StrictMap`, at any depth."""
     if isinstance(value, bool):
         return StrictBool(value)
     if isinstance(value, Pairs):

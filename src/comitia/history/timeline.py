@@ -1,4 +1,4 @@
-"""Turns the calls and returns of operations into distinct ranks, which the engines compare.
+"""Numbers all calls and returns of a history in order; the engines compare these *ranks*.
 
 If a call and a return have the same number, the call comes first: such operations overlap.
 """
@@ -14,9 +14,7 @@ NEVER = 1 << 62
 
 
 def ranks(operations: Sequence[Operation]) -> tuple[list[int], list[int]]:
-    """Return the ranks of the calls and of the returns; NEVER for operations that
-    did not return.
-    """
+    """Return the ranks of the calls and of the returns; NEVER for a missing return."""
     moments: list[tuple[int, int, int]] = []
     for index, operation in enumerate(operations):
         moments.append((operation.call, 0, index))

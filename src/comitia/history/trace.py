@@ -36,7 +36,7 @@ class TraceError(Error, ValueError):
 
 
 class Header(msgspec.Struct, omit_defaults=True, kw_only=True):
-    """The run that was traced, and how to repeat it."""
+    """The first line of a trace: which run it records, and how to repeat it."""
 
     trace: int = VERSION
     """The version of the format; always written, and the first field of the line."""
@@ -90,7 +90,7 @@ def write_trace(header: Header, events: Iterable[TraceEvent]) -> Iterator[bytes]
 
 
 def read_trace(lines: Iterable[bytes | str]) -> tuple[Header, list[TraceEvent]]:
-    """Return the arguments that `write_trace` received.  Raises TraceError."""
+    """Parse the lines of a trace into its header and events.  Raises TraceError."""
     header, events = None, []
     for number, line in enumerate(lines, 1):
         if not line.strip():
@@ -113,7 +113,7 @@ def read_trace(lines: Iterable[bytes | str]) -> tuple[Header, list[TraceEvent]]:
 
 
 def plain(value: Any) -> Any:
-    """Return a value of a node, message or request as JSON, always in the same order."""
+    """Convert a message, request or attribute of a node to JSON data, deterministically."""
     match value:
         case None | bool() | int() | float() | str():
             return value

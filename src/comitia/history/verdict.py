@@ -1,4 +1,4 @@
-"""The answers of the checkers."""
+"""The results of the history checkers: verdicts, and the contradictions that explain them."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from typing import Any
 from comitia.history.operation import Operation, cut, in_words
 
 Expired = Callable[[], bool]
-"""A long search calls this regularly; True makes it give up with the answer `unknown`."""
+"""A timeout check that searches call regularly; True ends the search with the verdict `unknown`."""
 
 
 def never() -> bool:
-    """Let a search run to its end."""
+    """Return False: the timeout check for a search without a time limit."""
     return False
 
 
@@ -24,7 +24,7 @@ class SearchTimeout(Exception):
 
 
 FEW = 6
-"""The number of a contradiction's operations described in words; a picture shows more."""
+"""How many operations or keys a verdict's text lists before it says "and N more"."""
 _MAX_REASONS = 12
 _MAX_REASON_WIDTH = 400
 """The most characters of one reason."""
@@ -37,36 +37,34 @@ class Contradiction:
 
     key: Any
     operations: tuple[Operation, ...]
-    """The smallest set found: without any one of them the rest has an explanation."""
+    """The smallest set found: without any one of them, the rest could be correct."""
     why: str
     context: tuple[Operation, ...] = ()
-    """Operations of the same key that overlap the window, for the picture."""
+    """Related operations, such as the writes of the values in question, for the HTML report."""
 
     @property
     def window(self) -> tuple[int, int]:
-        """From the first call to the last return among `operations`."""
+        """The positions of the first call and the last return among `operations`."""
         ends = [o.end for o in self.operations if o.end is not None]
         calls = [o.call for o in self.operations]
         return min(calls), max(ends, default=max(calls))
 
     @property
     def reasons(self) -> list[str]:
-        """The reasons in `why`, one by one; if there are many, the first ones and the
-        number of the rest.
-        """
+        """`why` split into its reasons; beyond a limit, the rest are only counted."""
         told = self.why.split("; ")
         more = [f"and {len(told) - _MAX_REASONS} more"] if len(told) > _MAX_REASONS else []
         return [cut(reason, _MAX_REASON_WIDTH) for reason in told[:_MAX_REASONS]] + more
 
 
 def given(found: Contradiction) -> Callable[[], Contradiction]:
-    """Return a function that returns a contradiction already known."""
+    """Wrap a known contradiction in a function, as `Part.explain` requires."""
     return lambda: found
 
 
 @dataclass(frozen=True)
 class Part:
-    """The answer for one independent object."""
+    """The verdict on one independent object, such as one key."""
 
     key: Any
     ok: bool | None
@@ -79,7 +77,7 @@ class Part:
     """If not ok: finds the smallest contradiction, which can take longer than the answer."""
 
     note: str = ""
-    """The result of the count, for checks that count."""
+    """A summary of the counts, for the models `set-full` and `bank`."""
 
     @cached_property
     def contradiction(self) -> Contradiction | None:
@@ -89,7 +87,7 @@ class Part:
 
 @dataclass(frozen=True)
 class Verdict:
-    """The answer for a history."""
+    """The result of checking a history; true only if the history has the property `claim`."""
 
     model: str
     parts: tuple[Part, ...]
@@ -104,7 +102,7 @@ class Verdict:
 
     @property
     def operations(self) -> int:
-        """The number of operations that were judged."""
+        """The number of operations that were checked."""
         return len(self.history)
 
     @property
@@ -114,12 +112,12 @@ class Verdict:
 
     @property
     def broken(self) -> Part | None:
-        """The first part that is not ok."""
+        """The first part that violates the property, if any."""
         return next((part for part in self.parts if part.ok is False), None)
 
     @property
     def engines(self) -> tuple[str, ...]:
-        """The algorithms that gave the answers, in alphabetical order."""
+        """The names of the algorithms that decided the parts, in alphabetical order."""
         return tuple(sorted({part.engine for part in self.parts}))
 
     def __bool__(self) -> bool:
@@ -136,7 +134,7 @@ class Verdict:
 
     @property
     def summary(self) -> str:
-        """The answer without its explanation, which can take longer."""
+        """The verdict in one line, without the contradiction, which can be slow to compute."""
         count = self.operations
         if self.ok:
             objects = "one object" if self.objects == 1 else f"{self.objects} objects"
@@ -166,7 +164,7 @@ class Verdict:
 
     @property
     def _others(self) -> str:
-        """Name the other errors: other keys, or other anomalies of transactions."""
+        """The lines that list further violations: other keys, or other anomalies."""
         others = [part for part in self.parts if part.ok is False and part is not self.broken]
         if not others:
             return ""
@@ -202,7 +200,7 @@ def _unnamed(found: Contradiction) -> str:
 
 
 def _mistyped(found: Contradiction, history: Iterable[Operation]) -> str:
-    """Say if a value read differs from the value written only by its type: "3" instead of 3."""
+    """Return a hint if a value read differs from one written only in type, as "3" from 3."""
     read = {_spelled(value): value for o in found.operations for value in _read(o)}
     for value in (o.value for o in history if o.key == found.key and _single(o.value)):
         twin = read.get(_spelled(value), value)

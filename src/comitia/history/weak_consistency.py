@@ -1,6 +1,6 @@
 """Properties weaker than linearizability: sequential consistency, and session guarantees.
 
-Sequential consistency (Lamport, 1979): one order explains all outputs and keeps each process's own.
+Sequential consistency (Lamport, 1979): one order explains all outputs and keeps program order.
 It does not compose, so all keys are searched together; deciding it is hard in general, and the
 search may answer `unknown`.
 
@@ -42,13 +42,13 @@ ASSUMED = {
     "monotonic writes": ("monotonic reads",),
     "writes follow reads": ("monotonic reads",),
 }
-"""Each guarantee, and those without which a violation would not show."""
+"""For each guarantee, the guarantees that its check assumes in order to detect a violation."""
 
 
 def sequential(
     operations: Iterable[Operation], model: Model, *, expired: Expired = never
 ) -> Verdict:
-    """Return whether one order that keeps each process's own explains all outputs."""
+    """Check sequential consistency: one order explains all outputs and keeps program order."""
     history = normalize_history(operations, model)
     count = len(history)
     try:
@@ -67,15 +67,15 @@ def sequential(
 
 
 class _SequentialSearch:
-    """A depth-first search over the progress of each process."""
+    """A depth-first search over the interleavings of the processes' operations."""
 
     def __init__(self, history: tuple[Operation, ...], model: Model, expired: Expired) -> None:
         self._programs: list[list[Operation]] = []
         self._after: dict[int, tuple[int, int]] = {}
-        """Program of one operation that never returned -> the program that it follows, and the
-        position there.
+        """For each operation that never returned: its program -> (program, position) it follows.
 
-        It may take effect after all later operations of its process, or never.
+        Such an operation is a program of its own, because it may take effect after all later
+        operations of its process, or never.
         """
         own: dict[Any, int] = {}
         for operation in sorted(history, key=lambda o: o.call):
@@ -87,7 +87,7 @@ class _SequentialSearch:
                 self._programs.append([operation])
             else:
                 self._programs[p].append(operation)
-        self._model, self._expired, self._looks = model, expired, 0
+        self._model, self._expired, self._steps = model, expired, 0
         keys = dict.fromkeys(model.part(o) for o in history)
         self._place = {key: n for n, key in enumerate(keys)}
         self._initial = tuple(model.initial(key) for key in keys)
@@ -111,8 +111,8 @@ class _SequentialSearch:
             if configuration in seen:
                 continue
             seen.add(configuration)
-            self._looks += 1
-            if self._looks % 1024 == 0 and self._expired():
+            self._steps += 1
+            if self._steps % 1024 == 0 and self._expired():
                 raise SearchTimeout(f"out of time after {self._looks} configurations")
             path.append(operation)
             if self._done(configuration[0]):
@@ -129,9 +129,7 @@ class _SequentialSearch:
     def _choices(
         self, at: tuple[int, ...], states: tuple[Any, ...]
     ) -> Iterator[tuple[Operation, tuple[tuple[int, ...], tuple[Any, ...]]]]:
-        """Yield the possible next operations: a fitting observer alone, or else the
-        first called first.
-        """
+        """Yield the possible next operations by call; if a read fits, yield only that."""
         found = []
         for p, program in enumerate(self._programs):
             before, least = self._after.get(p, (p, 0))
@@ -157,10 +155,10 @@ class _SequentialSearch:
 def sessions(
     operations: Iterable[Operation], *, initial: Any = None, expired: Expired = never
 ) -> Verdict:
-    """Return which session guarantees a register (or many, by key) gave.
+    """Check the four session guarantees on a history of registers, key by key.
 
-    `initial` is the first value of every register.  Guarantees not judged when `expired` returns
-    True are unknown.
+    `initial` is the first value of every register.  Guarantees not checked yet when `expired`
+    returns True are unknown.
     """
     model = Register(initial)
     history = normalize_history(operations, model)
@@ -208,12 +206,12 @@ def _together(key: Any, operations: list[Operation], first: Any) -> Iterator[Par
 
 
 def _version_cycle(key: Any, graph: Graph, what: str) -> Contradiction | None:
-    """Return operations that require a cycle of versions."""
-    circles = graph.components(_any)
-    if not circles:
+    """Return a contradiction of the operations that force a cycle of versions, or None."""
+    cycles = graph.components(_any)
+    if not cycles:
         return None
-    circle = graph.circle(circles[0], _any)
-    chosen = dict.fromkeys(o for *_, pair in circle for o in pair if o is not None)
+    cycle = graph.cycle(cycles[0], _any)
+    chosen = dict.fromkeys(o for *_, pair in cycle for o in pair if o is not None)
     core = tuple(sorted(chosen, key=lambda o: o.call))
     told = "; ".join(f"{o} [{o.process}]" for o in core)
     return Contradiction(key, core, f"{what}: no order of the versions suits these; {told}")
@@ -226,10 +224,9 @@ def _any(why: Any) -> bool:
 def _versions(
     key: Any, operations: list[Operation], guarantees: tuple[str, ...], first: Any
 ) -> tuple[Graph, Operation | None]:
-    """Return the order of versions that these guarantees require, or a read of a value
-    never written.
+    """Return the graph of versions that `guarantees` require, and any read of an unwritten value.
 
-    `first` is the version before all others.
+    `first` is the register's initial value.
     """
     writers: dict[Any, int] = {first: _INITIAL}
     graph = Graph()
@@ -270,7 +267,7 @@ class _SessionConstraints:
         """Add the edges of one process; return a read of a value never written, if any."""
         last: tuple[int, Operation] | None = None
         wrote: list[tuple[int, int, Operation]] = []
-        """(version, node that all versions up to it precede, write)."""
+        """For each version so far: (version, a node after it and all earlier ones, operation)."""
         for n in program:
             o = self._operations[n]
             if o.f in READS and o.output is not UNKNOWN:
@@ -306,9 +303,7 @@ class _SessionConstraints:
         return version, node, o
 
     def _own(self, wrote: list[tuple[int, int, Operation]], version: int, read: Operation) -> None:
-        """Let all the process's own writes precede the version it reads, except for that
-        version itself.
-        """
+        """Add edges to the `version` that a process read from all its other earlier writes."""
         at = next((i for i in range(len(wrote) - 1, -1, -1) if wrote[i][0] == version), None)
         if at is None:
             if wrote:

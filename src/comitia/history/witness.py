@@ -1,4 +1,4 @@
-"""Checks the order in which servers say they applied operations, in O(n log n).
+"""Checks linearizability in O(n log n), given the order in which the servers applied operations.
 
 A replicated log knows its order.  If every operation has its position in the log, replaying them in
 that order shows at once whether the answers are correct and agree with real time.  The replay
@@ -24,7 +24,7 @@ def witnessed(
     *,
     expired: Expired = never,
 ) -> Verdict:
-    """Do as `check`, but try the order of positions first.
+    """Like `check`, but first try the order that `position` gives.
 
     `position` returns the place of an operation in the order of all, or None for one without a
     place: it never returned, and is not known to have taken effect.  A read at the same position as
@@ -46,7 +46,7 @@ def _replayed(
     key: Any,
     position: Callable[[Operation], int | None],
 ) -> tuple[Operation, ...] | None:
-    """Return the operations in the order of their positions, if that explains everything."""
+    """Return the operations sorted by position if that is a linearization, otherwise None."""
     placed: list[tuple[int, bool, int, Operation]] = []
     for operation in operations:
         at = position(operation)

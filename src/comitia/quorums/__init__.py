@@ -1,10 +1,10 @@
 """Quorum systems: which sets of members may decide for all of them.
 
-Protocols take any `QuorumSystem`: `Majority`, any pair of expressions (`ReadWrite`), two at once
-(`Joint`); a log with changing members decides by the majorities of its `Electorate`.  Expressions
-are combined with `+`, `*` and `choose` or parsed from text; `named` has the systems of the
-literature, `byzantine` those that hold with liars.  For analysis see `measure` (resilience,
-availability), `optimum` (best strategies) and `search`.
+Protocols take any `QuorumSystem`: a `Majority`, any pair of expressions (`ReadWrite`), or two
+systems at once (`Joint`).  A log with changing members uses an `Electorate`.  Expressions are
+combined with `+`, `*` and `choose`, or parsed from text.  `known_systems` has the systems of the
+literature, and `byzantine` those that tolerate Byzantine nodes.  For analysis see `metrics`
+(resilience, availability), `optimal_strategy` and `search`.
 """
 
 from comitia.quorums.electorate import Electorate

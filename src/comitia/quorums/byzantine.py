@@ -1,4 +1,4 @@
-"""Quorum systems that tolerate f liars among the members.
+"""Quorum systems that tolerate f Byzantine members.
 
 Malkhi and Reiter, "Byzantine quorum systems" (1998), for failures of any f members: a dissemination
 system (section 4) serves data that readers can verify, a masking system (section 3) data that they
@@ -23,14 +23,14 @@ def quorum_size(n: int, f: int) -> int:
     It is 2f+1 only when n = 3f+1; with more members a fixed 2f+1 is too small.
     """
     if f < 0 or n < 3 * f + 1:
-        raise ValueError(f"{n} members tolerate no {f} liars: at least {3 * f + 1} are needed")
+        raise ValueError(f"tolerating {f} Byzantine members needs {3 * f + 1} members, not {n}")
     return (n + f + 2) // 2
 
 
 def masking_quorum_size(n: int, f: int) -> int:
     """Return the least size at which two quorums of `n` share 2f+1 members: ceil((n+2f+1)/2)."""
     if f < 0 or n < 4 * f + 1:
-        raise ValueError(f"{n} members mask no {f} liars: at least {4 * f + 1} are needed")
+        raise ValueError(f"masking {f} Byzantine members needs {4 * f + 1} members, not {n}")
     return (n + 2 * f + 2) // 2
 
 
@@ -49,12 +49,12 @@ def masking(members: Iterable[int], f: int) -> ReadWrite:
 
 
 def check_dissemination(system: ExpressedSystem, f: int) -> None:
-    """Raise InsufficientOverlap, or ValueError with the reason, unless f liars are tolerated."""
+    """Raise ValueError unless `system` tolerates f Byzantine members when data is signed."""
     _check(system, f, f + 1)
 
 
 def check_masking(system: ExpressedSystem, f: int) -> None:
-    """Raise InsufficientOverlap, or ValueError with the reason, unless f liars are masked."""
+    """Raise ValueError unless `system` tolerates f Byzantine members when data is unsigned."""
     _check(system, f, 2 * f + 1)
 
 

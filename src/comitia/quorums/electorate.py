@@ -17,11 +17,11 @@ from comitia.kernel import NodeId, Record
 from comitia.quorums.majority import reached_by_majority
 
 UNBOUNDED: Final = 2**63 - 1
-"""The progress of an empty group of voters, which never delays a joint decision."""
+"""The progress reported for an empty group of voters, so that it never limits a joint decision."""
 
 
 class Electorate(Record):
-    """Voters, and the previous ones while a change is under way; every tuple ascending."""
+    """The voters, and the previous voters during a membership change; both are sorted."""
 
     voters: tuple[NodeId, ...] = ()
     outgoing: tuple[NodeId, ...] = ()
@@ -39,7 +39,7 @@ class Electorate(Record):
         return tuple(sorted({*self.voters, *self.outgoing}))
 
     def is_quorum(self, who: AbstractSet[NodeId]) -> bool:
-        """Does `who` include a majority of the voters, and one of the outgoing voters?"""
+        """Does `who` include a majority of the voters and a majority of any outgoing voters?"""
         return all(
             2 * sum(voter in who for voter in group) > len(group)
             for group in (self.voters, self.outgoing)
@@ -47,7 +47,7 @@ class Electorate(Record):
         )
 
     def reached(self, of: Callable[[NodeId], int]) -> int:
-        """Return the greatest number that a quorum has reached, each voter being at `of(voter)`."""
+        """Return the greatest n such that `of(voter) >= n` for a quorum, as for a commit index."""
         incoming = reached_by_majority(self.voters, of) if self.voters else UNBOUNDED
         if not self.outgoing:
             return incoming

@@ -1,8 +1,8 @@
-"""Evaluates conditions member by member, and each remaining condition only once.
+"""Helpers for analysing an expression by case distinction on one member after the other.
 
-In most systems the remaining conditions repeat so often that a hundred members take little
-time.  They may not repeat if members occur in many terms, or if all have different votes: such
-a system is refused.
+In most systems the remaining expressions repeat so often that, with memoization, a hundred members
+take little time.  They may not repeat if members occur in many terms, or if all have different
+votes: such a system is refused.
 """
 
 from __future__ import annotations
@@ -24,13 +24,13 @@ class TooComplex(ValueError):
 
 
 def check_sums(sums: int) -> None:
-    """Raise TooComplex if too many sums of votes were necessary."""
+    """Raise TooComplex if an analysis has had to track more than MAX_SUMS totals of votes."""
     if sums > MAX_SUMS:
         raise TooComplex("the votes are too finely divided to be counted: round them")
 
 
 class BoundedMemo(dict[K, V]):
-    """Remaining conditions with their results; raises TooComplex beyond MAX_REMAINDERS."""
+    """A memo of results by expression that raises TooComplex beyond MAX_REMAINDERS entries."""
 
     def __setitem__(self, remainder: K, found: V) -> None:
         if len(self) >= MAX_REMAINDERS:
@@ -42,8 +42,9 @@ class BoundedMemo(dict[K, V]):
 
 @lru_cache(MAX_REMAINDERS)
 def split_on_shared_member(expression: Expression) -> tuple[int, Expression, Expression] | None:
-    """Return a member that several terms name, and the conditions left with and
-    without it, or None.
+    """Return (member, expression if it is present, expression if it is absent).
+
+    The member is one that several terms name.  Returns None if there is no such member.
     """
     member = _shared(expression)
     if member is None:

@@ -2,7 +2,7 @@
 
 An expression is a monotone condition on the set of members that answered.  `+` is "or", `*` is
 "and", `choose(k, ...)` is "at least k of"; all three, and weighted votes, are expressed by a
-`Gate`, whose satisfied terms must weigh at least `need`.  So each question needs only one rule.
+`Gate`, whose satisfied terms must weigh at least `need`.  So an analysis has only one case.
 
 Expressions are values: immutable, hashable, in one canonical order, with sums and products
 flattened, equal terms merged and weights in lowest terms.  Whittaker, Charapko, Hellerstein,
@@ -41,8 +41,8 @@ class Expression:
         raise NotImplementedError
 
     def given(self, member: int, present: bool) -> Expression:
-        """Return the condition that remains if `member` is known to be in the set, or
-        known not to be.
+        """Return the condition that remains if `member` is known to be in the set, or known not to
+        be.
         """
         raise NotImplementedError
 
@@ -104,7 +104,7 @@ class Member(Expression):
 class Gate(Expression):
     """The condition that the satisfied terms weigh at least `need`.
 
-    `gate` creates it in canonical form.
+    Use `gate` to create one in canonical form.
     """
 
     __slots__ = ("_leaves", "_others", "need", "terms", "weights")
@@ -209,9 +209,7 @@ def gate(need: int, terms: Iterable[Expression], weights: Iterable[int]) -> Expr
 
 
 def _joined(need: int, votes: Iterable[Expression]) -> Expression:
-    """Return a sum (`need` 1) or product of distinct terms, with nested sums in sums and products
-    in products flattened.
-    """
+    """Return the sum (`need` 1) or product of distinct terms, with nested ones flattened."""
     terms = set(votes)
     is_sum = need == 1
     opened: set[Expression] = set()

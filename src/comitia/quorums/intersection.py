@@ -1,8 +1,8 @@
-"""Finds the smallest overlap of two quorums, on which every proof of safety rests.
+"""Finds the smallest intersection of two quorums, on which the safety of protocols depends.
 
-Byzantine systems (Malkhi and Reiter, "Byzantine quorum systems", 1998): with at most f liars, two
-quorums of a *dissemination* system share a correct member, hence at least f+1 members; of a
-*masking* system, where data is not signed, the correct members they share outnumber the liars,
+With at most f Byzantine members (Malkhi and Reiter, "Byzantine quorum systems", 1998), two quorums
+of a *dissemination* system must share a correct member, hence at least f+1 members.  In a *masking*
+system, where data is not signed, the shared correct members must outnumber the Byzantine ones,
 hence at least 2f+1.
 """
 
@@ -16,7 +16,7 @@ from comitia.quorums.expression import ALWAYS, NEVER, Expression, Gate, Member
 
 
 class Overlap(NamedTuple):
-    """Two quorums with the smallest overlap of any two."""
+    """A pair of quorums whose intersection is as small as possible, and its size."""
 
     size: int
     first: frozenset[int]
@@ -34,7 +34,7 @@ class InsufficientOverlap(ValueError):
         super().__init__(self.show({member: f"n{member}" for member in members}))
 
     def show(self, names: Mapping[int, str]) -> str:
-        """Return a text with the two quorums, with each member's name."""
+        """Return the error message with the members' `names` instead of their numbers."""
         first, second = (
             f"{kind} quorum {{{', '.join(names[member] for member in sorted(quorum))}}}"
             for kind, quorum in zip(self.kinds, self.shared[1:], strict=True)
@@ -63,8 +63,8 @@ def _needed(expression: Expression, quorum: frozenset[int]) -> frozenset[int]:
 def least_overlap(first: Expression, second: Expression) -> Overlap | None:
     """Return the pair of quorums with the smallest overlap; None if one side has no quorum.
 
-    Assigns members to the quorums one by one.  The remaining conditions repeat often (any two of
-    these three), so each is solved only once.
+    Assigns members to the quorums one by one.  The remaining conditions, such as "any two of
+    these three", repeat often, so they are memoized.
     """
     solved = BoundedMemo[tuple[Expression, Expression], Overlap | None]()
 
@@ -112,7 +112,7 @@ def _as_threshold(expression: Expression) -> tuple[int, frozenset[int]] | None:
 def _threshold_overlap(
     some: tuple[int, frozenset[int]], others: tuple[int, frozenset[int]]
 ) -> Overlap:
-    """Return k of some members and n of others, with the smallest overlap."""
+    """Return the least overlap of two thresholds, each given as (k, members)."""
     (k, mine), (n, yours) = some, others
     common = sorted(mine & yours)
     first = frozenset([*sorted(mine - yours), *common][:k])

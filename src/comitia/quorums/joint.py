@@ -1,5 +1,6 @@
-"""Joint systems: a set is a quorum when it is one in both, while membership changes from one to
-the other (Ongaro and Ousterhout 2014, section 6: joint consensus).
+"""Joint quorums, for a change of membership from one quorum system to another.
+
+See joint consensus in Ongaro and Ousterhout 2014, section 6.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ from comitia.quorums.system import ExpressedSystem
 
 
 class Joint:
-    """Quorums of `old` and of `new` at once, for reads and for writes."""
+    """A system whose quorums are the sets that are a quorum of both `old` and `new`."""
 
     __slots__ = ("members", "new", "old")
 

@@ -28,8 +28,8 @@ def weighted(need: int, votes: Mapping[Expression, int]) -> Expression:
 
 
 def grid(rows: Sequence[Sequence[Expression]]) -> Expression:
-    """Return the condition "any full row"; its dual is one of every row (Cheung, Ammar
-    and Ahamad 1992).
+    """Return the condition "any full row"; its dual is one of every row (Cheung, Ammar and Ahamad
+    1992).
     """
     if not rows or not all(len(row) == len(rows[0]) > 0 for row in rows):
         raise ValueError("a grid has rows of one length")
@@ -37,8 +37,8 @@ def grid(rows: Sequence[Sequence[Expression]]) -> Expression:
 
 
 def hierarchical(groups: Sequence[Sequence[Expression]]) -> Expression:
-    """Return the condition "a majority of the groups, and in each a majority of its
-    terms" (Kumar 1991).
+    """Return the condition "a majority of the groups, and in each a majority of its terms" (Kumar
+    1991).
 
     Terms may themselves be hierarchies, so that any number of levels can be built.
     """
@@ -72,9 +72,7 @@ def tree(terms: Sequence[Expression], children: int = 2) -> Expression:
 
 
 def wall(rows: Sequence[Sequence[Expression]]) -> Expression:
-    """Return "a full row and one of every row below it" (Peleg and Wool 1995,
-    "Crumbling walls").
-    """
+    """Return a crumbling wall: a full row and one of every row below it (Peleg and Wool 1995)."""
     if not rows or not all(rows):
         raise ValueError("a wall has at least one row, and no row is empty")
     above = all_of(rows[0])

@@ -21,7 +21,7 @@ class Infeasible(ValueError):
 
 
 class ProofFailed(ArithmeticError):
-    """The basis found in floating point is not exactly optimal; the answer would be a guess."""
+    """The basis that HiGHS found in floating point is not optimal in exact arithmetic."""
 
 
 @dataclass(frozen=True)
@@ -35,15 +35,19 @@ class Constraint:
 
 @dataclass(frozen=True)
 class LinearProgram:
+    """The problem of minimising `cost * x` subject to `rows` and x >= 0."""
+
     cost: Sequence[Fraction]
     rows: Sequence[Constraint]
 
 
 @dataclass(frozen=True)
 class Optimum:
+    """An optimal solution of a linear program."""
+
     x: tuple[Number, ...]
     prices: tuple[Number, ...]
-    """For each row, how much the cost would change with the bound."""
+    """The dual values: for each row, how much the cost changes per unit of its bound."""
 
 
 def solve(program: LinearProgram, *, exact: bool = False) -> Optimum:
@@ -56,8 +60,9 @@ def solve(program: LinearProgram, *, exact: bool = False) -> Optimum:
 
 
 def _highs(program: LinearProgram) -> tuple[Optimum, tuple[int, ...]]:
-    """Return the optimum and its basis: variables by index, the slack of row i as
-    `len(cost) + i`.
+    """Solve with HiGHS; return the optimum and its basis.
+
+    The basis lists variables by index, and the slack of row i as `len(cost) + i`.
     """
     try:
         import highspy  # heavy (it brings numpy), and needed only here
@@ -156,9 +161,7 @@ def _transposed(system: Sequence[Mapping[int, Fraction]]) -> list[dict[int, Frac
 def _solve_square(
     system: Sequence[Mapping[int, Fraction]], bounds: Sequence[Fraction]
 ) -> list[Fraction]:
-    """Solve by Gauss-Jordan elimination over sparse rows; the shortest suitable
-    row is the pivot.
-    """
+    """Solve by Gauss-Jordan elimination over sparse rows, with the shortest row as the pivot."""
     left = [(dict(equation), bound) for equation, bound in zip(system, bounds, strict=True)]
     solved: dict[int, tuple[dict[int, Fraction], Fraction]] = {}
     while left:

@@ -9,12 +9,12 @@ from comitia.quorums.expression import Expression, choose, members_of
 
 
 def reached_by_majority(members: tuple[int, ...], of: Callable[[int], int]) -> int:
-    """Return the greatest number that a majority of `members`, at least one, has reached."""
+    """Return the greatest n such that `of(member) >= n` for a majority of non-empty `members`."""
     return sorted([of(member) for member in members])[(len(members) - 1) // 2]
 
 
 class Majority:
-    """A system in which any majority of `members` reads and writes (Thomas 1979)."""
+    """The quorum system in which any majority is a read and a write quorum (Thomas 1979)."""
 
     __slots__ = ("_set", "members")
 
@@ -37,9 +37,7 @@ class Majority:
     is_write_quorum = is_read_quorum
 
     def reached(self, of: Callable[[int], int]) -> int:
-        """Return the greatest number that a quorum has reached, if each member is
-        at `of(member)`.
-        """
+        """Return the greatest n such that `of(member) >= n` for a majority of the members."""
         return reached_by_majority(self.members, of)
 
     @property

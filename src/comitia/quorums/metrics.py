@@ -1,4 +1,4 @@
-"""Measures of a system: resilience, availability, the cheapest quorum.
+"""Computes a quorum system's resilience, availability and cheapest quorum.
 
 Gates whose terms share no member are solved by dynamic programming over the weight reached; a
 member that occurs in several terms is first assumed present and then absent, after which no
@@ -99,9 +99,7 @@ def _together(several: Sequence[PricedQuorum]) -> PricedQuorum:
 
 
 def resilience(expression: Expression) -> int:
-    """Return the number of arbitrary failures that always leaves a quorum; -1 if
-    there is no quorum.
-    """
+    """Return the most failures that always leave a quorum; -1 if there is no quorum at all."""
     hitting = expression.dual
     least = cheapest_quorum(hitting, dict.fromkeys(hitting.members, 1))
     if least is None:  # no set overlaps every quorum, so the empty set is a quorum
@@ -129,7 +127,7 @@ def availability(expression: Expression, up: Mapping[int, Fraction]) -> Fraction
             return up[member] * solve(within) + (1 - up[member]) * solve(without)
         assert isinstance(e, Gate)
         sums = 0
-        reach, whole = {0: 1}, 1  # weight reached: probability, as a multiple of 1 / `whole`
+        reach, whole = {0: 1}, 1  # total weight -> probability, in units of 1 / `whole`
         for term, weight in zip(e.terms, e.weights, strict=True):
             yes, of = solve(term).as_integer_ratio()
             after: dict[int, int] = {}

@@ -1,4 +1,4 @@
-"""The best strategy of a system for a workload, by linear programming.
+"""Finds the best probabilities for choosing quorums under a workload, by linear programming.
 
 Variables: the probability of each read and each write quorum, and for each read fraction the load
 of the busiest member.  A mean of such loads is linear, so one program covers a distribution of
@@ -23,7 +23,7 @@ Objective: TypeAlias = Literal["load", "latency", "network"]
 
 @dataclass(frozen=True)
 class Goal:
-    """The measure to minimise, and the limits to keep."""
+    """What a strategy should minimise (load, latency or network load), and its limits on each."""
 
     objective: Objective = "load"
     load_limit: Fraction | None = None
@@ -80,8 +80,7 @@ def best_strategy(
 
 
 def _in_units(system: ExpressedSystem, workload: Workload, goal: Goal) -> tuple[Workload, Goal]:
-    """Return the same question in units that make the greatest capacity and the least latency
-    above 0 equal to 1.
+    """Rescale the problem so that the greatest capacity and the least nonzero latency are 1.
 
     The best strategy does not depend on units, but HiGHS does: it treats values below 1e-7 as 0.
     """
@@ -123,9 +122,7 @@ def _by_column_generation(
 def _initial_quorums(
     members: tuple[int, ...], expression: Expression
 ) -> tuple[frozenset[int], ...]:
-    """Return for each member the nearest quorum after it, in a circle: many quorums,
-    evenly spread.
-    """
+    """Return evenly spread quorums: for each member, one of those that follow it in a ring."""
     found: dict[frozenset[int], None] = {}
     for start in range(len(members)):
         away = (*members[start:], *members[:start])
@@ -136,7 +133,7 @@ def _initial_quorums(
 
 
 class _Columns:
-    """The quorums in the order of their variables, and the contribution of each to each measure."""
+    """The columns of the linear program: one variable for each read and each write quorum."""
 
     def __init__(
         self,
@@ -185,7 +182,7 @@ class _Columns:
         ]
 
     def _busy(self, member: int, part: Fraction, load: int) -> Constraint:
-        """Return the row that says: `member` is at most as busy as variable `load`."""
+        """Return the constraint that the load of `member` is at most variable `load`."""
         read, write = self._work(member, part)
         coefficients = {
             at: read if at < len(self.reads) else write
@@ -196,9 +193,7 @@ class _Columns:
         return Constraint(coefficients, Fraction(0))
 
     def _work(self, member: int, part: Fraction) -> tuple[Fraction, Fraction]:
-        """Return how busy a read and a write quorum keep `member` when the fraction
-        `part` is reads.
-        """
+        """Return the load on `member` from reads and from writes, at read fraction `part`."""
         profile = self.workload.profile(member)
         return part / profile.read_capacity, (1 - part) / profile.write_capacity
 

@@ -33,8 +33,8 @@ Argument: TypeAlias = Expression | Group
 
 
 class ExpressionError(ValueError):
-    """The text is no valid expression; the message says where and why, with a caret
-    under the place.
+    """The text is no valid expression; the message says where and why, with a caret under the
+    place.
     """
 
     def __init__(self, why: str, text: str, at: int) -> None:
@@ -50,7 +50,7 @@ class Token(NamedTuple):
 
 
 def parse(text: str, ids: Mapping[str, int] | None = None) -> Expression:
-    """Return the expression that `text` denotes; `ids` numbers its members, by default `number`."""
+    """Parse `text` into an expression; `ids` maps names to member ids, by default as `number`."""
     tokens = _tokens(text)
     return _Parser(text, tokens, number(_names(tokens)) if ids is None else ids).whole()
 
@@ -196,7 +196,7 @@ class _Parser:
         return result
 
     def guarded(self, name: Token, build: Callable[[], Expression]) -> Expression:
-        """Call `build`, and report its refusal at the function's name."""
+        """Call `build`, and turn its ValueError into an ExpressionError at the function's name."""
         try:
             return build()
         except ExpressionError:

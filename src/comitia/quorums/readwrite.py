@@ -81,11 +81,11 @@ def threshold(members: Iterable[int], read: int, write: int) -> ReadWrite:
 
 
 def voting(votes: Mapping[int, int], read: int, write: int) -> ReadWrite:
-    """Gifford's weighted voting: quorums have `read` and `write` of all V votes, r+w > V, 2w > V.
+    """Return Gifford's weighted voting system, whose quorums need `read` and `write` votes.
 
-    (Gifford 1979, section 3.) The second rule makes any two writes overlap, so that version
-    numbers grow.  A member without votes is a weak representative: it is never needed, so the
-    system leaves it out.
+    With V votes in all, read + write > V and 2 * write > V must hold (Gifford 1979, section 3).
+    The second rule makes any two writes overlap, so that version numbers grow.  A member without
+    votes is a weak representative: it is never needed, so the system leaves it out.
     """
     total = sum(votes.values())
     if min(votes.values(), default=0) < 0 or not 1 <= read <= total or not 1 <= write <= total:

@@ -1,4 +1,4 @@
-"""A membership that changes through the log that it replicates.
+"""Finds the cluster's configuration at a position of a log that contains membership changes.
 
 Members use a configuration as soon as it is in the log, committed or not, and drop it when its
 entry is removed (Ongaro 2014, section 4.1).  `Changes` are the configurations in the log after a
@@ -36,8 +36,8 @@ def changes_in(entries: Iterable[Entry[E]], first: Slot) -> Changes[E]:
 
 
 def configuration_at(position: Slot, before: E, changes: Changes[E]) -> E:
-    """Return the configuration in use after the entry at `position`; `before` precedes
-    all `changes`.
+    """Return the configuration in use after the entry at `position`; `before` precedes all
+    `changes`.
     """
     found = before
     for at, configuration in changes:

@@ -1,4 +1,4 @@
-"""A complete report on one system under one workload."""
+"""Collects all metrics of a quorum system under a workload, for `comitia quorums`."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from comitia.quorums.truth_table import TooManyQuorums, minimal_quorums
 
 @dataclass(frozen=True)
 class QuorumStats:
-    """The report on one kind of quorum."""
+    """The sizes, resilience and availability of a system's read quorums or write quorums."""
 
     quorums: int | None
     """The number of quorums; None if they are too many to list."""
@@ -28,6 +28,8 @@ class QuorumStats:
 
 @dataclass(frozen=True)
 class Report:
+    """The metrics of a quorum system and of its best strategy."""
+
     reads: QuorumStats
     writes: QuorumStats
     strategy: Strategy
@@ -47,11 +49,9 @@ def analyse(
     *,
     exact: bool = False,
 ) -> Report:
-    """Measure `system` under its best strategy; `up` is the probability that a
-    member is running.
-    """
+    """Measure `system` under its best strategy; `up` is each member's availability."""
     chances = dict.fromkeys(system.members, up)
-    # These come first because they refuse an intricate system quickly.
+    # These come first because they fail fast if the system is too complex.
     reads, writes = _side(system.reads, chances), _side(system.writes, chances)
     strategy = best_strategy(system, workload, goal, exact=exact)
     return Report(

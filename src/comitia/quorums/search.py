@@ -1,4 +1,4 @@
-"""Search over quorum systems, each visited once.
+"""Enumerates quorum systems to find the best one for a workload.
 
 The search covers the systems whose read quorums are given by an expression of `+`, `*` and `choose`
 that names every member once; the write quorums are the dual.  Two such expressions in canonical
@@ -33,12 +33,12 @@ Shape: TypeAlias = "int | tuple[int, tuple[Shape, ...]]"
 
 @dataclass(frozen=True)
 class Candidate:
-    """A system that the search has visited."""
+    """A quorum system that the search has evaluated, with its best strategy."""
 
     system: ReadWrite
     strategy: Strategy
     value: Number
-    """The measure that the goal minimises."""
+    """The value of the goal's objective under that strategy."""
 
 
 def systems(kinds: Sequence[Sequence[int]]) -> Iterator[Expression]:

@@ -1,4 +1,4 @@
-"""Strategies: how often to ask each quorum, and the resulting costs.
+"""Strategies, which give the probability of choosing each quorum, and their load and latency.
 
 Load, capacity and strategies after Naor and Wool, "The load, capacity, and availability of quorum
 systems" (1998); read fractions, unequal members, latency and network load after Whittaker et al.
@@ -20,8 +20,8 @@ Choices: TypeAlias = tuple[tuple[frozenset[int], Number], ...]
 
 @dataclass(frozen=True)
 class Profile:
-    """A member's capacity, in reads and writes per unit of time (both may be below 1),
-    and its latency.
+    """A member's capacity, in reads and writes per unit of time (both may be below 1), and its
+    latency.
     """
 
     read_capacity: Fraction = Fraction(1)
@@ -79,12 +79,13 @@ class Strategy:
     writes: Choices
 
     def use(self, member: int) -> tuple[Number, Number]:
-        """Return how often `member` takes part in a read, and in a write."""
+        """Return the probabilities that `member` takes part in a read and in a write."""
         return _use(self.reads, member), _use(self.writes, member)
 
     def member_load(self, member: int, part: Fraction, profile: Profile) -> Number:
-        """Return the share of time that `member` is busy at one operation per unit, `part`
-        of them reads.
+        """Return the utilisation of `member` at one operation per unit of time.
+
+        `part` is the fraction of operations that are reads.
         """
         reads, writes = self.use(member)
         return reads * part / profile.read_capacity + writes * (1 - part) / profile.write_capacity
@@ -101,7 +102,7 @@ class Strategy:
         )
 
     def capacity(self, members: Iterable[int], workload: Workload) -> Number:
-        """Return the operations per unit of time that no member is too slow for, on average."""
+        """Return the highest throughput that overloads no member, averaged over read fractions."""
         members = tuple(members)
         return _sum(
             chance / self.load_at(part, members, workload) for part, chance in workload.reads
@@ -133,9 +134,7 @@ def uniform(reads: Iterable[frozenset[int]], writes: Iterable[frozenset[int]]) -
 
 
 def quorum_latency(asked: frozenset[int], expression: Expression, workload: Workload) -> Fraction:
-    """Return the time until the answers from `asked` satisfy `expression`; the
-    slowest may be late.
-    """
+    """Return the time until the fastest members of `asked` form a quorum of `expression`."""
     answered: set[int] = set()
     for member in sorted(asked, key=lambda m: (workload.profile(m).latency, m)):
         answered.add(member)

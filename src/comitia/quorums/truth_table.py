@@ -1,7 +1,7 @@
-"""Truth tables in one integer: bit m tells whether the set of members with bits m satisfies
-the expression.
+"""Lists an expression's quorums with a truth table that is stored in one integer.
 
-With 20 members a table has a million bits, and Python combines two of them in microseconds.
+A set of members is a bit mask m, and bit m of the table says whether that set is a quorum.  With 20
+members a table has a million bits, and Python combines two tables in microseconds.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ class TruthTable:
         self.bits = self._of(expression)
 
     def _without(self, step: int) -> int:
-        """Return the sets that lack one member: `step` ones, `step` zeros, and so on."""
+        """Return the table of the sets that lack the member whose bit has the value `step`."""
         bits, width = (1 << step) - 1, 2 * step
         while width < self.size:
             bits |= bits << width
@@ -60,8 +60,8 @@ class TruthTable:
         return digits[top]
 
     def survive(self, failures: int) -> None:
-        """Keep the sets that still satisfy the expression after losing any `failures` of
-        their members.
+        """Keep the sets that still satisfy the expression after losing any `failures` of their
+        members.
         """
         for _ in range(min(failures, len(self.members) + 1)):
             kept = self.bits
@@ -90,8 +90,8 @@ class TruthTable:
 
 
 def minimal_quorums(expression: Expression, failures: int = 0) -> tuple[frozenset[int], ...]:
-    """Return the smallest sets that satisfy `expression` even if any `failures` of
-    their members fail.
+    """Return the smallest sets that satisfy `expression` even if any `failures` of their members
+    fail.
 
     Raises TooManyQuorums beyond MAX_MEMBERS members or MAX_QUORUMS quorums.
     """
@@ -101,6 +101,6 @@ def minimal_quorums(expression: Expression, failures: int = 0) -> tuple[frozense
 
 
 def equivalent(first: Expression, second: Expression) -> bool:
-    """Do the same sets satisfy both?  Raises TooManyQuorums beyond MAX_MEMBERS members."""
+    """Do both expressions have the same quorums?  Raises TooManyQuorums beyond MAX_MEMBERS."""
     members = sorted({*first.members, *second.members})
     return TruthTable(first, members).bits == TruthTable(second, members).bits

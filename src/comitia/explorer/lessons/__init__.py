@@ -1,4 +1,4 @@
-"""The lessons, in a sensible order."""
+"""All lessons of the explorer, in the order in which the page lists them."""
 
 from __future__ import annotations
 

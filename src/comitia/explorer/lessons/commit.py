@@ -1,4 +1,4 @@
-"""Two-phase commit: all or nothing, and sometimes nothing at all happens."""
+"""A lesson on two-phase commit, which blocks when the coordinator crashes."""
 
 from __future__ import annotations
 
@@ -8,24 +8,24 @@ from comitia.explorer.lessons.goals import now
 from comitia.explorer.session import Scenario
 
 
-def states(scene: ClusterState) -> set[str | None]:
-    """Return the states of n1 and n2; None: one is down."""
-    return {scene.attributes.get(id, {}).get("state") for id in (1, 2)}
+def states(state: ClusterState) -> set[str | None]:
+    """Return the transaction states of n1 and n2; None stands for a node that is down."""
+    return {state.attributes.get(id, {}).get("state") for id in (1, 2)}
 
 
-def prepared(scene: ClusterState) -> bool:
-    """Return whether both have voted, and do not know the outcome."""
-    return states(scene) == {"prepared"}
+def prepared(state: ClusterState) -> bool:
+    """Return whether n1 and n2 have voted to commit and do not know the outcome yet."""
+    return states(state) == {"prepared"}
 
 
-def stuck(scene: ClusterState) -> bool:
-    """Return whether they have waited in vain for a while."""
-    return prepared(scene) and 3 not in scene.views and scene.event.kind == "timer"
+def stuck(state: ClusterState) -> bool:
+    """Return whether a timer fires while n1 and n2 are prepared and the coordinator is down."""
+    return prepared(state) and 3 not in state.views and state.event.kind == "timer"
 
 
-def over(scene: ClusterState) -> bool:
-    """Return whether both know the outcome."""
-    return states(scene) <= {"committed", "aborted"}
+def over(state: ClusterState) -> bool:
+    """Return whether n1 and n2 both know the outcome of the transaction."""
+    return states(state) <= {"committed", "aborted"}
 
 
 BLOCKS = Lesson(

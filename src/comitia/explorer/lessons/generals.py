@@ -1,4 +1,4 @@
-"""The Two Generals: a problem that no number of messengers can solve."""
+"""Lessons on the Two Generals' Problem, which no number of messages can solve."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ from comitia.explorer.session import Scenario
 
 
 def _last_leaves(number: int) -> Hint:
-    def leaves(scene: ClusterState) -> bool:
-        return scene.event.kind == "send" and scene.event.what["number"] == number
+    def leaves(state: ClusterState) -> bool:
+        return state.event.kind == "send" and state.event.what["number"] == number
 
     return Hint("drop {event}", leaves)
 

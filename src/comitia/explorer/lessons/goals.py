@@ -1,31 +1,31 @@
-"""Goals that lessons share."""
+"""Conditions on the cluster's state that several lessons use for goals and hints."""
 
 from __future__ import annotations
 
 from comitia.explorer.cluster_state import ClusterState
 
 
-def now(scene: ClusterState) -> bool:
-    """Return True: the goal is reached at once."""
+def now(state: ClusterState) -> bool:
+    """Return True, for a hint that applies at once."""
     return True
 
 
-def led(scene: ClusterState) -> bool:
-    """Return whether a node leads, and all know it."""
-    leader = scene.leader
-    return leader is not None and all(v.get("leader") == leader for v in scene.views.values())
+def led(state: ClusterState) -> bool:
+    """Return whether all running nodes agree on a leader."""
+    leader = state.leader
+    return leader is not None and all(v.get("leader") == leader for v in state.views.values())
 
 
-def led_by_another(scene: ClusterState) -> bool:
-    """Return whether the other nodes have a leader again."""
-    return led(scene) and scene.leader != scene.leader_before and bool(scene.gone)
+def led_by_another(state: ClusterState) -> bool:
+    """Return whether a node is down and the others have elected a new leader."""
+    return led(state) and state.leader != state.leader_before and bool(state.gone)
 
 
-def written(scene: ClusterState) -> bool:
-    """Return whether a client knows that its write happened."""
-    return any(op["f"] == "write" for op in scene.done)
+def written(state: ClusterState) -> bool:
+    """Return whether a write was acknowledged to a client during the current task."""
+    return any(op["f"] == "write" for op in state.done)
 
 
-def broken(scene: ClusterState) -> bool:
-    """An invariant does not hold."""
-    return bool(scene.broken)
+def broken(state: ClusterState) -> bool:
+    """Return whether an invariant is violated."""
+    return bool(state.broken)

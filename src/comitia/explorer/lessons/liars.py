@@ -1,4 +1,4 @@
-"""PBFT: members that lie."""
+"""Lessons on PBFT with Byzantine replicas."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Redlock: a lock with a time to live, and a client that is paused."""
+"""A lesson on Redlock: a paused client's lock expires, and a second client acquires it."""
 
 from __future__ import annotations
 
@@ -9,9 +9,9 @@ from comitia.explorer.session import Scenario
 HOLDS = "client, holding"
 
 
-def holders(scene: ClusterState) -> int:
+def holders(state: ClusterState) -> int:
     """Return how many clients believe that they hold the lock."""
-    return sum(view.get("role") == HOLDS for view in scene.views.values())
+    return sum(view.get("role") == HOLDS for view in state.views.values())
 
 
 HELD_TWICE = Lesson(
@@ -29,7 +29,7 @@ HELD_TWICE = Lesson(
             ),
             answers=(Text("Yes", "能"), Text("No", "不能")),
             right=0,
-            goal=lambda scene: holders(scene) == 2,
+            goal=lambda state: holders(state) == 2,
             because=Text(
                 "A lock that expires passes to another client, and the paused client does not know "
                 "it. So every holder has a token that grows, and the resource that the lock "
@@ -37,7 +37,7 @@ HELD_TWICE = Lesson(
                 "锁到期后会转给其他客户端，而被暂停的客户端并不知情。"
                 "因此每个持有者都会获得一个递增的令牌，受锁保护的资源会拒绝较旧的令牌。",
             ),
-            hints=(Hint("pause {node}", lambda scene: holders(scene) == 1),),
+            hints=(Hint("pause {node}", lambda state: holders(state) == 1),),
         ),
     ),
 )

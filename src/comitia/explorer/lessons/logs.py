@@ -1,4 +1,4 @@
-"""Viewstamped Replication and ZAB: other ways to find the next leader."""
+"""Lessons on how Viewstamped Replication and ZAB choose the next leader."""
 
 from __future__ import annotations
 
@@ -8,10 +8,10 @@ from comitia.explorer.lessons.goals import led, led_by_another, now, written
 from comitia.explorer.session import Scenario
 
 
-def n2_lacks_it(scene: ClusterState) -> bool:
-    """Return whether a write is done of which n2 knows nothing."""
-    all_up = len(scene.views) == 3
-    return written(scene) and all_up and scene.views[2]["last"] < scene.views[1]["last"]
+def n2_lacks_it(state: ClusterState) -> bool:
+    """Return whether all nodes are up and an acknowledged write is missing from n2's log."""
+    all_up = len(state.views) == 3
+    return written(state) and all_up and state.views[2]["last"] < state.views[1]["last"]
 
 
 VIEWS = Lesson(
@@ -41,7 +41,7 @@ VIEWS = Lesson(
             ),
             answers=(Text("Yes", "会"), Text("No", "不会")),
             right=1,
-            goal=lambda scene: led(scene) and len(scene.views) == 3,
+            goal=lambda state: led(state) and len(state.views) == 3,
             because=Text(
                 "Its turn comes again in view 3, if the next two primaries fail.",
                 "只有接下来的两个主节点都发生故障，到视图 3 时才会再次轮到它。",
@@ -89,7 +89,7 @@ HISTORY = Lesson(
             ),
             answers=(Text("n1", "n1"), Text("n2", "n2")),
             right=0,
-            goal=lambda scene: led(scene) and scene.leader == 1,
+            goal=lambda state: led(state) and state.leader == 1,
             because=Text(
                 "n2 has the higher number, but n1 has the longer history. So no write is lost that "
                 "a client was told is done.",

@@ -1,4 +1,4 @@
-"""Paxos: one value, whichever node proposes."""
+"""Lessons on single-decree Paxos, which chooses one value however many nodes propose."""
 
 from __future__ import annotations
 
@@ -8,9 +8,9 @@ from comitia.explorer.lessons.goals import now, written
 from comitia.explorer.session import Scenario
 
 
-def both_told(scene: ClusterState) -> bool:
-    """Return whether two clients have their answers."""
-    return len(scene.done) == 2
+def both_told(state: ClusterState) -> bool:
+    """Return whether two client operations were acknowledged during the current task."""
+    return len(state.done) == 2
 
 
 CHOICE = Lesson(

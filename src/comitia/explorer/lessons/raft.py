@@ -1,4 +1,4 @@
-"""Raft: elections, replication, partitions, and the rule of figure 8."""
+"""Lessons on Raft: elections, replication, partitions, and the commit rule of figure 8."""
 
 from __future__ import annotations
 
@@ -8,45 +8,45 @@ from comitia.explorer.lessons.goals import broken, led, led_by_another, now, wri
 from comitia.explorer.session import Scenario
 
 PLAIN = {"pre_vote": False, "check_quorum": False, "reads": "index"}
-"""Raft as in the first half of the paper: old leaders stay until they hear of a new one."""
+"""Options for basic Raft: a deposed leader stays in its role until it hears of a later term."""
 
 
-def ready(scene: ClusterState) -> bool:
-    """Return whether a node leads, and has committed an entry."""
-    return led(scene) and all(scene.committed(id) for id in scene.views)
+def ready(state: ClusterState) -> bool:
+    """Return whether all nodes agree on a leader and have committed an entry."""
+    return led(state) and all(state.committed(id) for id in state.views)
 
 
-def written_by_two(scene: ClusterState) -> bool:
+def written_by_two(state: ClusterState) -> bool:
     """Return whether a client learned of its write while one of three nodes is down."""
-    return scene.event.kind == "ok" and written(scene) and len(scene.views) == 2
+    return state.event.kind == "ok" and written(state) and len(state.views) == 2
 
 
-def uncommitted(scene: ClusterState) -> bool:
-    """Return whether a leader has been alone with an entry for a while."""
-    alone = len(scene.views) == 1 and scene.time - scene.since > 300_000
-    return alone and any(view["last"] > view["committed"] for view in scene.views.values())
+def uncommitted(state: ClusterState) -> bool:
+    """Return whether a node is alone with an uncommitted entry, 300 ms into the task or later."""
+    alone = len(state.views) == 1 and state.time - state.since > 300_000
+    return alone and any(view["last"] > view["committed"] for view in state.views.values())
 
 
-def two_lead(scene: ClusterState) -> bool:
+def two_lead(state: ClusterState) -> bool:
     """Return whether two nodes believe that they lead."""
-    return len(scene.leaders()) == 2
+    return len(state.leaders()) == 2
 
 
-def entry_that_waits(scene: ClusterState) -> bool:
-    """Return whether one client is served, while an old leader's entry is not committed."""
-    stale = scene.views[scene.leaders()[-1]] if two_lead(scene) else {}
-    return written(scene) and stale.get("last", 0) > stale.get("committed", 0)
+def entry_that_waits(state: ClusterState) -> bool:
+    """Return whether a write was acknowledged while a stale leader has an uncommitted entry."""
+    stale = state.views[state.leaders()[-1]] if two_lead(state) else {}
+    return written(state) and stale.get("last", 0) > stale.get("committed", 0)
 
 
-def alike(scene: ClusterState) -> bool:
-    """Return whether one node leads, and all logs have the same end, committed."""
-    ends = {(view["last"], view["committed"]) for view in scene.views.values()}
-    return len(scene.leaders()) == 1 and len(ends) == 1 and all(a == b for a, b in ends)
+def alike(state: ClusterState) -> bool:
+    """Return whether there is one leader, and all logs are equally long and fully committed."""
+    ends = {(view["last"], view["committed"]) for view in state.views.values()}
+    return len(state.leaders()) == 1 and len(ends) == 1 and all(a == b for a, b in ends)
 
 
-def n1_leads_again(scene: ClusterState) -> bool:
+def n1_leads_again(state: ClusterState) -> bool:
     """Return whether n1 leads a later term than n2 did."""
-    return scene.leaders()[:1] == [1] and scene.views[1]["epoch"] > 2
+    return state.leaders()[:1] == [1] and state.views[1]["epoch"] > 2
 
 
 ELECTION = Lesson(
@@ -93,13 +93,13 @@ ELECTION = Lesson(
             ),
             answers=(Text("Yes", "会"), Text("No", "不会")),
             right=1,
-            goal=lambda scene: led(scene) and len(scene.views) == 3,
+            goal=lambda state: led(state) and len(state.views) == 3,
             because=Text(
                 "It learns of a later term and becomes a follower. Terms are Raft's clock: the "
                 "later term wins.",
                 "它得知已有更新的任期，于是成为跟随者。任期相当于 Raft 的逻辑时钟，任期较大者优先。",
             ),
-            hints=(Hint("start {gone}", lambda scene: len(scene.views) == 2 and led(scene)),),
+            hints=(Hint("start {gone}", lambda state: len(state.views) == 2 and led(state)),),
         ),
     ),
 )
@@ -157,8 +157,8 @@ REPLICATION = Lesson(
                 "领导者无法确定这个条目能否保留下来，所以不作答复：宁可晚答，不可答错。",
             ),
             hints=(
-                Hint("crash {other}", lambda scene: len(scene.views) == 2),
-                Hint("write {old}", lambda scene: len(scene.views) == 1),
+                Hint("crash {other}", lambda state: len(state.views) == 2),
+                Hint("write {old}", lambda state: len(state.views) == 1),
             ),
         ),
         Task(
@@ -169,7 +169,7 @@ REPLICATION = Lesson(
                 "client.",
                 "多数派恢复，领导者提交该条目并答复客户端。",
             ),
-            hints=(Hint("start {gone}", lambda scene: len(scene.views) == 1),),
+            hints=(Hint("start {gone}", lambda state: len(state.views) == 1),),
         ),
     ),
 )
@@ -239,14 +239,16 @@ PARTITION = Lesson(
 _EIGHT = {**PLAIN, "max_append_bytes": 0, "max_inflight": 1}
 _ONCE_MORE = (
     Hint("fire 1 election", now),
-    Hint("cut 1 2,3", lambda scene: scene.leaders() == [1]),
+    Hint("cut 1 2,3", lambda state: state.leaders() == [1]),
     Hint("write 1", now),
     Hint("fire 2 election", now),
-    Hint("cut 2 3", lambda scene: scene.leaders()[:1] == [2]),
+    Hint("cut 2 3", lambda state: state.leaders()[:1] == [2]),
     Hint("heal 1 3", now),
-    Hint("fire 1 election", lambda scene: scene.views[1]["epoch"] == scene.views[2]["epoch"]),
+    Hint("fire 1 election", lambda state: state.views[1]["epoch"] == state.views[2]["epoch"]),
 )
-"""n1 leads term 1 and n2 term 2, both alone with an entry; then n1 reaches n3 again."""
+"""Sets up figure 8: n1 leads term 1 and n2 term 2, each with an entry that no other node has; then
+n1 is reconnected to n3.
+"""
 
 FIGURE_8 = Lesson(
     name="raft-figure-8",

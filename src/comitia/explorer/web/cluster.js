@@ -1,71 +1,71 @@
-// A running cluster: how it is, who leads, what has changed, what it keeps.
+// The dashboard of a running cluster: its health, leader, recent changes and contents.
 import { html, render, useEffect, useState } from 'preact'
 import { era, ink } from 'colours'
 import { icon } from 'icons'
 import { Card } from 'panels'
 import { Menu } from 'popups'
 import { Ring } from 'ring'
-import { known, language, languages, role, say, speak, trouble } from 'words'
+import { known, language, languages, role, say, setLanguage, trouble } from 'i18n'
 
 const about = JSON.parse(document.getElementById('about').textContent)
-const SHORTEST_MS = 60_000, LONGEST_MS = 5 * 60_000 // that the curve shows
-const FRESH_MS = 5000 // between two looks at the keys
-const SILENCE_MS = 10_000 // after which the server is lost: it speaks every second or two
+const SHORTEST_MS = 60_000, LONGEST_MS = 5 * 60_000 // the time span of the throughput chart
+const FRESH_MS = 5000 // the interval at which the keys are fetched
+const SILENCE_MS = 10_000 // without an event for this long, the server counts as lost
 const LOOK = { nodes: 3, epoch: 'epoch', seeks: [], log: '' }
 
-// What is shown.  Everything else follows from this.
-const it = { now: null, lost: false, menu: null, notice: '', prefix: '', contents: null }
+// The state of the page, from which everything is rendered.
+const ui = { now: null, lost: false, menu: null, notice: '', prefix: '', contents: null }
 let redraw = () => {}
-const look = () => about.protocols.find(known => known.name === it.now.protocol)?.look ?? LOOK
+const look = () => about.protocols.find(known => known.name === ui.now.protocol)?.look ?? LOOK
 
-// The server.
+// Requests to the server.
 
 let source = null, heard = 0
 
-/** Hear of the cluster from now on.  A page that nobody sees hears nothing: a browser has six connections for all. */
+/** Subscribe to updates, unless the tab is hidden: a browser allows only six connections per server. */
 function listen() {
   source?.close()
   source = null
   if (document.hidden) return
   heard = performance.now()
   source = new EventSource('watch')
-  source.onmessage = event => { heard = performance.now(); it.now = JSON.parse(event.data); it.lost = false; redraw() }
-  source.onerror = () => { it.lost = true; redraw() }
+  source.onmessage = event => { heard = performance.now(); ui.now = JSON.parse(event.data); ui.lost = false; redraw() }
+  source.onerror = () => { ui.lost = true; redraw() }
 }
 
-/** A connection may end without a word, and a browser gives up after some errors: what is old is not shown as new. */
-function stillThere() {
+/** Mark the data as stale and reconnect after a silence: a connection can fail without an error. */
+function checkConnection() {
   if (document.hidden || performance.now() - heard < SILENCE_MS) return
-  it.lost = true
+  ui.lost = true
   redraw()
   listen()
 }
 
 listen()
 document.addEventListener('visibilitychange', listen)
-setInterval(stillThere, 1000)
+setInterval(checkConnection, 1000)
 
 async function post(path, body) {
   const answer = await fetch(path, { method: 'POST', headers: { 'content-type': 'application/json' }, body: JSON.stringify(body) })
   return answer.json()
 }
 
-async function lookInside() {
-  const prefix = it.prefix
-  if (document.hidden || it.lost) return
+async function fetchContents() {
+  const prefix = ui.prefix
+  if (document.hidden || ui.lost) return
   const found = await post('contents', { prefix }).catch(() => null)
-  if (found && prefix === it.prefix) { it.contents = found; redraw() }
+  if (found && prefix === ui.prefix) { ui.contents = found; redraw() }
 }
 
 async function act(node, what) {
-  it.menu = null
+  ui.menu = null
   const done = await post('act', { node, what }).catch(() => ({ error: say('cluster.lost') }))
-  it.notice = done.error ?? ''
+  ui.notice = done.error ?? ''
   redraw()
-  if (it.notice) setTimeout(() => { it.notice = ''; redraw() }, 5000)
+  if (ui.notice) setTimeout(() => { ui.notice = ''; redraw() }, 5000)
 }
 
-// Parts of the page.
+// Components.
 
 const count = number => new Intl.NumberFormat(language(), { maximumFractionDigits: number < 10 ? 1 : 0 }).format(number)
 const ms = value => (value === null || value === undefined ? '–' : `${value < 10 ? value.toFixed(1) : Math.round(value)} ms`)
@@ -74,20 +74,20 @@ const clock = at => new Date(at).toLocaleTimeString(language(), { hour12: false 
 const left = at => (at < 0 ? '' : at < 120_000 ? `${Math.ceil(at / 1000)} s` : at < 7_200_000 ? `${Math.round(at / 60_000)} min` : `${Math.round(at / 3_600_000)} h`)
 
 function Verdict() {
-  const { verdict, tolerates, notes, unreachable, members } = it.now
+  const { verdict, tolerates, notes, unreachable, members } = ui.now
   const judged = verdict.toLowerCase().replace(' ', '.')
-  const unsure = judged === 'healthy' && !members.every(member => member.up) // others may notice later that it is gone
-  const key = it.lost ? 'lost' : unreachable ? 'unreachable' : unsure ? 'unsure' : judged
+  const unsure = judged === 'healthy' && !members.every(member => member.up) // the other nodes may not have noticed the failure yet
+  const key = ui.lost ? 'lost' : unreachable ? 'unreachable' : unsure ? 'unsure' : judged
   const well = key === 'healthy', bad = ['not.serving', 'unreachable'].includes(key)
   const text = say(known(`cluster.${key}.${tolerates}`) ? `cluster.${key}.${tolerates}` : `cluster.${key}`, { count: tolerates })
   return html`<section class="verdict ${well ? 'good' : bad ? 'bad' : 'care'}">
     <p role="status">${icon(well ? 'ok' : 'warn')}<b>${text}</b></p>
-    ${!it.lost && (unreachable ? html`<p class="quiet">${unreachable}</p>` : notes.length > 0 && html`<ul>${notes.map(note => html`<li>${trouble(note)}</li>`)}</ul>`)}
+    ${!ui.lost && (unreachable ? html`<p class="quiet">${unreachable}</p>` : notes.length > 0 && html`<ul>${notes.map(note => html`<li>${trouble(note)}</li>`)}</ul>`)}
   </section>`
 }
 
 function Curve() {
-  const { rates, changes, at_ms: end } = it.now
+  const { rates, changes, at_ms: end } = ui.now
   const span = Math.min(LONGEST_MS, Math.max(SHORTEST_MS, end - (rates[0]?.[0] ?? end)))
   const start = end - span
   const shown = rates.filter(([at]) => at >= start)
@@ -103,7 +103,7 @@ function Curve() {
     <svg class="curve" viewBox="0 0 1000 100" preserveAspectRatio="none" role="img" aria-label=${`${say('cluster.load')}: ${count(last)}`}>
       ${points.length > 1 && html`<polygon points=${`${points[0].split(',')[0]},100 ${points.join(' ')} ${points.at(-1).split(',')[0]},100`} /><polyline points=${points.join(' ')} />`}
     </svg>
-    ${it.now.led && html`<div class="reigns" role="img" aria-label=${say('cluster.leaders')}>
+    ${ui.now.led && html`<div class="reigns" role="img" aria-label=${say('cluster.leaders')}>
       ${reigns.map(reign => {
         const from = Math.max(0, x(reign.at_ms)) / 10, width = Math.max(0.4, x(reign.until) / 10 - from)
         const name = reign.who ? `n${reign.who}` : ''
@@ -119,7 +119,7 @@ const told = change => (['note', 'over'].includes(change.kind) ? trouble(change.
   : say(`cluster.told.${change.kind}`, { who: `n${change.who ?? 0}`, epoch: change.epoch === undefined ? '' : `${term()} ${change.epoch}` }))
 
 function Members() {
-  const { members, leader, led } = it.now
+  const { members, leader, led } = ui.now
   const heads = ['node', 'role', ...(led ? ['lag', 'network'] : []), 'disk', 'log', 'version']
   return html`<${Card} name="members" title=${say('cluster.members')}><div class="scroll"><table>
     <thead><tr>${heads.map(head => html`<th scope="col" title=${say(`cluster.${head}.long`)}>${say(`cluster.${head}`)}</th>`)}</tr></thead>
@@ -132,11 +132,11 @@ function Members() {
     </tr>`)}</tbody></table></div><//>`
 }
 
-/** A service or a figure that this page has no word for is shown by the name that its node gives. */
+/** The translated name of a service or metric, or else the name that the node reports. */
 const named = (kind, name) => (known(`cluster.${kind}.${name}`) ? say(`cluster.${kind}.${name}`) : name.replace(/_bytes$/, '').replaceAll('_', ' '))
 
 function Services() {
-  const { services, service_rates: rates } = it.now
+  const { services, service_rates: rates } = ui.now
   const figure = (name, text) => html`<div><dt>${named('figure', name)}</dt><dd>${text}</dd></div>`
   const amount = (name, value) => (name.endsWith('_bytes') ? bytes(value) : count(value))
   return services.length > 0 && html`<section class="cards services">${services.map(service => html`
@@ -149,20 +149,20 @@ function Services() {
 }
 
 function Happened() {
-  const changes = it.now.changes.slice(-12).reverse()
+  const changes = ui.now.changes.slice(-12).reverse()
   return html`<${Card} name="happened" title=${say('cluster.happened')}>
     <ol>${changes.map(change => html`<li class=${change.kind}><time>${clock(change.at_ms)}</time><span>${change.kind === 'over' ? html`${icon('ok')}<del>${told(change)}</del>` : told(change)}</span></li>`)}</ol><//>`
 }
 
-/** What each service has shown, by its name. */
-const excerpts = () => (it.contents ? Object.entries({ redis: it.contents, ...it.contents.services }) : [])
+/** The contents of each service, by the service's name. */
+const excerpts = () => (ui.contents ? Object.entries({ redis: ui.contents, ...ui.contents.services }) : [])
 
 function Keys() {
   const all = excerpts()
   const keys = all.flatMap(([service, found]) => found.keys.map(key => ({ ...key, service })))
   const failed = all.filter(([, found]) => found.error)
-  const type = event => { it.prefix = event.target.value; lookInside() }
-  return html`<${Card} name="keys" title=${say('cluster.keys')} aside=${html`<input type="search" placeholder=${say('cluster.prefix')} aria-label=${say('cluster.prefix')} value=${it.prefix} onInput=${type} />`}>
+  const type = event => { ui.prefix = event.target.value; fetchContents() }
+  return html`<${Card} name="keys" title=${say('cluster.keys')} aside=${html`<input type="search" placeholder=${say('cluster.prefix')} aria-label=${say('cluster.prefix')} value=${ui.prefix} onInput=${type} />`}>
     ${keys.length === 0 ? failed.length < all.length && html`<p class="quiet">${say('cluster.no.keys')}</p>` : html`
       <div class="scroll"><table><tbody>${keys.map(key => html`<tr>
         ${all.length > 1 && html`<td class="quiet">${named('service', key.service)}</td>`}
@@ -186,10 +186,10 @@ function Held() {
   <//>`
 }
 
-function Deeds() {
-  const up = it.now.members.find(member => member.id === it.menu)?.up
-  return html`<${Menu} name="n${it.menu}" beside="[data-node='${it.menu}']" onClose=${() => { it.menu = null; redraw() }}>
-    ${about.chaos.filter(what => what !== (up ? 'resume' : 'pause')).map(what => html`<button role="menuitem" onClick=${() => act(it.menu, what)}>${icon({ kill: 'crash', pause: 'pause', resume: 'resume' }[what])}${say(`cluster.do.${what}`)}</button>`)}<//>`
+function ActionMenu() {
+  const up = ui.now.members.find(member => member.id === ui.menu)?.up
+  return html`<${Menu} name="n${ui.menu}" beside="[data-node='${ui.menu}']" onClose=${() => { ui.menu = null; redraw() }}>
+    ${about.chaos.filter(what => what !== (up ? 'resume' : 'pause')).map(what => html`<button role="menuitem" onClick=${() => act(ui.menu, what)}>${icon({ kill: 'crash', pause: 'pause', resume: 'resume' }[what])}${say(`cluster.do.${what}`)}</button>`)}<//>`
 }
 
 function turn() {
@@ -202,34 +202,34 @@ function App() {
   const [, again] = useState(0)
   redraw = () => again(number => number + 1)
   useEffect(() => {
-    const timer = setInterval(lookInside, FRESH_MS)
-    const escape = event => { if (event.key === 'Escape') { it.menu = null; redraw() } }
+    const timer = setInterval(fetchContents, FRESH_MS)
+    const escape = event => { if (event.key === 'Escape') { ui.menu = null; redraw() } }
     addEventListener('keydown', escape)
     return () => { clearInterval(timer); removeEventListener('keydown', escape) }
   }, [])
-  const ready = it.now?.members.length > 0
-  useEffect(() => { if (ready) lookInside() }, [ready])
-  if (ready) document.title = `${it.now.cluster.split('+')[0]} · Comitia`
+  const ready = ui.now?.members.length > 0
+  useEffect(() => { if (ready) fetchContents() }, [ready])
+  if (ready) document.title = `${ui.now.cluster.split('+')[0]} · Comitia`
   return html`<header class="bar">
       <h1><svg viewBox="0 0 32 32" aria-hidden="true"><path d="M16 7 7 24h18z" /><circle cx="16" cy="7" r="4.5" /><circle cx="7" cy="24" r="4.5" /><circle cx="25" cy="24" r="4.5" /></svg><span>Comitia</span></h1>
-      ${ready && html`<b>${it.now.cluster.split('+')[0]}</b><span class="quiet">${it.now.protocol}</span>`}
+      ${ready && html`<b>${ui.now.cluster.split('+')[0]}</b><span class="quiet">${ui.now.protocol}</span>`}
       <span class="gap"></span>
       <button class="plain" title=${say('theme')} aria-label=${say('theme')} onClick=${turn}>${icon('theme')}</button>
-      <select class="language" aria-label="Language, 语言" onChange=${event => { speak(event.target.value); redraw() }}>
+      <select class="language" aria-label="Language, 语言" onChange=${event => { setLanguage(event.target.value); redraw() }}>
         ${Object.entries(languages).map(([code, name]) => html`<option value=${code} selected=${code === language()}>${name}</option>`)}</select>
     </header>
-    ${!ready ? html`<main class="empty"><p class="quiet">${it.lost ? say('cluster.lost') : it.now?.unreachable || ''}</p></main>` : html`<main class=${it.lost || it.now.unreachable ? 'old' : ''}>
+    ${!ready ? html`<main class="empty"><p class="quiet">${ui.lost ? say('cluster.lost') : ui.now?.unreachable || ''}</p></main>` : html`<main class=${ui.lost || ui.now.unreachable ? 'old' : ''}>
       <${Verdict} />
       <section class="stage">
-        <${Ring} state=${{ nodes: Object.fromEntries(it.now.members.map(member => [member.id, member])), cut: it.now.cut }} flying=${[]} look=${look()} live=${false}
-          onOpen=${id => { it.menu = about.chaos.length ? id : null; redraw() }} />
-        ${it.menu && html`<${Deeds} />`}
+        <${Ring} state=${{ nodes: Object.fromEntries(ui.now.members.map(member => [member.id, member])), cut: ui.now.cut }} flying=${[]} look=${look()} live=${false}
+          onOpen=${id => { ui.menu = about.chaos.length ? id : null; redraw() }} />
+        ${ui.menu && html`<${ActionMenu} />`}
       </section>
       <${Curve} />
       <${Services} />
       <section class="cards cluster"><${Members} /><${Happened} /><${Keys} /><${Held} /></section>
     </main>`}
-    ${it.notice && html`<p class="notice" role="alert">${it.notice}</p>`}`
+    ${ui.notice && html`<p class="notice" role="alert">${ui.notice}</p>`}`
 }
 
 render(html`<${App} />`, document.getElementById('app'))

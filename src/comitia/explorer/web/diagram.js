@@ -1,7 +1,7 @@
-// The space-time diagram: one lane a node, arrows for messages.  Only what is visible is drawn.
+// The space-time diagram: a lane per node, and arrows for messages.  Only the visible part is drawn.
 import { html, useEffect, useLayoutEffect, useRef, useState } from 'preact'
 import { era, style, wrong } from 'colours'
-import { epochOf, hue, say, short } from 'words'
+import { epochOf, hue, say, short } from 'i18n'
 
 const LEFT = 46, TOP = 30, CURSOR = 0.6
 
@@ -15,7 +15,7 @@ export function draw(pen, view) {
   const first = trace.near(from - 40), last = Math.min(seen, trace.near(from + width) + 1)
   const edge = Math.min(width, LEFT + pos - from)
 
-  // Cut links are a band along the top.
+  // A band along the top marks the periods with cut links.
   for (const { moment: m, until, cut } of trace.cuts) {
     if (m > last || (until ?? seen) < first) continue
     const [a, b] = [x(m), Math.min(x(Math.min(until ?? seen, seen)), width)]
@@ -58,7 +58,7 @@ export function draw(pen, view) {
       const far = x2 === x1 ? 0.35 : 1
       if (arrow.lost) { y = y1 + (y2 - y1) * (far === 1 ? 0.75 : 0.35); x2 = far === 1 ? x1 + (x2 - x1) * 0.75 : x1 + 8 }
     }
-    if (flying && arrow.ends !== undefined) { // as far as it has come
+    if (flying && arrow.ends !== undefined) { // draw a message in flight only up to its current position
       const part = Math.min(1, Math.max(0.04, (x(moment) + (pos - trace.xs[moment]) - x1) / (x2 - x1)))
       x2 = x1 + (x2 - x1) * part; y = y1 + (y2 - y1) * part
     }
@@ -91,7 +91,7 @@ export function draw(pen, view) {
   }
   pen.rect(0, 0, LEFT - 8, height, paper, 1)
   for (const id of ids) pen.text(LEFT - 16, lane(id) + 5, `n${id}`, text, 13, 1, 'right', 600)
-  // Time along the top: as many figures as fit.
+  // The time axis, with as many labels as fit.
   let free = LEFT
   for (let m = first; m <= last; m++) {
     const a = x(m), t = trace.time(m) / 1000
@@ -117,7 +117,7 @@ function canvasPen(context) {
   }
 }
 
-/** The same as SVG text. */
+/** Draw `view` as SVG text. */
 export function asSvg(view) {
   const parts = []
   const n = value => Number(value.toFixed(1))
@@ -139,13 +139,13 @@ export function asSvg(view) {
   return `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 ${n(width)} ${height}" width="${n(width)}" height="${height}" font-family="system-ui, sans-serif"><rect width="100%" height="100%" fill="${style('--paper')}"/>${parts.join('\n')}</svg>\n`
 }
 
-/** `lit`: an event whose causes are shown where no message is picked. */
+/** The diagram.  Unless a message is selected, it highlights the causes of event `lit`. */
 export function Diagram({ trace, ids, pos, moment, seen, picked, lit, look, onPick, onSeek, onDelay }) {
   const canvas = useRef()
   const [size, resize] = useState([600, 300])
   const [shift, pan] = useState(0)
   const drag = useRef(null)
-  const [pull, stretch] = useState(null) // a message that is being held back: {x, y, ms}
+  const [pull, stretch] = useState(null) // the message that the user is dragging to delay it: {x, y, ms}
   useLayoutEffect(() => {
     const watch = new ResizeObserver(([entry]) => resize([Math.round(entry.contentRect.width), Math.round(entry.contentRect.height)]))
     watch.observe(canvas.current.parentElement)
@@ -156,7 +156,7 @@ export function Diagram({ trace, ids, pos, moment, seen, picked, lit, look, onPi
   const usual = Math.max(-14, pos - (width - LEFT) * CURSOR)
   const from = usual + shift
   const farthest = useRef()
-  farthest.current = [-14 - usual, Math.max(0, trace.xs[seen] - 40 - usual)] // something is always to be seen
+  farthest.current = [-14 - usual, Math.max(0, trace.xs[seen] - 40 - usual)] // limit scrolling, so that the view is never empty
   const slide = to => pan(now => Math.min(farthest.current[1], Math.max(farthest.current[0], to(now))))
   const shown = picked ?? lit ?? null
   const causes = shown === null ? null : trace.causes(shown)
@@ -212,7 +212,7 @@ export function Diagram({ trace, ids, pos, moment, seen, picked, lit, look, onPi
     if (typeof found === 'object') onPick(found)
     else onSeek(found)
   }
-  const wheel = event => { // up and down moves the page, with Ctrl the browser zooms
+  const wheel = event => { // vertical scrolling and Ctrl-zoom are left to the browser
     const by = event.shiftKey ? event.deltaX + event.deltaY : Math.abs(event.deltaX) > Math.abs(event.deltaY) ? event.deltaX : 0
     if (!by || event.ctrlKey) return
     event.preventDefault()

@@ -1,4 +1,4 @@
-// Signs drawn as lines: fonts differ in which they have.
+// Icons as SVG paths, because not every font has the symbols.
 import { html } from 'preact'
 
 const paths = {

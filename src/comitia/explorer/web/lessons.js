@@ -1,7 +1,7 @@
-// Guided play: a question, and a goal that is looked for in what happened.
+// The list of lessons, and the panel that shows a lesson's current task.
 import { html } from 'preact'
 import { icon } from 'icons'
-import { pick, say } from 'words'
+import { pick, say } from 'i18n'
 
 export function LessonList({ lessons, now, learn, leave }) {
   const protocols = [...new Set(lessons.map(lesson => lesson.scenario.protocol))]
@@ -10,7 +10,7 @@ export function LessonList({ lessons, now, learn, leave }) {
     ${now && html`<button class="text" onClick=${leave}>${say('play.freely')}</button>`}`
 }
 
-/** `task`: which is at hand; `done`: whether its goal is reached at the moment that is shown; `astray`: it will not be on this way. */
+/** The panel of task number `task`.  `done`: its goal is reached; `astray`: this run will probably miss it. */
 export function Lesson({ lesson, after, task, done, astray, guess, onGuess, onNext, onShow, onAgain, learn, leave }) {
   const { says, answers, right, because } = lesson.tasks[task]
   const last = task === lesson.tasks.length - 1

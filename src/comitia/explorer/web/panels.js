@@ -1,8 +1,8 @@
-// What is known at the moment that is shown: logs, a node's state, choices, promises, clients.
+// The panels that describe the current moment: logs, a node's state, next events, invariants, clients.
 import { html, useState } from 'preact'
 import { era, ink } from 'colours'
 import { icon } from 'icons'
-import { ballots, brief, client, named, say, short, violated } from 'words'
+import { ballots, brief, client, named, say, short, violated } from 'i18n'
 
 const follow = (value, fields) => fields.reduce((found, field) => found?.[field], value)
 const plainValue = value => (typeof value === 'string' ? value : short(value, 12))
@@ -64,8 +64,8 @@ export function NodeState({ state, moment, chosen, look, onChoose }) {
   <//>`
 }
 
-// The variables of the TLA+ specification that the class refines, as they are for the chosen node.
-export function Specified({ specification, chosen, stale }) {
+// The selected node's values of the variables of the TLA+ specification that its protocol refines.
+export function SpecificationState({ specification, chosen, stale }) {
   if (!specification) return null
   const values = Object.entries(specification.nodes[chosen] ?? {})
   return html`<${Card} name="specified" title=${say('specified', { who: `n${chosen}`, module: specification.name })} aside=${html`<small>${say('specified.hint')}</small>`}>
@@ -84,7 +84,7 @@ export function Next({ choices, stale, live, onAct }) {
   <//>`
 }
 
-export function Promises({ protocol, violation, moment, onSeek }) {
+export function Invariants({ protocol, violation, moment, onSeek }) {
   const name = violation?.text.split(':')[0]
   const list = [...protocol.promises]
   if (violation && !list.some(promise => promise.name === name)) list.unshift({ name, text: violation.text })

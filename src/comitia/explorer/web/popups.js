@@ -1,9 +1,9 @@
-// What opens above the page: while it is there, the keyboard is in it, and afterwards where it was before.
+// Menus and dialogs.  They take the keyboard focus while open, and restore it when they close.
 import { html, useEffect, useLayoutEffect, useRef } from 'preact'
 import { icon } from 'icons'
-import { say } from 'words'
+import { say } from 'i18n'
 
-/** Put `box` next to what `selector` finds, where the window has room for it. */
+/** Position `box` next to the element that `selector` matches, inside the window. */
 function place(box, selector) {
   const of = document.querySelector(selector)?.querySelector('.body, .reach')?.getBoundingClientRect()
   if (!of) return
@@ -15,7 +15,7 @@ function place(box, selector) {
   Object.assign(box.style, { left: `${x - within.left}px`, top: `${Math.max(6, Math.min(y, innerHeight - height - 6)) - within.top}px`, transform: 'none' })
 }
 
-/** What can be done to `name`, next to what the selector `beside` finds. */
+/** A menu with the title `name`, next to the element that the selector `beside` matches. */
 export function Menu({ name, aside, beside, onClose, children }) {
   const box = useRef()
   useLayoutEffect(() => place(box.current, beside), [name])
@@ -36,13 +36,13 @@ export function Menu({ name, aside, beside, onClose, children }) {
     <h2>${name}${aside && html`<small>${aside}</small>`}</h2>${children}</div>`
 }
 
-/** Something to read or choose before anything else. */
+/** A modal dialog. */
 export function Dialog({ name, onClose, children }) {
   const box = useRef()
   useEffect(() => {
     const shown = box.current
     shown.showModal()
-    return () => shown.close() // which gives the keyboard back
+    return () => shown.close() // closing restores the focus
   }, [])
   const cancel = event => { event.preventDefault(); onClose() }
   const beside = event => { if (event.target === box.current) onClose() }

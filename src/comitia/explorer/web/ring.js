@@ -1,7 +1,7 @@
 // The cluster as a ring.  Drag across links, or from node to node, to cut them; Shift: one way.
 import { html, useRef, useState } from 'preact'
 import { era, ink } from 'colours'
-import { epochOf, hue, named, role, say, short } from 'words'
+import { epochOf, hue, named, role, say, short } from 'i18n'
 
 const WIDTH = 440, HEIGHT = 366, RADIUS = 31
 

@@ -1,4 +1,4 @@
-// What was done, as a link, a picture, a page of its own, or a test.
+// Exports a run as a link, a picture, a standalone page or a test.
 
 const source = `<!doctype html>\n${document.documentElement.outerHTML}`
 const usual = { seed: 1, nodes: null, liars: 0, delay: 10, loss: 0 }
@@ -18,7 +18,7 @@ export function toHash({ scenario, actions, moment, lesson, task }) {
 
 export function fromHash(hash) {
   let text = hash.slice(1)
-  try { text = decodeURIComponent(text) } catch { /* a link that somebody has cut: as much of it as there is */ }
+  try { text = decodeURIComponent(text) } catch { /* a truncated link: use it undecoded */ }
   const [protocol, ...parts] = text.split('&')
   if (!protocol) return null
   const found = { scenario: { protocol, options: {} }, actions: [], moment: 0, lesson: null }
@@ -36,7 +36,7 @@ export function fromHash(hash) {
   return found
 }
 
-/** A test that runs what was seen again, and demands the same; `own`: module and name of somebody's own protocol. */
+/** A Python test that replays the run and asserts its outcome; `own`: module and name of the user's protocol. */
 export function asTest({ scenario, actions, moment, state, broken, own }) {
   const python = value => (value === true ? 'True' : value === false ? 'False' : value === null ? 'None' : JSON.stringify(value))
   const given = Object.entries(usual).filter(([name, value]) => (scenario[name] ?? value) !== value).map(([name]) => `        ${name}=${scenario[name]},\n`)
@@ -54,7 +54,7 @@ export function asTest({ scenario, actions, moment, state, broken, own }) {
   return `from comitia.explorer import play\n${own ? `\nfrom ${module} import ${name}\n` : ''}\n\ndef test_what_was_found_by_playing():\n    run = play(\n        ${own ? name : python(scenario.protocol)},\n        moments=${moment},\n${given.join('')}${lines}    )\n${claim}`
 }
 
-/** This page with what happened in it, which needs no server. */
+/** A copy of this page that contains the trace and needs no server. */
 export function asPage(about, protocol, trace, moment) {
   const last = trace.starts[moment + 1] ?? trace.events.length
   const recorded = { header: { protocol: protocol.name }, events: trace.events.slice(0, last), starts: trace.starts.slice(0, moment + 1) }

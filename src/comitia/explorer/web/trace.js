@@ -1,7 +1,7 @@
-// What happened, as the page needs it: moments, arrows between them, and the state at each.
+// Indexes a trace for the page: its moments, the messages between them, and the state at each.
 // The format is that of docs/trace.md.
 
-const STRIDE = 100 // moments between two states that are kept
+const CHECKPOINT_INTERVAL = 100 // the number of moments between two cached states
 
 const cutLinks = text => [...(text ?? '').matchAll(/n(\d+) to n(\d+)/g)].map(m => `${m[1]}>${m[2]}`)
 
@@ -13,18 +13,18 @@ const joined = (old, value) =>
     : value
 
 export class Trace {
-  /** `stretch`: how far apart moments are, for runs that are short. */
+  /** `stretch` scales the distance between moments, so that a short run fills the diagram. */
   constructor(stretch = 1.2) {
     this.stretch = stretch
     this.events = []
     this.starts = []
-    this.moment = [] // by event
-    this.xs = [] // by moment: where it is on an axis on which pauses are short
-    this.arrows = [] // messages: {send, end, from, to, begins, ends, lost}, ends undefined on the way
+    this.moment = [] // the moment of each event
+    this.xs = [] // the x position of each moment, on an axis that shortens idle periods
+    this.arrows = [] // messages: {send, end, from, to, begins, ends, lost}; `ends` is undefined while in flight
     this.bySend = new Map()
     this.reach = [] // by block of moments: the first arrow that is still drawn there
     this.lanes = {} // by node: [{moment, role, epoch, leads, up, paused}]
-    this.ids = [] // of nodes, also of those that never start
+    this.ids = [] // the ids of all nodes, including those that never start
     this.violation = null
     this.cuts = [] // {moment, until, cut}
     this.kept = [{ nodes: {}, cut: [], ops: [], broken: null }]
@@ -89,7 +89,7 @@ export class Trace {
     }
   }
 
-  /** Of a recording that names no losses: what never arrived was lost. */
+  /** Mark the messages that never arrived as lost, for a recording that has no drop events. */
   settle() {
     for (const arrow of this.arrows) {
       if (arrow.ends === undefined && arrow.begins < this.end - 60) Object.assign(arrow, { ends: arrow.begins, end: arrow.send, lost: true })
@@ -103,7 +103,7 @@ export class Trace {
     }
   }
 
-  /** The same until `moment`, to go another way from there. */
+  /** A copy of the trace up to `moment`, from which a new branch can continue. */
   until(moment) {
     const stop = this.starts[moment + 1] ?? this.events.length
     return new Trace(this.stretch).add(this.events.slice(0, stop), this.starts.slice(0, moment + 1))
@@ -120,22 +120,22 @@ export class Trace {
     return Math.max(0, low)
   }
 
-  /** Everything as it is after `moment`. */
+  /** The state of the cluster after `moment`. */
   at(moment) {
     moment = Math.min(moment, this.end)
-    const block = Math.min(Math.floor((moment + 1) / STRIDE), this.kept.length - 1)
+    const block = Math.min(Math.floor((moment + 1) / CHECKPOINT_INTERVAL), this.kept.length - 1)
     let { moment: m, state } = this.now
-    if (m > moment || m < block * STRIDE - 1) [m, state] = [block * STRIDE - 1, this.kept[block]]
+    if (m > moment || m < block * CHECKPOINT_INTERVAL - 1) [m, state] = [block * CHECKPOINT_INTERVAL - 1, this.kept[block]]
     while (m < moment) {
       m += 1
       for (const event of this.of(m)) state = after(state, event, m)
-      if ((m + 1) % STRIDE === 0) this.kept[(m + 1) / STRIDE] ??= state
+      if ((m + 1) % CHECKPOINT_INTERVAL === 0) this.kept[(m + 1) / CHECKPOINT_INTERVAL] ??= state
     }
     this.now = { moment: m, state }
     return state
   }
 
-  /** Messages on their way after `moment`. */
+  /** The messages in flight after `moment`. */
   flying(moment) {
     const found = []
     const first = this.reach[moment >> 6] ?? this.arrows.length
@@ -147,7 +147,7 @@ export class Trace {
     return found
   }
 
-  /** What the message of `arrow` says, wherever it was written down. */
+  /** The body of the message of `arrow`, from whichever event recorded it. */
   body(arrow) {
     const sent = this.events[arrow.send].what
     if (sent && typeof sent === 'object') return sent
@@ -176,7 +176,7 @@ export class Trace {
   }
 }
 
-/** The state after `event`; the old one stays as it is. */
+/** The state after `event`, as a new object. */
 function after(state, event, moment) {
   const { kind, node } = event
   if (kind === 'partition' || kind === 'heal') return { ...state, cut: cutLinks(event.text) }

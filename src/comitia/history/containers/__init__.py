@@ -1,1 +1,1 @@
-"""Queues, stacks and priority queues."""
+"""Linearizability checkers for queues, stacks and priority queues."""

@@ -1,4 +1,4 @@
-"""Linearizations of correct histories of queues and priority queues (see `items`)."""
+"""Builds a linearization for a queue's history that `unique_items` has found correct."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from comitia.history.operation import Operation
 from comitia.history.registers.operation_kinds import Order
 
 Point = tuple[float, int, int, Operation]
-"""(moment, place and rank among the points of one moment, operation)."""
+"""A linearization point: (time, two numbers that break ties, operation)."""
 
 
 def _in_order(points: list[Point]) -> Order:
@@ -20,11 +20,13 @@ def _in_order(points: list[Point]) -> Order:
 
 
 def empty_moments(found: ItemHistory) -> list[Point]:
-    """Return a moment for each removal that found nothing, between two ranks."""
+    """Return a point for each removal that found nothing, at a time when no item need be inside."""
     covered = IntervalUnion()
     for item in found.items:
         covered.add(*inside(item))
-    return [(covered.room(call) + 0.5, 0, 0, operation) for call, _, operation in found.empties]
+    return [
+        (covered.first_gap(call) + 0.5, 0, 0, operation) for call, _, operation in found.empties
+    ]
 
 
 @dataclass(slots=True)
@@ -38,7 +40,7 @@ class _QueueItem:
 
 
 def queue_order(found: ItemHistory) -> Order:
-    """Order a queue: repeatedly take an item that has no predecessor left.
+    """Linearize a FIFO queue's history: repeatedly take an item that has no predecessor left.
 
     A removal that found nothing counts as an item that goes in and out at one moment.
     """
@@ -66,7 +68,7 @@ def queue_order(found: ItemHistory) -> Order:
         while waiting and waiting[-1].in_call <= in_ends[-1].in_end:
             item = waiting.pop()
             heappush(ready, (item.out_call, len(waiting), item))
-        item = heappop(ready)[2]  # if any item may go next, the first one that may go out may
+        item = heappop(ready)[2]  # the earliest removal is always a safe choice
         item.taken = True
         put = max(put, item.in_call)
         got = max(got, item.out_call, put)
@@ -79,8 +81,9 @@ def queue_order(found: ItemHistory) -> Order:
 
 
 def unordered_order(found: ItemHistory) -> Order:
-    """Order an unordered queue: each item goes in as late as the moments before its
-    removal allow.
+    """Linearize an unordered queue's history.
+
+    Each insert goes after the last empty moment before the call of its item's removal.
     """
     points = empty_moments(found)
     cuts = sorted(at for at, *_ in points)
@@ -94,16 +97,16 @@ def unordered_order(found: ItemHistory) -> Order:
 
 
 def priority_order(found: ItemHistory) -> Order:
-    """Order a priority queue: from the greatest item down, each one cuts the history
-    where it goes out.
+    """Linearize a priority queue's history, from the greatest item down.
 
-    A smaller item is entirely before the cut if it may be out by then, otherwise entirely after it.
+    Each item's removal cuts the history in two.  A smaller item goes entirely before the cut if it
+    can have been removed by then, otherwise entirely after it.
     """
     moments: list[float] = []
     covered = IntervalUnion()
     items = sorted(found.items, key=lambda x: x.value)
     for item in items:
-        moments.append(covered.room(max(item.out_call, item.in_call)) + 0.5)
+        moments.append(covered.first_gap(max(item.out_call, item.in_call)) + 0.5)
         covered.add(*inside(item))
     # At one moment removals go first, that of the smaller item before that of the greater.
     points = [(at, 0, len(items), removal) for at, _, _, removal in empty_moments(found)]

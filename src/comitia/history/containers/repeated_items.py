@@ -1,4 +1,4 @@
-"""Queues into which an item may go more than once: a search over the next item to leave.
+"""Checks FIFO queues in which the same item may be enqueued more than once.
 
 Items leave a queue in the order in which they went in.  So the search pairs each insert with the
 removal of its item, one pair after the other, and fixes the order of inserts only when their items
@@ -7,10 +7,10 @@ had returned before this insert was called, no removal before this removal.  Of 
 of equal removals, the one that returns first goes first.  A removal that found nothing goes when
 all items inserted before it are out.
 
-A correct history seldom needs more than a few steps back.  If many are needed, the search follows
-all choices together, pair by pair.  Suppose two choices have removed equal items.  One of them is
-needless if its operations, compared one by one, return later and it is no earlier in time: its
-remaining operations then have earlier deadlines.  So an incorrect history soon runs out of choices.
+A correct history seldom needs much backtracking.  If it does, the search goes breadth first and
+drops dominated states.  Of two states that have removed equal items, one is dominated if it is no
+earlier in time and the operations that it used return later, one by one: its remaining operations
+then have earlier deadlines.  So an incorrect history soon runs out of states.
 """
 
 from __future__ import annotations
@@ -26,10 +26,11 @@ from comitia.history.timeline import NEVER, ranks
 from comitia.history.verdict import Expired, SearchTimeout
 
 _TIMEOUT_CHECK_INTERVAL: Final = 1024
-"""The number of pairs tried, or states compared, between two looks at the clock."""
+"""The number of pairs tried, or states compared, between two checks of the timeout."""
 DEPTH_FIRST_STEPS: Final = 10_000
-"""After this many steps a correct history almost always has an order, even if some
-never returned.
+"""The extra steps that the depth-first search may take before it goes breadth first.
+
+They almost always suffice for a correct history, even with operations that never returned.
 """
 
 
@@ -39,13 +40,13 @@ class _State:
 
     inserts: int = 0
     removals: int = 0
-    """The completed operations, as bits."""
+    """Like `inserts`, a bit mask of the operations that are linearized already."""
     put: int = -1
     """No remaining insert can take effect before this moment."""
     got: int = -1
     """No remaining removal can take effect before this moment."""
     counts: int = 0
-    """The number of completed operations of each kind, as the digits of one number."""
+    """How many operations of each kind are linearized, packed as the digits of one integer."""
 
 
 Step = tuple[_State, int, int]
@@ -56,14 +57,16 @@ _NOBODY: Final = -1
 def linearize_queue(
     operations: Sequence[Operation], expired: Expired, tries: int = _TIMEOUT_CHECK_INTERVAL
 ) -> Order | None:
-    """Return an order that explains a queue, or None; raise SearchTimeout if time runs out.
+    """Return a linearization of a queue's history, or None; may raise SearchTimeout.
 
-    After `tries` single steps the search follows all choices together.
+    After `tries` extra depth-first steps the search goes breadth first.
     """
     return _PairSearch(operations, expired).order(tries)
 
 
 class _PairSearch:
+    """Searches for the order in which the pairs of insert and removal took effect."""
+
     def __init__(self, operations: Sequence[Operation], expired: Expired) -> None:
         self._calls, self._ends = ranks(operations)
         self._operations, self._expired = operations, expired
@@ -81,10 +84,10 @@ class _PairSearch:
         self._due = sum(1 << n for n, i in enumerate(self._removals) if self._ends[i] != NEVER)
 
     def order(self, tries: int) -> Order | None:
-        """Search depth first, but follow all choices at once if that goes back too often."""
+        """Search depth first, and switch to breadth first after too much backtracking."""
         start = _State()
         if not self._due:
-            return self._told([], start)
+            return self._linearization([], start)
         seen = {start}
         path: list[Step] = []
         frames = [self._steps(start)]
@@ -98,15 +101,15 @@ class _PairSearch:
                 if len(seen) % _TIMEOUT_CHECK_INTERVAL == 0 and self._expired():
                     raise SearchTimeout(f"out of time after {len(seen)} steps")
                 if len(seen) > tries + 2 * len(self._removals):
-                    return self._of_all(start)
+                    return self._breadth_first(start)
                 path.append(step)
                 if not self._due & ~step[0].removals:
-                    return self._told(path, step[0])
+                    return self._linearization(path, step[0])
                 frames.append(self._steps(step[0]))
         return None
 
-    def _of_all(self, start: _State) -> Order | None:
-        """Follow all choices that matter, pair by pair."""
+    def _breadth_first(self, start: _State) -> Order | None:
+        """Search breadth first, one pair per level, and drop dominated states."""
         came: list[dict[_State, tuple[_State, Step]]] = []
         states, compared, look = [start], 0, _TIMEOUT_CHECK_INTERVAL
         while states:
@@ -121,18 +124,18 @@ class _PairSearch:
                         look = compared + _TIMEOUT_CHECK_INTERVAL
                         if self._expired():
                             raise SearchTimeout(f"out of time after {compared} comparisons")
-                    if any(self._spares(other, after) for other in same):
+                    if any(self._dominates(other, after) for other in same):
                         continue
-                    same[:] = [other for other in same if not self._spares(after, other)]
+                    same[:] = [other for other in same if not self._dominates(after, other)]
                     same.append(after)
                     came[-1][after] = state, step
                     if not self._due & ~after.removals:
-                        return self._told(_back(came, after), after)
+                        return self._linearization(_back(came, after), after)
             states = [state for same in alike.values() for state in same]
         return None
 
-    def _spares(self, one: _State, other: _State) -> bool:
-        """Can every continuation of `other`, which did as many of each kind, follow `one` too?"""
+    def _dominates(self, one: _State, other: _State) -> bool:
+        """Does `one` dominate `other`, which has linearized as many operations of each kind?"""
         return (
             one.put <= other.put
             and one.got <= other.got
@@ -141,9 +144,7 @@ class _PairSearch:
         )
 
     def _sooner(self, side: list[int], one: int, other: int) -> bool:
-        """Did the operations that only `one` did return before those that only `other`
-        did, kind by kind?
-        """
+        """Do the operations only in mask `one` return no later than their peers only in `other`?"""
         return one == other or all(
             mine <= others
             for mine, others in zip(
@@ -152,7 +153,7 @@ class _PairSearch:
         )
 
     def _returns(self, side: list[int], done: int) -> list[int]:
-        """Return when the `done` operations returned, by kind."""
+        """Return the return ranks of the operations in mask `done`, sorted by kind and rank."""
         found = []
         while done:
             i = side[done.bit_length() - 1]
@@ -161,7 +162,7 @@ class _PairSearch:
         return [end for _, end in sorted(found)]
 
     def _open(self, side: list[int], done: int, before: int) -> tuple[list[int], int]:
-        """Return the places of the operations of one side that may go next, and their first return.
+        """Return the indexes in `side` of the operations that may go next, and their deadline.
 
         An operation called after `before`, or after another had returned, may not go next.
         """
@@ -199,7 +200,7 @@ class _PairSearch:
                     yield from self._taken(state, insert, n)
 
     def _best(self, side: list[int], places: list[int]) -> list[int]:
-        """Leave out operations that have an equal one with an earlier call and return."""
+        """Drop each operation that has an equal one with an earlier call and no later return."""
         least: dict[tuple[Any, Any], int] = {}
         found = []
         for n in places:  # in the order of their calls
@@ -211,7 +212,7 @@ class _PairSearch:
         return found
 
     def _taken(self, state: _State, insert: int | None, removal: int) -> Iterator[Step]:
-        """Yield the step that takes this pair, unless that makes a remaining operation too late."""
+        """Yield the step for this pair, unless it makes a remaining operation miss its deadline."""
         o = self._removals[removal]
         inserts, put, i = state.inserts, state.put, _NOBODY
         if insert is not None:
@@ -231,8 +232,8 @@ class _PairSearch:
         ):
             yield after, i, o
 
-    def _told(self, path: list[Step], last: _State) -> Order:
-        """Return the order that a path represents; items that nobody removed go in at the end."""
+    def _linearization(self, path: list[Step], last: _State) -> Order:
+        """Turn a path of the search into a linearization; items never removed are inserted last."""
         points: list[tuple[int, int, int, int]] = []
         for place, (state, insert, removal) in enumerate(path):
             if insert != _NOBODY:

@@ -1,4 +1,4 @@
-"""Stacks into which no item goes twice, in O(n log n) by decrease and conquer (see `items`).
+"""Checks stacks with unique items in O(n log n), by decrease and conquer (see `unique_items`).
 
 An item whose insert and removal overlap can go in and out at one moment: it is removed from the
 history at once.  Among items that are certainly inside without a gap, one must be at the bottom:
@@ -46,7 +46,7 @@ def stack_order(found: ItemHistory) -> Order:
 
 
 class _BottomRemover:
-    """Removes bottom items, the earliest group first.  Each item is known by its place."""
+    """Repeatedly removes the item that can be at the bottom of the earliest group of items."""
 
     def __init__(self, items: list[Item]) -> None:
         """`items` are in the order in which their inserts return."""
@@ -60,7 +60,7 @@ class _BottomRemover:
         self._candidates = _MaxTree([-1] * len(items))
         self._outs = _MaxTree([x.out_call for x in items])
         self.taken: list[tuple[int, int, int]] = []
-        """(bottom, first return of an insert, last call of a removal) of each group, in turn."""
+        """For each removed item: (its index, when it is pushed, when it is popped)."""
 
     def stuck(self) -> tuple[Item, ...] | None:
         """Return a group of items of which none can be at the bottom, or None."""
@@ -101,7 +101,7 @@ class _BottomRemover:
 
 
 class _MaxTree:
-    """Finds the greatest of a range of numbers, which may change: a segment tree."""
+    """A segment tree that finds the maximum in a range of numbers, which may change."""
 
     def __init__(self, values: Sequence[int]) -> None:
         self._size = size = max(1, len(values))
@@ -141,9 +141,7 @@ _GONE = 1 << 60
 
 
 class _CoverageTree:
-    """Counts the items that cover each place: adds to a range, and finds the first
-    uncovered place.
-    """
+    """A segment tree that counts the intervals over each index, and finds an uncovered index."""
 
     def __init__(self, count: int) -> None:
         self._size = 1 << max(0, (count - 1).bit_length())

@@ -1,4 +1,4 @@
-"""Queues, stacks and priority queues into which no item goes twice, in O(n log n).
+"""Checks queues, stacks and priority queues whose items are all different, in O(n log n).
 
 The idea of decrease and conquer (Lee and Mathur, "Efficient decrease-and-conquer linearizability
 monitoring", 2025): a linearizable history stays linearizable without any one item.  So look for an
@@ -8,10 +8,10 @@ An item is *certainly inside* from the return of its insert to the call of its r
 item is certainly inside, the container may be empty: each item can be wholly before that moment or
 wholly after.  At such a moment a removal may have found nothing.
 
-Some operations never returned.  Such an insert counts if its item came out.  Such a removal is
-assigned, in a queue, to the item that needs it first, and in an unordered queue to the item that
-went in first.  In the other containers it is assumed not to have happened; if that leads to no
-explanation, the general search decides.
+An insert that never returned counts only if its item was removed.  A removal that never returned
+is assigned, in a queue, to the item that needs it first, and in an unordered queue to the item that
+went in first.  In the other containers it is assumed not to have happened; if there is then no
+linearization, the general search decides.
 """
 
 from __future__ import annotations
@@ -30,12 +30,12 @@ from comitia.history.timeline import NEVER, ranks
 from comitia.history.verdict import Contradiction
 
 STAYS = NEVER + 1
-"""The rank of the hypothetical removal of an item that stays: after everything else."""
+"""The rank given to the removal of an item that is never removed: later than all others."""
 
 
 @dataclass(slots=True)
 class Item:
-    """One item, with the ranks at which it went in and came out."""
+    """One item, with the ranks of the call and return of its insert and of its removal."""
 
     value: Any
     insert: Operation
@@ -53,7 +53,7 @@ class Item:
 
 @dataclass(slots=True)
 class ItemHistory:
-    """A history, grouped by item."""
+    """A container's history, with the operations grouped by item."""
 
     items: list[Item]
     empties: list[tuple[int, int, Operation]]
@@ -67,7 +67,10 @@ class ItemHistory:
 
 
 def contents(operations: Sequence[Operation], key: Any) -> ItemHistory | Contradiction | None:
-    """Return the history by items; None if an item goes in twice or a function is unknown."""
+    """Group a history by item; None if an item is inserted twice or a function is unknown.
+
+    Returns a contradiction if an item is removed twice, or without an earlier insert.
+    """
     calls, ends = ranks(operations)
     items: dict[Any, Item] = {}
     empties: list[tuple[int, int, Operation]] = []
@@ -102,7 +105,7 @@ def contents(operations: Sequence[Operation], key: Any) -> ItemHistory | Contrad
 
 
 Rule = Callable[[ItemHistory], tuple[Any, ...] | None]
-"""Returns items (or a removal that found nothing, and items) that contradict each other."""
+"""Checks one kind of container: returns the items and removals that contradict, or None."""
 
 
 class IntervalUnion:
@@ -112,7 +115,7 @@ class IntervalUnion:
         self._ends: SortedDict[int, int] = SortedDict()
 
     def add(self, low: int, high: int) -> None:
-        """Add the moments after `low` and before `high`."""
+        """Add the open interval from `low` to `high`."""
         ends = self._ends
         if low >= high:
             return
@@ -124,14 +127,14 @@ class IntervalUnion:
             high = max(high, ends.popitem(at)[1])
         ends[low] = high
 
-    def room(self, low: int) -> int:
+    def first_gap(self, low: int) -> int:
         """Return the first rank from `low` on that is followed by an uncovered moment."""
         at = self._ends.bisect_right(low) - 1
         return low if at < 0 else max(low, self._ends.peekitem(at)[1])
 
-    def leaves_room(self, low: int, high: int) -> bool:
+    def has_gap(self, low: int, high: int) -> bool:
         """Is there an uncovered moment from `low` to `high`?"""
-        return self.room(low) < high
+        return self.first_gap(low) < high
 
 
 def inside(item: Item) -> tuple[int, int]:
@@ -153,7 +156,7 @@ def check_container(
     operations: Sequence[Operation],
     key: Any,
 ) -> Order | Contradiction | None:
-    """Return an order, a contradiction, or None if the general search must decide."""
+    """Return a linearization, a contradiction, or None if the general search must decide."""
     found = contents(operations, key)
     if found is None or isinstance(found, Contradiction):
         return found
@@ -164,7 +167,7 @@ def check_container(
     if found.lost and not decided:
         return None
     if all(isinstance(x, Item) for x in wrong):
-        # Without an item, the others keep their contradiction, or it depended on that item.
+        # Drop the items that the contradiction does not need.
         wrong = tuple(minimal(wrong, lambda some: rule(found.only(some)) is not None))
     core = [o for x in wrong for o in (x.operations if isinstance(x, Item) else (x,))]
     core = sorted(dict.fromkeys(core), key=lambda o: o.call)
@@ -172,7 +175,7 @@ def check_container(
 
 
 def queue(found: ItemHistory) -> tuple[Any, ...] | None:
-    """Return items (and removals that found nothing) that contradict each other, or None.
+    """Return items and removals that violate first in, first out, or None.
 
     First in, first out: item a goes before b when its insert returns before the insert of b is
     called, or its removal before the removal of b.  Two items that go before each other contradict.
@@ -195,8 +198,7 @@ def queue(found: ItemHistory) -> tuple[Any, ...] | None:
 
 
 def _crossed(found: ItemHistory) -> tuple[Item, ...] | None:
-    """Return two items that one process removed in an order in which they cannot have
-    been inserted.
+    """Return two items that one process removed in the opposite order of their inserts.
 
     The removals of a drain overlap, since nobody knows when each of them returned.  A removal that
     never returned may have taken effect after later ones of the same process.
@@ -216,10 +218,10 @@ def _crossed(found: ItemHistory) -> tuple[Item, ...] | None:
 
 
 def _assign_lost_removals(found: ItemHistory) -> tuple[Item, ...] | None:
-    """Assign removals that never returned to the items that must be out first.
+    """Assign removals that never returned to the items that must have left the queue first.
 
-    An item that stays must be out before the first removal of a later one returns.  If there are
-    too few, return the items without one, with those later ones.
+    An item without a known removal must have left before the removal of any later item returned.
+    If there are too few such removals, return the items that need one and those later items.
     """
     if not found.lost:
         return None
@@ -242,10 +244,10 @@ def _assign_lost_removals(found: ItemHistory) -> tuple[Item, ...] | None:
 
 
 def unordered_queue(found: ItemHistory) -> tuple[Any, ...] | None:
-    """Return a removal that found nothing, with items that were certainly inside at the time.
+    """Assign the removals that never returned to items, then check as `false_empty` does.
 
-    Removals that never returned take the remaining items, the first called the first inserted: any
-    other assignment leaves items inside at the same moments or at more.
+    The removal called first takes the remaining item inserted first: any other assignment leaves
+    items inside at the same moments or at more.
     """
     staying = sorted((x for x in found.items if x.removal is None), key=lambda x: x.in_end)
     for item, (call, removal) in zip(staying, found.lost, strict=False):
@@ -254,12 +256,12 @@ def unordered_queue(found: ItemHistory) -> tuple[Any, ...] | None:
 
 
 def false_empty(found: ItemHistory) -> tuple[Any, ...] | None:
-    """Return a removal that found nothing, with items that were certainly inside at the time."""
+    """Return a removal that found nothing although items were inside, and those items; or None."""
     covered = IntervalUnion()
     for item in found.items:
         covered.add(*inside(item))
     for call, end, operation in found.empties:
-        if not covered.leaves_room(call, end):
+        if not covered.has_gap(call, end):
             return (operation, *_cover(found.items, call, end))
     return None
 
@@ -278,7 +280,7 @@ def _cover(items: Sequence[Item], call: int, end: int) -> list[Item]:
 
 
 def priority_queue(found: ItemHistory) -> tuple[Any, ...] | None:
-    """Return items that contradict each other, or None.
+    """Return items that violate "the smallest is removed first", or None.
 
     The greatest item comes out only when it is the only one inside: its removal needs a moment at
     which no smaller item is certainly inside.  Once removed from the history, the same holds for
@@ -290,7 +292,7 @@ def priority_queue(found: ItemHistory) -> tuple[Any, ...] | None:
     for item in sorted(found.items, key=lambda x: x.value):
         if item.removal is not None:
             low = max(item.out_call, item.in_call)
-            if not covered.leaves_room(low, item.out_end):
+            if not covered.has_gap(low, item.out_end):
                 return (item, *_cover(smaller, low, item.out_end))
         covered.add(*inside(item))
         smaller.append(item)

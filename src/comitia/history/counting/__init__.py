@@ -1,1 +1,1 @@
-"""Sets, counters and accounts: checks what a read may show of the additions."""
+"""Checkers for sets, counters and bank accounts, whose reads show the total of earlier updates."""

@@ -1,4 +1,4 @@
-"""Counters that only count up, or only down: a search from each observed sum to the next.
+"""Checks counters that only go up, or only down, by a search from each observed sum to the next.
 
 Such a counter passes every sum once.  So an operation that observed a sum (a read, or an addition
 with an answer) took effect while the counter had that value, and these observers have a fixed
@@ -6,13 +6,13 @@ order.  The remaining question is which of the other additions came before each 
 that returned before any observer of this or a smaller sum was called belong there.  The difference
 comes from a choice among those called before any observer of this or a greater sum returned.
 
-All choices for one sum are followed together.  They stay few:
+The search follows all choices for one sum breadth first.  Two rules keep their number small:
 
 - Of equal additions that are open, the one that returns first goes first.
-- If two choices have the same amounts, one is needless if its additions, compared one by one,
+- If two choices have the same amounts, one is dominated if its additions, compared one by one,
   return later: the remaining ones then have earlier deadlines.
 
-A choice contains all that matters of the past, so the search may begin at any sum, with every
+A choice is the only state that the search carries on, so it may begin at any sum, with every
 choice that leads to it.  If it finds no continuation from there, the counter is wrong, whatever
 happened before.  The shortest such stretch is the contradiction.
 """
@@ -34,16 +34,16 @@ from comitia.history.timeline import NEVER, ranks
 from comitia.history.verdict import Expired, SearchTimeout, never
 
 _INITIAL_WIDTH: Final = 64
-"""The number of choices followed for one sum at first; if none survives, four times as many."""
+"""How many choices are kept per sum at first; each retry keeps four times as many."""
 _CANDIDATE_FACTOR: Final = 16
-"""The factor by which more choices are examined to find them."""
+"""The search examines up to this many successors of a choice for each one that it may keep."""
 _MAX_TABLE_SUM: Final = 1 << 16
-"""Up to this difference a table of the reachable sums is used."""
+"""The largest difference for which the subset-sum search uses a table of reachable sums."""
 _TIMEOUT_CHECK_INTERVAL: Final = 256
-"""The number of choices examined between two looks at the clock."""
+"""The number of choices examined between two checks of the timeout."""
 
 Choice = tuple[int, ...]
-"""Additions that came before a sum, although they had not returned when it was requested."""
+"""The additions assumed to be part of an observed sum although they had not returned yet."""
 
 
 def gain(operation: Operation) -> Any:
@@ -60,7 +60,7 @@ def adds_nothing(operation: Operation) -> bool:
 
 
 def is_monotonic(operations: Sequence[Operation]) -> bool:
-    """Do all these operations add whole numbers of one sign, and show whole numbers?"""
+    """Are all outputs integers, and all amounts integers of the same sign?"""
     if any(type(o.output) is not int and o.output not in (None, UNKNOWN) for o in operations):
         return False
     gains = {gain(o) for o in operations}
@@ -68,16 +68,16 @@ def is_monotonic(operations: Sequence[Operation]) -> bool:
 
 
 class _Cut(NamedTuple):
-    """A moment at which a sum may have been passed."""
+    """A candidate for the moment at which the counter had an observed sum."""
 
     due: int
-    """Additions that return before this rank came before it."""
+    """An addition that returns before this rank is part of the sum."""
     known: int
-    """Additions called after this rank came later."""
+    """An addition that is called after this rank is not part of the sum."""
 
 
 class CounterSearch:
-    """The sums that a counter passes, and the additions that may have led to each."""
+    """Searches for the additions that make up each observed sum of a monotonic counter."""
 
     def __init__(
         self, operations: Sequence[Operation], initial: int = 0, expired: Expired = never
@@ -89,51 +89,49 @@ class CounterSearch:
         self._down = any(gain(o) < 0 for o in operations)
         seen: dict[tuple[int, int], list[int]] = {}
         self._free: list[int] = []
-        """Additions that did not answer, by their calls."""
+        """The additions without an output, in the order of their calls."""
         for i in sorted(range(len(operations)), key=calls.__getitem__):
             o = operations[i]
             if ends[i] != NEVER and (o.f in READS or o.output is not None):
                 sum_after = (o.output or 0) - initial
                 before = (-sum_after if self._down else sum_after) - self._gain[i]
-                # An addition that answered changes the counter: it is the last to observe its sum.
+                # An addition with an output changes the counter, so it observes its sum last.
                 seen.setdefault((before, calls[i] + 1 if self._gain[i] else 0), []).append(i)
             elif self._gain[i]:
                 self._free.append(i)
         self.levels = [seen[at] for at in sorted(seen)]
-        """The operations that observed one sum, by sum."""
+        """For each observed sum, in order, the operations that observed it."""
         self._sums = [at for at, _ in sorted(seen)]
         given = [sum(self._gain[i] for i in level) for level in self.levels]
         self._given = list(accumulate(given, initial=0))
-        """The total of the additions with answers before each sum."""
+        """For each sum, the total of the earlier additions that have an output."""
         self._asked = list(accumulate((max(calls[i] for i in level) for level in self.levels), max))
-        """The last call among the operations that observed this sum or a smaller one."""
+        """For each sum, the last call among the observers of this or a smaller sum."""
         first = [min(ends[i] for i in level) for level in self.levels]
         self._known = list(accumulate(reversed(first), min))[::-1]
-        """The first return among the operations that observed this sum or a greater one."""
+        """For each sum, the first return among the observers of this or a greater sum."""
         by_end = sorted(self._free, key=ends.__getitem__)
         self._ends = [ends[i] for i in by_end]
         self._returned = list(accumulate((self._gain[i] for i in by_end), initial=0))
         self._calls = [calls[i] for i in self._free]
-        self._looks = 0
+        self._steps = 0
 
     def order(self) -> Order | int:
-        """Return an order, or the place of a sum that cannot be passed.
+        """Return a linearization, or the index of an observed sum that is impossible.
 
-        Raises SearchTimeout when time is up.
+        Raises SearchTimeout if time runs out.
         """
         width = _INITIAL_WIDTH
         while True:
             path, all_followed = self._follow(0, len(self.levels), width)
             if len(path) == len(self.levels):
-                return self._told(path)
+                return self._linearization(path)
             if all_followed or self._begins(len(path), width) is not None:
                 return len(path)
             width *= 4
 
-    def _told(self, path: list[dict[Choice, Choice]]) -> Order:
-        """Return the order that a path represents; unobserved additions come last, in order
-        of their calls.
-        """
+    def _linearization(self, path: list[dict[Choice, Choice]]) -> Order:
+        """Turn a path of the search into a linearization; unobserved additions go last."""
         chosen: list[Choice] = []
         choice = next(iter(path[-1])) if path else ()
         for found in reversed(path):
@@ -155,10 +153,10 @@ class CounterSearch:
         return [self._operations[i] for i in order]
 
     def _follow(self, first: int, last: int, width: int) -> tuple[list[dict[Choice, Choice]], bool]:
-        """Pass the sums from one place to another, with any past before the first.
+        """Search through the sums from index `first` up to `last`, assuming nothing before them.
 
-        Returns for each sum that can be passed its choices, each with the one before it; and
-        whether all choices were followed.
+        Returns a map from each choice to its predecessor for every sum reached, and whether the
+        search was exhaustive despite the limit `width`.
         """
         path: list[dict[Choice, Choice]] = []
         if not self.levels:
@@ -193,11 +191,11 @@ class CounterSearch:
         return path, all_followed
 
     def _certain(self, place: int) -> int:
-        """Return the rank up to which every returned addition is part of the sum at this place."""
+        """Return the rank before which a returned addition must be part of sum `place`."""
         return min(self._asked[place], self._known[place])
 
     def _best(self, found: Iterable[Choice]) -> list[Choice]:
-        """Leave out needless choices; those that leave the most additions open come first."""
+        """Drop dominated choices, and sort the rest so that the smallest come first."""
         alike: dict[tuple[int, ...], list[tuple[tuple[int, ...], Choice]]] = {}
         for choice in found:
             held = sorted((self._gain[i], self._end[i]) for i in choice)
@@ -210,7 +208,7 @@ class CounterSearch:
         return sorted((c for same in alike.values() for _, c in same), key=len)
 
     def _ways(self, before: Choice, due: int, n: int, is_open: list[int]) -> Iterator[Choice]:
-        """Yield the choices for the sum at place `n` that may follow one for the sum before."""
+        """Yield the choices for sum `n` that can follow choice `before` for the previous sum."""
         returned = self._returned[bisect_left(self._ends, due)]
         left = self._sums[n] - self._given[n] - returned - sum(self._gain[i] for i in before)
         if left < 0:
@@ -228,19 +226,25 @@ class CounterSearch:
                 (amount, same, sum(self._end[i] < cut.due for i in same))
                 for amount, same in sorted(alike.items(), reverse=True)
             ]
-            for chosen in self._made_up(left, kinds):
+            for chosen in self._subsets_totalling(left, kinds):
                 yield tuple(sorted(i for i in (*before, *chosen) if self._end[i] > self._asked[n]))
 
     def _cuts(self, n: int, rest: list[int]) -> Iterator[_Cut]:
-        """Yield the moments at which the sum at place `n` may have been passed."""
+        """Yield the moments at which the counter may have had sum `n`."""
         asked, known = self._asked[n], self._known[n]
         yield _Cut(asked, min(asked, known))
         for i in rest:
             if asked < self._call[i] < known:
                 yield _Cut(self._call[i] + 1, self._call[i] + 1)
 
-    def _made_up(self, left: int, kinds: list[tuple[int, list[int], int]]) -> Iterator[list[int]]:
-        """Yield additions of these kinds that make up a difference, the first of each kind."""
+    def _subsets_totalling(
+        self, left: int, kinds: list[tuple[int, list[int], int]]
+    ) -> Iterator[list[int]]:
+        """Yield the sets of additions whose amounts total `left`.
+
+        Each of `kinds` is (amount, additions of that amount, how many of them are mandatory).  A
+        set always takes the first additions of a kind.
+        """
         fixed = sum(amount * due for amount, _, due in kinds)
         spare = [amount * (len(same) - due) for amount, same, due in kinds]
         left -= fixed
@@ -251,7 +255,7 @@ class CounterSearch:
             return
         wanted = left // unit
         tables = [1]
-        """Bit by bit: the sums that the last kinds can reach."""
+        """Bit sets of the sums that each suffix of `kinds` can reach."""
         if wanted <= _MAX_TABLE_SUM:
             for amount, same, due in reversed(kinds):
                 table = tables[-1]
@@ -262,7 +266,7 @@ class CounterSearch:
         most = [*accumulate(reversed(spare), initial=0)][::-1]
 
         def further(place: int, left: int) -> Iterator[list[int]]:
-            self._look_at_clock()
+            self._check_timeout()
             if place == len(kinds):
                 if not left:
                     yield []
@@ -278,15 +282,13 @@ class CounterSearch:
 
         yield from further(0, left)
 
-    def _look_at_clock(self) -> None:
-        self._looks += 1
-        if self._looks % _TIMEOUT_CHECK_INTERVAL == 0 and self._expired():
+    def _check_timeout(self) -> None:
+        self._steps += 1
+        if self._steps % _TIMEOUT_CHECK_INTERVAL == 0 and self._expired():
             raise SearchTimeout(f"out of time after {self._looks} choices")
 
     def _begins(self, place: int, width: int) -> int | None:
-        """Return the place of a sum shortly before `place` from which that one
-        cannot be reached.
-        """
+        """Return the index of a nearby earlier sum from which sum `place` cannot be reached."""
         span = 1
         while span <= 2 * place + 1:
             first = max(0, place - span)
@@ -297,10 +299,10 @@ class CounterSearch:
         return None
 
     def cause(self, place: int) -> list[Operation]:
-        """Return few operations that show why the sum at `place` cannot be passed.
+        """Return a small set of operations that shows why the sum at `place` is impossible.
 
-        Additions that returned before one of these operations was called, and those with
-        answers, are assumed.
+        The set leaves out the earlier additions that had returned or have an output: they are taken
+        as given.
         """
         first = self._begins(place, _INITIAL_WIDTH * _CANDIDATE_FACTOR) or 0
         first = bisect_left(self._asked, self._asked[first])  # observers called that late

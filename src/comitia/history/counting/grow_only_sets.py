@@ -1,4 +1,4 @@
-"""Sets that only grow, in time near-linear in the size of the reads.
+"""Checks grow-only sets, in time near-linear in the total size of the reads.
 
 No element leaves such a set, so of any two reads one shows all elements of the other.  This puts
 the reads in one order, and an element was added between the last read that lacks it and the first
@@ -35,11 +35,11 @@ def describe_duplicate(read: Operation) -> str:
 
 @dataclass(slots=True)
 class _Element:
-    """The time at which an element was added, and the operations that limit it."""
+    """One element of the set: the interval in which it was added, and its operations."""
 
     value: Any
     add: int = _NOBODY
-    """The first call that may have added it, or the one whose answer says so."""
+    """The add that inserted the element: the one that returned True, or else the first."""
     opens: int = -1
     opener: int = _NOBODY
     closes: int = NEVER
@@ -47,34 +47,37 @@ class _Element:
     sure: bool = False
     """Did an `add` answer that the element was new?"""
     place: int = 0
-    """1 before the first read, 3 before the second kind of read, and so on."""
+    """Its position in the order: odd, between the even positions of the reads."""
     others: list[int] = field(default_factory=list)
-    """Operations after it was added: other adds, and tests that found it."""
+    """The operations that follow the insertion: other adds, and tests that found the element."""
     missed: list[int] = field(default_factory=list)
-    """Tests that did not find it."""
+    """The membership tests that did not find the element."""
 
 
 def check_grow_only_set(operations: Sequence[Operation], key: Any) -> Order | Contradiction | None:
-    """Return an order, a contradiction, or None if an element was removed."""
+    """Return a linearization or a contradiction; None if the history has a `remove`."""
     if any(o.f == "remove" for o in operations):
         return None
     return _GrowOnlyChecker(operations, key).answer()
 
 
 class _GrowOnlyChecker:
+    """Orders the reads by size, places each element between them, and checks real time."""
+
     def __init__(self, operations: Sequence[Operation], key: Any) -> None:
         self._operations, self._key = operations, key
         self._calls, self._ends = ranks(operations)
         self._elements: dict[Any, _Element] = {}
         self._reads: list[int] = []
         self._places: dict[int, int] = {}
-        """Read -> 2 for the reads that show the fewest elements, 4 for the next, and so on."""
+        """Each read's position in the order: 2 for the smallest reads, 4 for the next, and so on.
+        """
 
     def answer(self) -> Order | Contradiction:
         return self._gather() or self._chain() or self._late() or self._order()
 
     def _gather(self) -> Contradiction | None:
-        """Collect for each element the evidence of its own operations."""
+        """Narrow each element's interval by its adds and membership tests."""
         adds = sorted(range(len(self._operations)), key=self._calls.__getitem__)
         for i in adds:
             o = self._operations[i]
@@ -95,15 +98,15 @@ class _GrowOnlyChecker:
                 self._closes(element, i)
         for element in self._elements.values():
             if element.add == _NOBODY and element.others:
-                return self._unbrought(element, element.others[0])
+                return self._never_added(element, element.others[0])
         return None
 
-    def _unbrought(self, element: _Element | None, seen: int) -> Contradiction:
+    def _never_added(self, element: _Element | None, seen: int) -> Contradiction:
         """Explain that an element was seen although no `add` can have added it."""
         adds = [i for i in element.others if self._operations[i].f == "add"] if element else []
         if element is not None and adds:
-            return self._wrong(adds, f"{element.value} was there before anybody added it")
-        return self._wrong([seen], f"nobody added what {self._operations[seen]} found")
+            return self._contradiction(adds, f"{element.value} was there before anybody added it")
+        return self._contradiction([seen], f"nobody added what {self._operations[seen]} found")
 
     def _add(self, element: _Element, i: int) -> Contradiction | None:
         output, brought = self._operations[i].output, element.add
@@ -111,7 +114,7 @@ class _GrowOnlyChecker:
             element.others.append(i)
         elif output is True:
             if element.sure:
-                return self._wrong([brought, i], f"{element.value} was new twice")
+                return self._contradiction([brought, i], f"{element.value} was new twice")
             if brought != _NOBODY:
                 element.others.append(brought)
             element.add, element.sure = i, True
@@ -133,26 +136,26 @@ class _GrowOnlyChecker:
             element.closes, element.closer = self._ends[i], i
 
     def _chain(self) -> Contradiction | None:
-        """Order the reads by their elements, and place each element before the first read
-        that shows it.
+        """Order the reads by their elements, and place each element before the first read that
+        shows it.
         """
         sizes = {i: len(set(self._operations[i].output or ())) for i in self._reads}
         for i, size in sizes.items():
             if size < len(self._operations[i].output or ()):
-                return self._wrong([i], describe_duplicate(self._operations[i]))
+                return self._contradiction([i], describe_duplicate(self._operations[i]))
         self._reads.sort(key=lambda i: (sizes[i], self._calls[i]))
         before: set[Any] = set()
         last, place = _NOBODY, 0
         for i in self._reads:
             shown = set(self._operations[i].output or ())
             if not before <= shown:
-                return self._wrong([last, i], "neither read shows all that the other shows")
+                return self._contradiction([last, i], "neither read shows all that the other shows")
             if len(shown) > len(before) or not place:
                 place += 2
                 for value in shown - before:
                     element = self._elements.get(value)
                     if element is None or element.add == _NOBODY:
-                        return self._wrong([i], f"nobody added {in_words(value)}")
+                        return self._contradiction([i], f"nobody added {in_words(value)}")
                     element.place = place - 1
                 before = shown
             self._places[i], last = place, i
@@ -161,7 +164,7 @@ class _GrowOnlyChecker:
         return None
 
     def _late(self) -> Contradiction | None:
-        """Return an operation that had to end before an earlier one in the order could begin."""
+        """Return a contradiction if the order of reads and elements conflicts with real time."""
         steps: list[tuple[int, int, int, int, int, _Element | None]] = [
             (self._places[i], self._calls[i], i, self._ends[i], i, None) for i in self._reads
         ]
@@ -170,7 +173,7 @@ class _GrowOnlyChecker:
                 steps.append((e.place, e.opens, e.opener, e.closes, e.closer, e))
         steps.sort(key=lambda step: step[0])
         self._latest: list[int] = [-1]
-        """The latest beginning of all operations before each place."""
+        """For each position, the latest start of an interval at an earlier position."""
         read, other = (-1, _NOBODY), (-1, _NOBODY)
         begun, at = (read, other), 0
         for place, opens, opener, closes, closer, element in steps:
@@ -199,27 +202,33 @@ class _GrowOnlyChecker:
         before = f"{two} returned before {one} was called"
         if one.f in READS:
             if element is None:
-                return self._wrong([second, first], "the later read shows less than the one before")
-            return self._wrong([second, first], f"{before}, which {self._lacks(first, element)}")
+                return self._contradiction(
+                    [second, first], "the later read shows less than the one before"
+                )
+            return self._contradiction(
+                [second, first], f"{before}, which {self._lacks(first, element)}"
+            )
         if element is None:
             return self._too_early(second, self._elements[one.value])
         earlier = self._elements[one.value].place
         between = next(i for i in self._reads if self._places[i] > earlier)
         told = f"{before}, yet {self._operations[between]} shows {one.value} and not {two.value}"
-        which = [second, first, between, *self._in_vain(self._elements[one.value], second)]
-        return self._wrong(which, told)
+        which = [second, first, between, *self._redundant_adds(self._elements[one.value], second)]
+        return self._contradiction(which, told)
 
     def _too_early(self, finder: int, element: _Element) -> Contradiction:
         """Explain that an element was found before it can have been added."""
         found, opener = self._operations[finder], self._operations[element.opener]
-        which = [finder, *self._in_vain(element, finder)]
+        which = [finder, *self._redundant_adds(element, finder)]
         if opener.f == "add" and opener.output is not True:
             why = f"{found} returned before {opener} was called"
-            return self._wrong(which, f"{why}, and nobody else can have added {element.value}")
+            return self._contradiction(
+                which, f"{why}, and nobody else can have added {element.value}"
+            )
         why = f"{found} returned before {opener} was called, which says it was not there yet"
-        return self._wrong([*which, element.opener], why)
+        return self._contradiction([*which, element.opener], why)
 
-    def _in_vain(self, element: _Element, finder: int) -> list[int]:
+    def _redundant_adds(self, element: _Element, finder: int) -> list[int]:
         """Return the adds that did not add the element, although they were called in time."""
         return [
             i
@@ -230,7 +239,7 @@ class _GrowOnlyChecker:
         ]
 
     def _lacks(self, read: int, element: _Element) -> str:
-        """Say whether an element that a read lacks was found again."""
+        """Describe an element that `read` lacks: stale if a later read shows it, otherwise lost."""
         value, called = element.value, self._calls[read]
         if any(self._places[i] > element.place and self._calls[i] > called for i in self._reads):
             return f"does not show {value}: a stale read, as a later one shows {value}"
@@ -255,6 +264,6 @@ class _GrowOnlyChecker:
         points.sort()
         return [self._operations[i] for *_, i in points]
 
-    def _wrong(self, which: list[int], why: str) -> Contradiction:
+    def _contradiction(self, which: list[int], why: str) -> Contradiction:
         chosen = [self._operations[i] for i in sorted(set(which), key=self._calls.__getitem__)]
         return Contradiction(self._key, tuple(chosen), why)

@@ -1,8 +1,7 @@
-"""Checks that count instead of looking for an order: a set's elements, a bank's total.
+"""Jepsen's `set-full` and `bank` checks, which count elements and totals and need no order.
 
-They are the checks of Jepsen's tests with the same names, and are weaker than linearizability: a
-set may show an element late as long as it is not lost, a bank may show an old state as long as
-nothing is missing.
+They are weaker than linearizability: a set may show an element late as long as it is not lost, and
+a bank may show an old state as long as no money is missing.
 """
 
 from __future__ import annotations
@@ -18,11 +17,11 @@ from comitia.history.timeline import NEVER
 from comitia.history.verdict import Contradiction
 
 Tally = tuple[str, Contradiction | None]
-"""(what was counted, the contradiction if any)."""
+"""A summary of the counts in words, and the contradiction if there is one."""
 
 
 def elements(operations: Sequence[Operation], key: Any) -> Tally:
-    """Distinguish elements that stay from those that are lost, or that no later read could show.
+    """Count a set's stable, stale, lost and never read elements; a lost one is a contradiction.
 
     An element is known from the first return of its `add`, or of a read that shows it.  It is lost
     when the last read called after that lacks it; stale when some read called after that lacks it,

@@ -1,1 +1,1 @@
-"""The formats in which histories are written."""
+"""Parsers for history files: JSON, EDN, Jepsen's logs and CSV."""

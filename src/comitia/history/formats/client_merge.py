@@ -1,4 +1,4 @@
-"""Restores the order of time in a file with the histories of several clients, where it is certain.
+"""Merges the histories of several clients by timestamp if they were concatenated in one file.
 
 Normally the order of the events in the file counts, since clocks can be wrong.  But a file may
 consist of parts that share no process, one of which begins before another ended.  These parts were
@@ -16,15 +16,11 @@ from typing import Any
 from comitia.history.operation import Event
 
 _JITTER_NS = 1_000_000
-"""The most that events may be out of order, since threads take the time and then
-write the event.
-"""
+"""How far timestamps may go back, because a thread reads the clock before it writes its event."""
 
 
 def merged_order(events: Sequence[Event]) -> list[int] | None:
-    """Return the chronological order of events that were written client by client,
-    otherwise None.
-    """
+    """Return the events' indexes by time if they were written client by client, otherwise None."""
     known = _times(events)
     if len(known) < len(events) or not _in_parts(events, known):
         return None
@@ -35,9 +31,7 @@ def merged_order(events: Sequence[Event]) -> list[int] | None:
 
 
 def first_time_reversal(events: Sequence[Event]) -> int | None:
-    """Return the first event that is earlier than the one before it by more than the
-    jitter of threads.
-    """
+    """Return the index of the first event whose time goes back by more than jitter, or None."""
     times = _times(events)
     if len(times) < len(events) or not times:
         return None
@@ -47,7 +41,7 @@ def first_time_reversal(events: Sequence[Event]) -> int | None:
 
 
 def first_name_collision(events: Sequence[Event]) -> int | None:
-    """Return the first event whose process is far back in its own past.
+    """Return the index of the first event far earlier than its process's previous one, or None.
 
     Joined files of several machines look like this if their clients share a name, and then neither
     the order of the file nor the clock shows what happened.  A corrected clock jumps by less.
@@ -69,7 +63,7 @@ def _times(events: Sequence[Event]) -> list[int]:
 
 
 def _in_parts(events: Sequence[Event], times: Sequence[int]) -> bool:
-    """Does the time go back from one part to the next, where no process is in both?"""
+    """Does the time go back at a boundary between two parts that share no process?"""
     last = {event.process: n for n, event in enumerate(events)}
     reach, latest = 0, times[0] if times else 0
     for n, event in enumerate(events):

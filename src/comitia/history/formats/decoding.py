@@ -23,7 +23,7 @@ _UNREADABLE = {
 
 
 def text_of(data: bytes) -> tuple[str, list[str]]:
-    """Return the text of a file, with Unix line ends, and notes on missing parts."""
+    """Return the text of a file, with Unix line ends, and a note if its end is missing."""
     notes: list[str] = []
     if data.startswith(_GZIP):
         data, whole = _unpacked(data)
@@ -41,7 +41,7 @@ def text_of(data: bytes) -> tuple[str, list[str]]:
 
 
 def _unpacked(data: bytes) -> tuple[bytes, bool]:
-    """Return the data that gzip packed, in one or several parts, and whether they are complete."""
+    """Decompress one or more gzip members; return the data and whether it is complete."""
     found: list[bytes] = []
     while data.startswith(_GZIP):
         unpack = zlib.decompressobj(wbits=31)

@@ -35,8 +35,8 @@ class TruncatedError(HistoryError):
 
 
 def parse(text: str) -> Iterator[Any]:
-    """Yield every value at the top level of `text`; raise HistoryError, with the line,
-    for invalid text.
+    """Yield every value at the top level of `text`; raise HistoryError, with the line, for invalid
+    text.
     """
     return (value for _, value in _values(text, 0))
 
@@ -52,7 +52,7 @@ def _values(text: str, depth: int) -> Iterator[tuple[int, Any]]:
     opened, inside = "", list[Any]()
     known = dict(_CONSTANTS)
     streams = True
-    """Are values at this level yielded?"""
+    """Whether values at the current depth are yielded one by one, and not collected."""
     for found in _TOKEN.finditer(text):
         token = found[1]
         if token in known:

@@ -1,7 +1,7 @@
-"""The common part of JSON and EDN: events written as maps, one after the other or in a list.
+"""Turns the maps parsed from a history file, in any format, into events.
 
-People write the types as they like (`invoke`, `INVOKE`, `:invoke`); a map that cannot be an event
-is skipped, such as the other lines of a trace.  A map that looks like a damaged event is refused,
+An event's type may be spelled `invoke`, `INVOKE` or `:invoke`.  A map that cannot be an event is
+skipped, such as the other lines of a trace.  A map that looks like a damaged event is refused,
 because a missed return can make an incorrect history look correct.
 """
 
@@ -31,20 +31,19 @@ _VALUES = re.compile(
     "value|val|args?|arguments?|input|out|output|results?|ret|returned|response|reply|answer",
     re.IGNORECASE,
 )
-"""Other names for the field `value`: an unrecognised one would turn the event into a
-read of nothing.
+"""Names that users give the field `value` by mistake.  Ignoring such a field would lose the value.
 """
 _FIELDS = frozenset({"type", "process", "f", "value", "key", "time", "time_ns", "index"})
 _PUT_IN = WRITES | INSERTS | {"append", "delete"}
 _ONLY = "the only client"
-"""The process of events that do not name one."""
+"""The process name given to events that have none."""
 _NAMES_TYPE = re.compile(r'[":]type\b', re.IGNORECASE)
 _BETWEEN = re.compile(r"[\s,\ufeff]*")
 
 
 @dataclass
 class ParsedHistory:
-    """The contents of a history's text."""
+    """The events parsed from a history file, with their positions and any warnings."""
 
     text: str
     events: list[Event] = field(default_factory=list)
@@ -53,13 +52,13 @@ class ParsedHistory:
     echoes: bool = False
     """Does every `ok` repeat the argument of its call, as Jepsen writes it?"""
     notes: list[str] = field(default_factory=list)
-    """Notes on the text for readers of the verdict."""
+    """Warnings about the file, which are shown with the verdict."""
     strange: dict[str, None] = field(default_factory=dict)
-    """Descriptions of the entries that are no events."""
+    """Descriptions of the skipped entries, which are not events."""
 
     @contextmanager
     def placed(self) -> Iterator[None]:
-        """Add the line to an EventError that the block raises."""
+        """Turn an EventError raised in the block into a HistoryError that names the line."""
         try:
             yield
         except EventError as error:
@@ -71,7 +70,7 @@ class ParsedHistory:
 
 
 def parse_history(text: str, entries: Iterable[tuple[int, Any]], *, echoes: bool) -> ParsedHistory:
-    """Return the events among `entries`, which have positions.  Raises HistoryError for others."""
+    """Turn (position, map) entries into a whole history; raise HistoryError if it is invalid."""
     found = collect_events(text, entries, echoes=echoes)
     if all(event.type == "info" for event in found.events):
         seen = f", but entries {'; '.join(list(found.strange)[:5])}" if found.strange else ""
@@ -81,7 +80,7 @@ def parse_history(text: str, entries: Iterable[tuple[int, Any]], *, echoes: bool
 
 
 def collect_events(text: str, entries: Iterable[tuple[int, Any]], *, echoes: bool) -> ParsedHistory:
-    """Return the events among `entries` in their order; they may be only a part of a history."""
+    """Turn (position, map) entries into events, without the checks that need a whole history."""
     found = ParsedHistory(text, echoes=echoes)
     reached = 0
     try:
@@ -100,13 +99,13 @@ def collect_events(text: str, entries: Iterable[tuple[int, Any]], *, echoes: boo
 
 
 def finish_history(found: ParsedHistory) -> None:
-    """Decide the questions that concern a whole history: who its clients are, and its order."""
+    """Check the process names of a whole history, and merge concatenated clients by time."""
     _check_process_names(found)
     _put_in_order(found)
 
 
 def _check_process_names(found: ParsedHistory) -> None:
-    """If no event names a process, assign all events to one client."""
+    """Raise HistoryError if only some events name a process; add a note if none does."""
     nameless = [n for n, event in enumerate(found.events) if event.process == _ONLY]
     if len(nameless) == len(found.events):
         found.notes.append("no event names its process: taken for one client")
@@ -172,7 +171,7 @@ def _event(entry: Any, text: str, place: int, strange: dict[str, None]) -> Event
 
 
 def _is_missed(entry: dict[Any, Any], name: Any, kind: str) -> bool:
-    """Does this field hold data that belongs in `value`?  A write's answer does not matter."""
+    """Does field `name` hold data that belongs in `value`?  The output of a write is ignored."""
     if "value" not in entry:
         return True
     told = (

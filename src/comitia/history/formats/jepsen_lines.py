@@ -1,5 +1,4 @@
-"""Reads Jepsen's histories in the line format for people: jepsen.log, and the history.txt
-beside history.edn.
+"""Reads Jepsen's human-readable histories: jepsen.log and history.txt.
 
 A line is `process :type :f value`, separated by tabs, with an optional error at the end.  In a log
 the time and the logger come first, in a format that changed over the years.

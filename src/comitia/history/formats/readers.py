@@ -37,7 +37,7 @@ def events(text: str) -> Iterator[Event]:
 
 
 def recorded(text: str) -> ParsedHistory:
-    """Return the contents of a history in any of the formats; raise HistoryError for others."""
+    """Detect the format of a history and parse it; raise HistoryError if that fails."""
     start = text.lstrip("\ufeff \t\r\n")[:100]
     if _JSON.match(start):
         return parse_history(text, json_values(text), echoes=False)
@@ -58,7 +58,10 @@ def recorded(text: str) -> ParsedHistory:
 
 
 def keyed(events: list[Event], are_independent: bool) -> list[Event]:
-    """Return the events with their keys; raise HistoryError if keys seem to hide in the values."""
+    """Split Jepsen's [key value] pairs if `are_independent`, otherwise return `events` as is.
+
+    Raises HistoryError if the values look like such pairs although `are_independent` is false.
+    """
     if are_independent:
         return list(independent(events))
     if looks_independent(events):
@@ -94,18 +97,18 @@ _encode = msgspec.json.Encoder(enc_hook=repr).encode
 
 
 def _text(value: Any) -> Any:
-    """Return a value with its bytes as text, as a server stores text."""
+    """Prepare a value for JSON: decode its bytes, and turn maps with text keys into objects."""
     if isinstance(value, bytes):
         return value.decode(errors="backslashreplace")
     if isinstance(value, Pairs):
         fields = {_text(name): _text(item) for name, item in value}
         if all(isinstance(name, str) for name in fields):
-            return fields  # other names would become text, and no longer equal any number
+            return fields  # only then: JSON would turn other keys into text
     return [_text(item) for item in value] if isinstance(value, tuple) else value
 
 
 def to_json_lines(events: Iterable[Event]) -> Iterator[str]:
-    """Yield the line, without its end, of each event; None and absent fields are left out."""
+    """Yield each event as a line of JSON without a newline; fields that are None are left out."""
     for event in events:
         item = {"type": event.type, "process": event.process, "f": event.f}
         if event.value is not None:

@@ -20,7 +20,7 @@ from comitia.history.operation import HistoryError
 
 _NEEDED = {"type", "process"}
 _MAX_HEADING_LINE = 10
-"""The most lines above the headings, such as a title."""
+"""The headings must be among this many first lines; a title may precede them."""
 _ROUNDED = re.compile(r"-?\d([.,]\d+)?E[+-]\d+")
 _NUMBER_OR_MORE = re.compile(r'-?(0|[1-9]\d*)(\.\d+)?|["\[{].*|true|false|null', re.DOTALL)
 _BOOLEANS = {"TRUE": True, "True": True, "FALSE": False, "False": False}

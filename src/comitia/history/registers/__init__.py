@@ -1,1 +1,1 @@
-"""Registers, and logs that are read whole: looks for an order in which every answer is right."""
+"""Linearizability checkers for registers, and for logs and stores that reduce to registers."""

@@ -1,4 +1,4 @@
-"""Turns logs and appended values into registers.
+"""Reduces the history of an append-only log, or of a store with append, to that of a register.
 
 If every appended item is different, a read determines the appends that it shows: each is the
 one change from the value before it to the value with the item, which for a register is a
@@ -29,7 +29,10 @@ class _Unseen:
 
 
 def log(operations: Sequence[Operation], key: Any) -> RegisterHistory | Contradiction | None:
-    """Return a log's operations as moves on its length; None if items are not all different."""
+    """Model a log as a register that holds its length; None if items are not all different.
+
+    Returns a contradiction if the reads and appends plainly disagree.
+    """
     appends: dict[Any, Operation] = {}
     reads: list[Operation] = []
     for operation in operations:
@@ -121,7 +124,7 @@ def _describe_bad_item(items: tuple[Any, ...], appends: dict[Any, Operation]) ->
 def store(
     operations: Sequence[Operation], key: Any, initial: Any
 ) -> RegisterHistory | Contradiction | None:
-    """Return a key's gets, puts and appends as moves on its value.
+    """Model the gets, puts and appends of one key as operations on a register.
 
     Return None if a value is ambiguous: appended items are equal, one is the end of another, or a
     put equals the possible result of an append.
@@ -147,6 +150,8 @@ def store(
 
 
 class _Store:
+    """Works out which append produced each value that a get returned."""
+
     def __init__(self, key: Any, initial: Any) -> None:
         self.key, self.initial = key, initial
         self.appends: dict[Any, Operation] = {}
@@ -162,7 +167,7 @@ class _Store:
         self.ambiguous = False
 
     def gather(self, operations: Sequence[Operation]) -> bool:
-        """Sort the operations; return whether all are known and all appended items different."""
+        """Group the operations by function; return False for an unknown one or a repeated item."""
         for operation in operations:
             f, value = operation.f, operation.value
             if f in READS:
@@ -213,8 +218,9 @@ class _Store:
 
 
 class PrefixPrunedStore(Store):
-    """A store that forgets values no `get` can show, for a search where items are appended twice.
+    """A store model that merges all values that are no prefix of any value that was read.
 
+    The general search uses it when items are appended twice.
     Concurrent appends have as many possible results as orders, and few of these results are the
     beginning of a value that a read showed.  The others are equivalent until a put replaces them.
     """

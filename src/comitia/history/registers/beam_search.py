@@ -1,9 +1,9 @@
-"""Long registers with many overlapping operations: follow the most promising configurations only.
+"""A beam search for long register histories: a sweep that keeps only the best configurations.
 
 A positive answer stays sound although some are left out, since a configuration that survives to the
 end is a linearization.  If none survives and none was left out, there is no linearization.
 Otherwise either there is a contradiction nearby, which a window around that moment shows exactly,
-or the wrong configurations were left out: then the search goes back a little and keeps more.
+or the wrong configurations were left out: then the search backtracks and widens the beam.
 """
 
 from __future__ import annotations
@@ -21,19 +21,19 @@ from comitia.history.timeline import NEVER, ranks
 from comitia.history.verdict import Expired, never
 
 _WIDTH: Final = 4
-"""The number of configurations kept at first."""
+"""The initial width of the beam, in configurations."""
 _PLACEMENTS: Final = 4
-"""The number of ways to place one operation that are tried from one configuration, at first."""
+"""How many ways to place an operation are tried per configuration, before the beam widens."""
 _CHECKPOINT_INTERVAL: Final = 64
-"""The number of events between two saved moments."""
+"""The number of events between two checkpoints."""
 _MAX_BACKTRACKS: Final = 6
-"""The number of returns to one moment, each time further and with three times as many kept."""
+"""How often the search backtracks from one dead end, each time further and three times as wide."""
 _MAX_CHECKPOINTS: Final = 16
-"""The number of saved moments, which limits how far to go back."""
+"""The number of checkpoints kept, which limits how far the search can backtrack."""
 
 
 def decide(moves: RegisterHistory, expired: Expired = never) -> Order | DeadEnd:
-    """Return a linearization, or the place where the returned operations have no explanation.
+    """Return a linearization of a register's history, or the point at which none is possible.
 
     Raises SearchTimeout if time runs out.
     """
@@ -45,7 +45,7 @@ def decide(moves: RegisterHistory, expired: Expired = never) -> Order | DeadEnd:
 
 
 def _unwritten(moves: RegisterHistory) -> DeadEnd | None:
-    """Return the place where an operation found a value before any call to write it."""
+    """Return a dead end if an operation saw a value before any write of it was called."""
     calls, ends = ranks(moves.operations)
     first: dict[Any, int] = {moves.initial: -1}
     for i, kind in enumerate(moves.kind):
@@ -71,7 +71,7 @@ class BeamSearch(Sweep):
         self.width, self._enough = _WIDTH * 3**depth, _PLACEMENTS * 3**depth
 
     def follow(self) -> Order | DeadEnd | None:
-        """Do as `run`, or return None if even a wide beam dies without a contradiction nearby."""
+        """Like `run`, but return None if the widest beam fails and no contradiction is nearby."""
         events = self._events()
         at, died_at, depth = 0, -1, 0
         while at < len(events):
@@ -103,17 +103,19 @@ class BeamSearch(Sweep):
         return self._linearization()
 
     def _go_back(self, to: int) -> int:
-        """Return to the last moment saved at or before `to`, or else to the first saved one."""
+        """Restore the last checkpoint at or before event `to`, or else the oldest; return its
+        event.
+        """
         while len(self._saved) > 1 and self._saved[-1][0] > to:
             self._saved.pop()
         at, opened, self._configurations, self.cut = self._saved.pop()
         self._open = opened.copy()
         return at
 
-    def _thinned(self, found: list[Configuration], now: int) -> list[Configuration]:
+    def _pruned(self, found: list[Configuration], now: int) -> list[Configuration]:
         if len(found) > 8 * self.width:  # comparing all pairs would be expensive
             found = self._best(found, 8 * self.width)
-        kept = super()._thinned(found, now)
+        kept = super()._pruned(found, now)
         return self._best(kept, self.width) if len(kept) > self.width else kept
 
     def _best(self, found: list[Configuration], most: int) -> list[Configuration]:
@@ -121,6 +123,6 @@ class BeamSearch(Sweep):
         return nsmallest(most, found, key=self._cost)
 
     def _cost(self, c: Configuration) -> tuple[int, int]:
-        """Return the rank: best are few pending operations used, and many placed but few writes."""
+        """Return a sort key: few pending operations used, then many placed but few writes."""
         writes = c[1] & self._open.blind
         return c[2].bit_count(), 3 * writes.bit_count() - c[1].bit_count()

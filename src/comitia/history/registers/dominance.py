@@ -1,7 +1,7 @@
-"""Finds configurations of a register's sweep that need not be kept, because another is as good.
+"""Prunes the configurations of a register's sweep that another configuration dominates.
 
 A configuration represents all its completions: the orders of the operations still to be placed.  It
-is needless if another kept one can imitate every completion.
+is dominated if another kept one can imitate every completion.
 
 A change is *spare* if no operation can find its value any more: those that must find it are placed
 already, or will be called only after the value has certainly been overwritten.  A completion can
@@ -24,18 +24,20 @@ UNSEEN = object()
 """Represents every value that no operation will find before it is overwritten."""
 
 Configuration = tuple[Any, int, int, int, Trail]
-"""(value, mask of open operations placed, mask of pending ones used, mask of open writes that are
-free, trail)."""
+"""One way to linearize the operations so far: (register's value, mask of open operations placed,
+mask of pending operations used, mask of open writes that are free, trail).  See `sweep`.
+"""
 
 Change = tuple[int, int]
-"""(mask of open changes, mask of operations that must find their value): spare once
-these are placed.
+"""A mask of open changes, and a mask of the operations that must see their value.
+
+The changes are spare once those operations are placed.
 """
 
 
 @dataclass(frozen=True, slots=True)
 class SpareChanges:
-    """The changes that can become spare at one moment."""
+    """The open writes and compare-and-sets whose values no later call can observe."""
 
     now: int
     opened: OpenOperations
@@ -81,7 +83,7 @@ class SpareChanges:
 
 
 def canonicalize(found: list[Configuration], spare: SpareChanges) -> list[Configuration]:
-    """Return the configurations without details that make no difference any more."""
+    """Erase the differences between configurations that no later operation can observe."""
     simpler: list[Configuration] = []
     for value, done, used, free, trail in found:
         settled = done | free
@@ -97,7 +99,10 @@ def canonicalize(found: list[Configuration], spare: SpareChanges) -> list[Config
 def undominated(
     found: list[Configuration], opened: OpenOperations, changes: list[Change]
 ) -> list[Configuration]:
-    """Return the configurations that no other of the same value, or of any if unseen, dominates."""
+    """Drop each configuration that another dominates.
+
+    Only one with the same value can do so, unless the value is UNSEEN.
+    """
     distinct = {c[:4]: c for c in found}
     groups: dict[Any, list[Configuration]] = {}
     for c in distinct.values():
@@ -112,11 +117,11 @@ def undominated(
 
 
 class _DominanceOrder:
-    """When one configuration dominates another of the same value, or of an unseen one.
+    """The partial order in which one configuration dominates another.
 
-    It has placed at least the same operations that change nothing, used no more of those that never
-    returned, placed no more changes but spare ones and no fewer compare-and-sets, and settled as
-    many blind writes.
+    The dominating one has placed all the other's reads and compare-and-sets, and each blind write
+    that is placed or free in the other is so in it.  It has used no further pending operation, and
+    has placed no further change that is not spare.
     """
 
     def __init__(self, opened: OpenOperations, changes: list[Change]) -> None:
@@ -152,7 +157,7 @@ class _DominanceOrder:
         return kept
 
     def _seen_from(self, c: Configuration) -> tuple[int, int, int, int]:
-        """Return (placed, changes placed that are not spare, placed or free, pending used)."""
+        """Return the masks (placed, placed changes not spare, placed or free, pending used)."""
         done = c[1]
         spare = 0
         for changes, waiting in self._changes:

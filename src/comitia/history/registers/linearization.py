@@ -1,4 +1,4 @@
-"""Turns a trail of changes, which is all that a sweep keeps, into a linearization."""
+"""Rebuilds a full linearization from the trail of writes that a sweep has recorded."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from comitia.history.registers.operation_kinds import OTHER, WRITE, Order, Regis
 from comitia.history.timeline import NEVER
 
 Trail = tuple[Any, int, int] | None
-"""(trail before, operation placed, rank at which it was placed): changes of the value only."""
+"""A linked list of the operations that changed the value: (previous node, operation, rank)."""
 
 
 def unroll(moves: RegisterHistory, calls: list[int], ends: list[int], trail: Trail) -> Order:
@@ -58,7 +58,7 @@ def unroll(moves: RegisterHistory, calls: list[int], ends: list[int], trail: Tra
 
 
 def _gap(where: Any, until: list[int], call: int, values: list[Any], old: Any, kind: int) -> int:
-    """Return the first stretch of time that ends after `call` in which the operation fits."""
+    """Return the first interval between changes that ends after `call` and fits the operation."""
     at = bisect_right(where, call, key=until.__getitem__)
     if kind == OTHER:
         while values[where[at]] == old:

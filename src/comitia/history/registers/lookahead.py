@@ -1,4 +1,4 @@
-"""The future of a register: the next calls that write a value, and those that must find it."""
+"""Indexes that tell a sweep when a register's value will next be written, or must be observed."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from comitia.history.timeline import NEVER
 
 
 class Lookahead:
-    """For each value, the future calls that write it or must find it."""
+    """For each value, the calls that write it and those that must observe it, sorted by time."""
 
     def __init__(self, moves: RegisterHistory, calls: list[int], ends: list[int]) -> None:
         self._writes: dict[Any, list[int]] = {}
@@ -52,20 +52,22 @@ class Lookahead:
         return self._returns.least(now, value)
 
     def first_need(self, value: Any, now: int) -> int:
-        """Return the least return of the operations called after `now` that must find `value`."""
+        """Return the earliest return of an operation called after `now` that must find `value`."""
         calls, firsts = self._needs.get(value, ((), ()))
         at = bisect_right(calls, now)
         return firsts[at] if at < len(firsts) else NEVER
 
 
 class _FirstReturns:
-    """Least returns of the operations called after a moment."""
+    """Finds the earliest return among the operations called after a given rank."""
 
     def __init__(self, moves: RegisterHistory, calls: list[int], ends: list[int]) -> None:
         order = sorted(range(len(calls)), key=calls.__getitem__)
         self._calls = [calls[i] for i in order]
         self._least: list[tuple[int, Any, int]] = [(NEVER, _NOTHING, NEVER)] * (len(order) + 1)
-        """From each call on: (least return, value that this one reads, least of the others)."""
+        """For each suffix of the calls: (earliest return, the value read by that operation,
+        earliest return among the operations that do not read this value).
+        """
         least, label, other = NEVER, _NOTHING, NEVER
         for n in range(len(order) - 1, -1, -1):
             i = order[n]
@@ -79,7 +81,7 @@ class _FirstReturns:
             self._least[n] = least, label, other
 
     def least(self, now: int, value: Any) -> int:
-        """Return the least return of operations called after `now` except reads of `value`."""
+        """Return the earliest return of the calls after `now`, except reads of `value`."""
         least, label, other = self._least[bisect_right(self._calls, now)]
         return other if label is not _NOTHING and label == value else least
 

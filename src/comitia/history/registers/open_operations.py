@@ -10,10 +10,11 @@ from comitia.history.timeline import NEVER
 
 
 class OpenOperations:
-    """Tables of the open operations.
+    """The operations that have been called and have not returned, indexed by kind and value.
 
-    An operation that will return has a bit, which is reused after its return.  One that never
-    returns stays in its table, oldest first, and has a bit among its own kind.
+    Sets of operations are bit masks.  An operation that will return has a bit, which is reused
+    after its return.  One that never returns (*pending*, or *late*) stays in the `late_` tables,
+    oldest first, and has a bit in a separate mask.
     """
 
     def __init__(self, moves: RegisterHistory, calls: list[int], ends: list[int]) -> None:
@@ -29,11 +30,11 @@ class OpenOperations:
         self.reads: dict[Any, int] = {}
         """Value -> mask of the open reads of it."""
         self.others: dict[int, Any] = {}
-        """Bit of an open OTHER -> the value it did not find."""
+        """Bit of an open failed compare-and-set (OTHER) -> the value that it expected."""
         self.writes: dict[Any, tuple[tuple[int, int, int], ...]] = {}
         """Value -> open writes of it as (return, bit, operation), soonest return first."""
         self.swaps: dict[Any, tuple[tuple[int, int, int], ...]] = {}
-        """Value -> open swaps that find it, likewise."""
+        """Value -> open compare-and-sets that expect it, in the same form as `writes`."""
         self.blind = 0
         """Mask of the open blind writes."""
         self.makers: dict[Any, int] = {}
@@ -52,7 +53,7 @@ class OpenOperations:
         return twin
 
     def call(self, i: int) -> int:
-        """Enter operation `i`; return its bit, or 0 if it never returns."""
+        """Add operation `i` at its call; return its bit, or 0 if it never returns."""
         kind, old, new, end = (
             self._moves.kind[i],
             self._moves.old[i],
@@ -111,7 +112,7 @@ class OpenOperations:
         return mask
 
     def first_end(self, mask: int) -> int:
-        """Return the least return among the open operations in `mask`."""
+        """Return the earliest return among the open operations in `mask`."""
         return min(self._ends[i] for i, bit in self.bits.items() if bit & mask)
 
 

@@ -20,13 +20,14 @@ WRITE: Final = 1
 SWAP: Final = 2
 """The operation found `old` and wrote `new`, atomically."""
 OTHER: Final = 3
-"""The operation found another value than `old`."""
+"""The operation found a value other than `old`: a failed compare-and-set."""
 
 
 @dataclass(slots=True)
 class RegisterHistory:
-    """Parallel lists with one element per operation; operations without effect or
-    answer are left out.
+    """A register's operations with the kind, old value and new value of each, in parallel lists.
+
+    Operations with neither an effect nor an output are left out.
     """
 
     initial: Any
@@ -43,7 +44,7 @@ class RegisterHistory:
         self.new.append(new)
 
     def only(self, chosen: Iterable[int]) -> RegisterHistory:
-        """Return the operations at these positions."""
+        """Return a history of only the operations at these indexes."""
         less = RegisterHistory(self.initial)
         for i in chosen:
             less.add(self.operations[i], self.kind[i], self.old[i], self.new[i])
@@ -52,14 +53,14 @@ class RegisterHistory:
 
 Order = list[Operation]
 Explain = Callable[[], Contradiction]
-"""Finds the smallest contradiction, on request."""
+"""A function that computes a minimal contradiction, called only if somebody needs it."""
 
 Answer = Order | Contradiction | Explain
 """A linearization, or the reason why there is none."""
 
 
 def register(operations: Sequence[Operation], initial: Any) -> RegisterHistory | None:
-    """Return reads, writes and compare-and-sets as moves; None if there are other operations."""
+    """Classify reads, writes and compare-and-sets; None if there are other operations."""
     moves = RegisterHistory(initial)
     add = moves.add
     for operation in operations:
@@ -83,7 +84,7 @@ def register(operations: Sequence[Operation], initial: Any) -> RegisterHistory |
 
 
 def member(operations: Sequence[Operation]) -> RegisterHistory | None:
-    """Return the operations on one member of a set as moves on its presence.
+    """Model the operations on one member of a set as those of a boolean register.
 
     Return None if an operation shows more than this member.
     """

@@ -1,8 +1,8 @@
-"""Logs into which an item goes more than once.
+"""Checks append-only logs to which the same item may be appended more than once.
 
-Every list that was read must be a beginning of the longest one, or no order explains them.  Until
-the longest was read, the log can hold only its beginnings, so a length is enough as the state: only
-the next item of the list can be appended.  No client saw the items appended after the list.
+Every list that was read must be a prefix of the longest one, or there is no linearization.  Until
+the longest was read, the log can hold only its prefixes, so a length is enough as the state: only
+the next item of that list can be appended.  No client saw the items appended after it.
 """
 
 from __future__ import annotations
@@ -18,6 +18,8 @@ from comitia.history.verdict import Contradiction, Expired
 
 
 class _LogLength(AppendLog):
+    """A model of a log that must grow into `items`, so that its state is only a length."""
+
     def __init__(self, items: tuple[Any, ...]) -> None:
         self._items = items
 
@@ -36,9 +38,9 @@ class _LogLength(AppendLog):
 def linearize_log(
     operations: Sequence[Operation], key: Any, expired: Expired
 ) -> list[Operation] | Contradiction | None:
-    """Return an order that explains the operations of a log, or None if there is none.
+    """Return a linearization of a log's history, or None if there is none.
 
-    If no log can have shown two of the lists, return a contradiction.
+    Returns a contradiction if one list that was read is not a prefix of the longest.
     """
     reads = [o for o in operations if o.f in READS and o.output is not UNKNOWN]
     longest = max(reads, key=lambda o: len(o.output or ()), default=None)

@@ -1,8 +1,10 @@
-"""Registers with any values: just-in-time configurations, with dominance.
+"""Checks registers whose written values may repeat, by just-in-time linearization.
 
 After Lowe, "Testing for linearizability" (2017): sweep the calls and returns in order, keep every
 configuration that explains the operations returned so far, and place operations only when one
-returns.  Registers are cheap because many configurations need not be kept (see also `dominance`):
+returns.  To *place* an operation is to give it the next position in the linearization; a *blind*
+write is one that does not depend on the old value; a *pending* operation never returns.  Registers
+are cheap because many configurations need not be kept (see also `dominance`):
 
 1. An operation that changes nothing is placed as soon as the value fits.
 2. A blind write may be placed unseen just before another blind write, or where its value holds
@@ -49,16 +51,17 @@ _BRANCHES: Final = 64
 """The number of configurations tried to place one operation, unless all ways are wanted."""
 
 DeadEnd = tuple[int, int]
-"""(rank at which no configuration was left, rank of the last return considered in advance)."""
+"""Where a sweep failed: (rank at which no configuration was left, furthest rank looked ahead to).
+"""
 
 
 class Sweep:
-    """One pass over the operations of one register."""
+    """Walks through a register's calls and returns, and keeps every viable configuration."""
 
     def __init__(
         self, moves: RegisterHistory, expired: Expired = never, most_steps: int | None = None
     ) -> None:
-        """Give up once `expired` returns True, or after `most_steps` configurations."""
+        """The sweep raises SearchTimeout on `expired`, or after `most_steps` configurations."""
         self.moves, self._expired, self._most_steps = moves, expired, most_steps
         self.calls, self.ends = ranks(moves.operations)
         self._any_other = OTHER in moves.kind
@@ -69,9 +72,9 @@ class Sweep:
         self._begun = 0
         self._configurations: list[Configuration] = [(moves.initial, 0, 0, 0, None)]
         self._enough: int | None = None
-        """After this many ways to place one operation the search stops; None: never."""
+        """The most ways to place one operation that are tried; None: no limit."""
         self.cut = False
-        """Was any configuration left out for that reason, or another that is not exact?"""
+        """Whether a limit has dropped a viable configuration, so that failure proves nothing."""
 
     def begin_anywhere(self, opened: int) -> None:
         """Start from every possible state, with the first `opened` operations open.
@@ -89,7 +92,7 @@ class Sweep:
         return (i for i, kind in enumerate(self.moves.kind) if kind in (READ, SWAP))
 
     def run(self) -> Order | DeadEnd:
-        """Return a linearization, or the place where the returned operations have no explanation.
+        """Return a linearization, or the point at which none is possible.
 
         Raises SearchTimeout if time runs out.
         """
@@ -97,9 +100,7 @@ class Sweep:
         return self._linearization() if stuck is None else stuck
 
     def stuck(self) -> DeadEnd | None:
-        """Return the place without explanation for the returned operations, if any; raise
-        SearchTimeout as `run`.
-        """
+        """Like `run`, but return None instead of building a linearization."""
         for rank, i, returns in self._events()[self._begun :]:
             if not returns:
                 self._call(i)
@@ -132,7 +133,7 @@ class Sweep:
         self._configurations = kept
 
     def _return(self, i: int, now: int) -> bool:
-        """Keep the configurations in which `i` was placed; say whether any are left."""
+        """Keep the configurations that can place `i` by now; return whether any are left."""
         new, bit = self.moves.new[i], self._open.bits[i]
         kept: list[Configuration] = []
         for configuration in self._configurations:
@@ -140,17 +141,17 @@ class Sweep:
             if done & bit:
                 kept.append((value, done & ~bit, used, free & ~bit, trail))
                 continue
-            if free & bit and (value == new or self._can_return(new, done | bit, used, now)):
+            if free & bit and (value == new or self._may_overwrite(new, done | bit, used, now)):
                 kept.append((value, done, used, free & ~bit, trail))
                 if not self._findable(new, done, now):
                     continue
             self._extend(configuration, i, bit, now, kept)
         self._open.close(i)
-        self._configurations = self._thinned(kept, now)
+        self._configurations = self._pruned(kept, now)
         return bool(kept)
 
-    def _thinned(self, found: list[Configuration], now: int) -> list[Configuration]:
-        """Return the configurations that no other one makes needless."""
+    def _pruned(self, found: list[Configuration], now: int) -> list[Configuration]:
+        """Return the configurations that no other one dominates."""
         if len(found) < 2:
             return found
         if self._any_other:  # the value may matter to operations that must not find it
@@ -170,17 +171,15 @@ class Sweep:
         )
 
     def _arrive(self, value: Any, done: int) -> int:
-        """Return `done` with every open operation that fits `value` and changes nothing."""
+        """Return mask `done` plus the open reads and failed compare-and-sets that fit `value`."""
         done |= self._open.reads.get(value, 0)
         for bit, other in self._open.others.items():
             if other != value:
                 done |= bit
         return done
 
-    def _can_return(self, value: Any, done: int, used: int, now: int) -> bool:
-        """May the value be replaced: will no operation need it, or can one write it
-        again in time?
-        """
+    def _may_overwrite(self, value: Any, done: int, used: int, now: int) -> bool:
+        """May `value` be overwritten: does nothing need it, or can it be rewritten in time?"""
         opened = self._open
         if opened.makers.get(value, 0) & ~done or opened.late_makers.get(value, 0) & ~used:
             return True
@@ -198,7 +197,7 @@ class Sweep:
         return False
 
     def _freed(self, value: Any, free: int) -> int:
-        """Return `free` with the open writes of `value`, which holds now."""
+        """Return mask `free` plus the open writes of `value`, the register's current value."""
         for _, bit, _ in self._open.writes.get(value, ()):
             free |= bit
         return free
@@ -206,7 +205,7 @@ class Sweep:
     def _extend(
         self, start: Configuration, target: int, bit: int, now: int, kept: list[Configuration]
     ) -> None:
-        """Append every configuration that `start` leads to if `target` is placed last."""
+        """Append to `kept` each successor of `start` that places `target` last."""
         kind, old, new = self.moves.kind[target], self.moves.old[target], self.moves.new[target]
         todo = deque([(start, True)])
         seen = {start[:4]}
@@ -219,11 +218,11 @@ class Sweep:
             value, done, used, free, trail = configuration
             self._count_step()
             if kind == WRITE:
-                if observed and (value == new or self._can_return(value, done | bit, used, now)):
+                if observed and (value == new or self._may_overwrite(value, done | bit, used, now)):
                     arrived, rest = self._arrive(new, done) & ~bit, self._open.blind & ~bit
                     kept.append((new, arrived, used, rest, (trail, target, now)))
             elif kind == SWAP:
-                if value == old and self._can_return(value, done | bit, used, now):
+                if value == old and self._may_overwrite(value, done | bit, used, now):
                     arrived, freed = self._arrive(new, done) & ~bit, self._freed(new, free)
                     kept.append((new, arrived, used, freed, (trail, target, now)))
             elif done & bit:
@@ -232,7 +231,9 @@ class Sweep:
             for step, seen_now in self._steps_from(configuration, observed, target, now):
                 mark = step[:4]
                 stays = step[0] == value
-                if mark not in seen and (stays or self._can_return(value, step[1], step[2], now)):
+                if mark not in seen and (
+                    stays or self._may_overwrite(value, step[1], step[2], now)
+                ):
                     seen.add(mark)
                     todo.append((step, seen_now))
 
@@ -246,8 +247,8 @@ class Sweep:
     def _steps_from(
         self, configuration: Configuration, observed: bool, target: int, now: int
     ) -> Iterator[tuple[Configuration, bool]]:
-        """Yield the configurations after one more operation, each with whether its
-        effect was observed.
+        """Yield the configurations after one more operation, each with whether its effect was
+        observed.
         """
         value, done, used, free, trail = configuration
         moves = self.moves
@@ -302,7 +303,7 @@ class Sweep:
         return list(values)
 
     def _writer(self, value: Any, done: int, used: int, target: int) -> tuple[int, int, int] | None:
-        """Return the write of `value` to place: (its bit, its late bit, which)."""
+        """Choose the next write of `value` to place: (its bit, its pending bit, its index)."""
         for _, bit, i in self._open.writes.get(value, ()):
             if not done & bit and i != target:
                 return bit, 0, i

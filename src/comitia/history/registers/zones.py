@@ -1,4 +1,4 @@
-"""Registers whose written values are all different: linearizable or not in O(n log n).
+"""Checks registers whose written values are all different, in O(n log n).
 
 Gibbons and Korach, "Testing shared memories" (1997).  The write of a value and its reads form a
 cluster.  In a linearization a cluster contains only its own operations, so clusters are in one
@@ -49,12 +49,14 @@ class _Block:
 
 
 def zones(moves: RegisterHistory, key: Any = None) -> Order | Contradiction | None:
-    """Return the answer, or None if written values are not all different."""
+    """Return a linearization or a contradiction; None if a value repeats or a cas failed."""
     found = _Zones(moves, key)
     return found.answer() if found.applies else None
 
 
 class _Zones:
+    """Groups a register's operations into clusters and blocks, and orders the blocks."""
+
     def __init__(self, moves: RegisterHistory, key: Any) -> None:
         self.key, self.moves = key, moves
         self.operations = moves.operations
@@ -97,12 +99,12 @@ class _Zones:
                 continue
             c = cluster.get(moves.old[i])
             if c is None:
-                return self._wrong([i], f"nobody ever wrote {in_words(moves.old[i])}")
+                return self._contradiction([i], f"nobody ever wrote {in_words(moves.old[i])}")
             reads[c].append(i)
             writer = self.writer[c]
             end = operations[i].end
             if writer >= 0 and end is not None and end < operations[writer].call:
-                return self._wrong(
+                return self._contradiction(
                     [i], f"{in_words(moves.old[i])} was read before anybody wrote it"
                 )
         return None
@@ -129,15 +131,17 @@ class _Zones:
                 continue
             old = self.cluster.get(moves.old[w])
             if old is None:
-                return self._wrong([self._proof(c)], f"nobody ever wrote {in_words(moves.old[w])}")
+                return self._contradiction(
+                    [self._proof(c)], f"nobody ever wrote {in_words(moves.old[w])}"
+                )
             if self.after[old] != _NOBODY:
                 twins = [self._proof(c), self._proof(self.after[old])]
-                return self._wrong(
+                return self._contradiction(
                     twins, f"both replaced {in_words(moves.old[w])}, which was written once"
                 )
             self.after[old], self.before[c] = c, old
             due.append(old)
-        return self._circle()
+        return self._cycle()
 
     def _proof(self, c: int) -> int:
         """Return an operation that returned and proves that cluster `c` happened."""
@@ -151,7 +155,7 @@ class _Zones:
             c = self.after[c]
         return self.writer[c]
 
-    def _circle(self) -> Contradiction | None:
+    def _cycle(self) -> Contradiction | None:
         reached = 0
         for c in range(len(self.writer)):
             if self.happened[c] and self.before[c] == _NOBODY:
@@ -160,21 +164,21 @@ class _Zones:
                     c = self.after[c]
         if reached == sum(self.happened):
             return None
-        on = next(c for c in range(len(self.writer)) if self._runs_in_circle(c))
-        circle, c = [self._proof(on)], self.after[on]
+        on = next(c for c in range(len(self.writer)) if self._is_on_cycle(c))
+        cycle, c = [self._proof(on)], self.after[on]
         while c != on:
-            circle.append(self._proof(c))
+            cycle.append(self._proof(c))
             c = self.after[c]
-        return self._wrong(circle, "each replaced the value of the one before, in a circle")
+        return self._contradiction(cycle, "each replaced the value of the one before, in a cycle")
 
-    def _runs_in_circle(self, start: int) -> bool:
+    def _is_on_cycle(self, start: int) -> bool:
         c = self.after[start]
         while c not in (_NOBODY, start):
             c = self.after[c]
         return c == start
 
     def _block(self, head: int) -> _Block | Contradiction:
-        """Return the chain that begins at `head`, whose clusters must fit one after the other."""
+        """Return the chain of clusters from `head`, or a contradiction if real time forbids it."""
         operations = self.operations
         block = _Block([], NEVER, _NOBODY, _BEFORE_ALL, _NOBODY)
         c = head
@@ -193,7 +197,7 @@ class _Zones:
                 if end is not None and end < low:
                     low, first = end, i
             if low < block.greatest_call:
-                return self._wrong(
+                return self._contradiction(
                     [first, block.last],
                     f"{self._value(first)} directly replaced what came from "
                     f"{self._value(block.last)}, yet it was seen before {self._name(block.last)} "
@@ -233,7 +237,7 @@ class _Zones:
         ]
         if len(reasons) == 1:
             reasons.append("the initial value came before both")
-        return self._wrong(
+        return self._contradiction(
             [one.first, one.last, two.first, two.last],
             "; but ".join(reasons) + "; each value was written once",
         )
@@ -267,7 +271,7 @@ class _Zones:
                 order.extend(sorted(reads, key=lambda o: o.call))
         return order
 
-    def _wrong(self, which: list[int], why: str) -> Contradiction:
+    def _contradiction(self, which: list[int], why: str) -> Contradiction:
         chosen = dict.fromkeys(i for i in which if i != _NOBODY)
         operations = sorted((self.operations[i] for i in chosen), key=lambda o: o.call)
         seen = dict.fromkeys(self._writer_of(i) for i in chosen)

@@ -9,8 +9,8 @@ snapshot isolation", 2016): a transaction that saw or followed another began aft
 one that overwrote what another had read committed after the other began.  So a cycle is forbidden
 unless two rw follow each other in it: G-nonadjacent.
 
-Sessions and strict levels add that a transaction follows those that its own process (so), or any
-process (rt), had finished before.
+The session levels add an edge (so) to a transaction from those that its own process had finished
+before.  The strong and strict levels add one (rt) from those that any process had finished before.
 """
 
 from __future__ import annotations
@@ -31,38 +31,41 @@ LEVELS: Final = {
     "strong-snapshot-isolation": ("ww", "wr", "apart", "rt"),
     "strict-serializable": ("ww", "wr", "rw", "rt"),
 }
-"""The dependencies that must not form a cycle; `apart`: rw, unless two of them are neighbours."""
+"""For each level, the kinds of edges that must not form a cycle.
+
+`apart` stands for rw edges, but only in cycles in which no two of them are adjacent.
+"""
 
 PASS_THROUGH: Final = ("", None, None)
-"""The reason of an edge that only passes on another edge's."""
+"""The label of an edge from an auxiliary node, which only continues the previous edge."""
 
 _MAX_START_EDGES: Final = 200
-"""From how many edges of one component a cycle is searched."""
+"""Once a cycle is found, a shorter one is sought from at most this many edges of a component."""
 
 
 def among(kinds: tuple[str, ...]) -> Callable[[Any], bool]:
-    """Return a test whether the reason of an edge is of these kinds."""
+    """Return a predicate that accepts the edges of these kinds."""
     return lambda why: why[0] in kinds
 
 
 def forbidden_cycles(
     graph: Graph, transactions: int, kinds: tuple[str, ...], expired: Expired
 ) -> Iterator[tuple[str, list[Edge]]]:
-    """Yield (name, cycle) for the cycles that a level forbids, the simplest first, each name once
-    per component.
+    """Yield (anomaly's name, cycle) for the cycles that a level forbids, the simplest first.
 
-    Nodes from `transactions` on are not transactions, and only pass edges on.
+    Each anomaly is reported once per component.  Nodes numbered `transactions` and higher are
+    auxiliary: they only connect edges.
     """
     later = tuple(k for k in kinds if k in ("so", "rt"))
     for late in ((), later) if later else ((),):
-        for name, circle in _by_kind(graph, transactions, kinds, late, expired):
-            when = _when(circle)
+        for name, cycle in _by_kind(graph, transactions, kinds, late, expired):
+            when = _when(cycle)
             if when or not late:  # otherwise it was reported already
-                yield name + when, circle
+                yield name + when, cycle
 
 
-def _when(circle: list[Edge]) -> str:
-    found = {why[0] for *_, why in circle}
+def _when(cycle: list[Edge]) -> str:
+    found = {why[0] for *_, why in cycle}
     return " in real time" if "rt" in found else " in a session" if "so" in found else ""
 
 
@@ -79,9 +82,9 @@ def _by_kind(
         if kind in kinds:
             kept = (*kept, kind)
             for component in graph.components(among(kept)):
-                circle = _through(graph, component, kind, kept, expired)
-                if circle is not None:
-                    yield names[kind], circle
+                cycle = _through(graph, component, kind, kept, expired)
+                if cycle is not None:
+                    yield names[kind], cycle
     if "rw" in kinds or "apart" in kinds:
         for component in graph.components(among((*kept, "rw"))):
             single = _through(graph, component, "rw", kept, expired)
@@ -91,16 +94,16 @@ def _by_kind(
         yield from _nonadjacent_cycles(graph, transactions, kept)
     elif "rw" in kinds:
         for component in graph.components(among((*kept, "rw"))):
-            circle = graph.circle(component, among((*kept, "rw")))
-            count = sum(why[0] == "rw" for *_, why in circle)
+            cycle = graph.cycle(component, among((*kept, "rw")))
+            count = sum(why[0] == "rw" for *_, why in cycle)
             if count > 1:
-                yield "G2, anti-dependency cycle", circle
+                yield "G2, anti-dependency cycle", cycle
 
 
 def _through(
     graph: Graph, component: list[int], kind: str, back: tuple[str, ...], expired: Expired
 ) -> list[Edge] | None:
-    """Return a short cycle with an edge of this kind and a way back of the others."""
+    """Return a short cycle made of one edge of `kind` and a path of the kinds in `back`."""
     inside, best, tried = set(component), None, 0
     for node in component:
         for to, why in graph.edges.get(node, {}).items():
@@ -118,16 +121,16 @@ def _through(
 def _nonadjacent_cycles(
     graph: Graph, transactions: int, kept: tuple[str, ...]
 ) -> Iterator[tuple[str, list[Edge]]]:
-    """Yield cycles in which no two rw are neighbours, by when transactions begin and commit."""
+    """Yield the G-nonadjacent cycles: those with several rw edges, no two of them adjacent."""
     moments = begins_and_commits(graph, transactions, kept)
     for component in moments.components(among((*kept, "rw"))):
-        circle = [
+        cycle = [
             (source // 2, target // 2, why)
-            for source, target, why in moments.circle(component, among((*kept, "rw")))
+            for source, target, why in moments.cycle(component, among((*kept, "rw")))
             if source // 2 != target // 2
         ]
-        if sum(why[0] == "rw" for *_, why in circle) > 1:
-            yield "G-nonadjacent, write skew apart", circle
+        if sum(why[0] == "rw" for *_, why in cycle) > 1:
+            yield "G-nonadjacent, write skew apart", cycle
 
 
 def begins_and_commits(graph: Graph, transactions: int, kept: tuple[str, ...]) -> Graph:

@@ -15,7 +15,7 @@ intermediate version (G1b), reads that the transaction itself contradicts (inter
 neither is the beginning of the other (incompatible order), and items that were never appended
 (garbage) or appear twice.
 
-Transactions on registers are judged by `registers`.
+Transactions on registers are checked by `registers`.
 """
 
 from __future__ import annotations
@@ -89,9 +89,9 @@ def isolation(
 
 
 def _time_order(found: list[Transaction], kinds: tuple[str, ...]) -> tuple[list[Dependency], int]:
-    """Return the order that sessions or real time require, and the resulting number of nodes.
+    """Return the edges for session order or real-time order, and the new number of nodes.
 
-    The nodes after those of the transactions represent moments, so that a few arrows suffice.
+    Auxiliary nodes stand for points in time, which keeps the number of edges linear.
     """
     nodes = len(found)
     arrows: list[Dependency] = []
@@ -102,7 +102,7 @@ def _time_order(found: list[Transaction], kinds: tuple[str, ...]) -> tuple[list[
             if t.operation.end is not None:
                 moments.append((t.operation.end, True, n))
     latest: dict[Any, int] = {}
-    """Process, or None for all -> the moment that represents its last return."""
+    """For each process (None: all of them), the auxiliary node of its last return."""
     for _, returns, n in sorted(moments) if {"rt", "so"} & set(kinds) else ():
         who = None if "rt" in kinds else found[n].operation.process
         if returns:
@@ -117,10 +117,10 @@ def _time_order(found: list[Transaction], kinds: tuple[str, ...]) -> tuple[list[
 
 
 class _UnreadAppends:
-    """The transactions whose append to a key was never read: they come after all versions read.
+    """The transactions whose appends to a key were never read, and so follow all versions read.
 
-    Each of those that read the last version precedes all of them but itself.  Extra nodes represent
-    the first few and the last few of them, so that two edges each suffice.
+    A transaction that read the last version precedes all of them except itself.  Auxiliary nodes
+    stand for each prefix and suffix of them, so that this takes only two edges per reader.
     """
 
     def __init__(self, parent: _ListChecker, writers: list[int]) -> None:
@@ -156,6 +156,8 @@ class _ListRead(NamedTuple):
 
 
 class _ListChecker:
+    """Finds the anomalies in a history of transactions that append to lists and read them."""
+
     def __init__(
         self,
         found: list[Transaction],
@@ -168,7 +170,7 @@ class _ListChecker:
         self._late, self._nodes = late, nodes
         self._writer: dict[tuple[Any, Any], int] = {}
         self._appended: dict[tuple[int, Any], list[Any]] = {}
-        self._looks: list[_ListRead] = []
+        self._list_reads: list[_ListRead] = []
         self._longest: dict[Any, _ListRead] = {}
         self._committed = "wr" in kinds
         """Must a value be committed before it may be read?"""
@@ -191,10 +193,10 @@ class _ListChecker:
         self._depend()
         for arrow in self._late:
             self.graph.add(*arrow)
-        for name, circle in forbidden_cycles(
+        for name, cycle in forbidden_cycles(
             self.graph, len(self.transactions), self._kinds, self._expired
         ):
-            yield cycle_contradiction(self.transactions, name, circle)
+            yield cycle_contradiction(self.transactions, name, cycle)
 
     def _appends(self) -> Iterator[Contradiction]:
         for n, t in enumerate(self.transactions):
@@ -203,7 +205,7 @@ class _ListChecker:
                     continue
                 if (key, value) in self._writer:
                     other = self._writer[key, value]
-                    yield self._wrong([other, n], f"both append {value} to {key}")
+                    yield self._contradiction([other, n], f"both append {value} to {key}")
                 self._writer[key, value] = n
                 self._appended.setdefault((n, key), []).append(value)
 
@@ -211,26 +213,26 @@ class _ListChecker:
         for n, t in enumerate(self.transactions):
             if t.outcome == "ok":
                 yield from self._internal(n, t)
-        for look in self._looks:
+        for look in self._list_reads:
             longest = self._longest.get(look.key)
             if longest is None or len(look.shown) > len(longest.shown):
                 self._longest[look.key] = look
-        for look in self._looks:
+        for look in self._list_reads:
             longest = self._longest[look.key]
             if look.shown != longest.shown[: len(look.shown)]:
                 why = f"incompatible order: two orders of {look.key}"
-                yield self._wrong([look.reader, longest.reader], why)
+                yield self._contradiction([look.reader, longest.reader], why)
         for longest in self._longest.values():
             if len(set(longest.shown)) < len(longest.shown):
                 why = f"duplicate: an item of {longest.key} shows twice"
-                yield self._wrong([longest.reader], why)
+                yield self._contradiction([longest.reader], why)
             yield from self._versions(longest)
-        for look in self._looks if self._committed else ():
+        for look in self._list_reads if self._committed else ():
             last = look.others[-1:]
             writer = self._writer.get((look.key, *last), -1)
             if writer >= 0 and self._appended[writer, look.key][-1] != last[0]:
                 why = f"G1b, intermediate read: {last[0]} was not the last that was appended"
-                yield self._wrong([writer, look.reader], f"{why} to {look.key}")
+                yield self._contradiction([writer, look.reader], f"{why} to {look.key}")
 
     def _internal(self, n: int, t: Transaction) -> Iterator[Contradiction]:
         """Record a transaction's reads, which must agree with its own earlier reads and appends.
@@ -243,7 +245,7 @@ class _ListChecker:
         for f, key, value in t.operation.output:
             if f not in READS:
                 if any(value in shown for shown in read.get(key, ())):
-                    yield self._wrong(
+                    yield self._contradiction(
                         [n], f"future read: it read {value} of {key} before appending it"
                     )
                 own[key] = (*own.get(key, ()), value)
@@ -253,17 +255,17 @@ class _ListChecker:
             shown, mine = tuple(value or ()), own.get(key, ())
             others = shown[: max(0, len(shown) - len(mine))]
             if shown != known.get(key, (*others, *mine)):
-                yield self._wrong([n], f"internal: it contradicts itself about {key}")
+                yield self._contradiction([n], f"internal: it contradicts itself about {key}")
             if self._repeatable:
                 known[key] = shown
             if shown not in read.setdefault(key, set()):
                 read[key].add(shown)
-                self._looks.append(
+                self._list_reads.append(
                     _ListRead(n, key, self._kept(key, others), self._kept(key, shown))
                 )
 
     def _kept(self, key: Any, shown: tuple[Any, ...]) -> tuple[Any, ...]:
-        """Return a list without items that may have been aborted, if these may be read."""
+        """Return `shown` without possibly aborted items, if the level allows dirty reads."""
         if self._committed:
             return shown
         writers = [(item, self._writer.get((key, item))) for item in shown]
@@ -276,24 +278,22 @@ class _ListChecker:
             writer = self._writer.get((key, item))
             if writer is None:
                 why = f"garbage: nobody appended {in_words(item)} to {key}"
-                yield self._wrong([longest.reader], why)
+                yield self._contradiction([longest.reader], why)
                 continue
             if self.transactions[writer].outcome == "fail":
                 why = f"G1a, aborted read: {item} of {key} was aborted, and read"
-                yield self._wrong([writer, longest.reader], why)
+                yield self._contradiction([writer, longest.reader], why)
             place = places[writer] = places.get(writer, -1) + 1
             appended = self._appended[writer, key]
             if place < len(appended) and appended[place] != item:
                 why = (
                     f"incompatible order: {item} of {key} shows without {appended[place]} before it"
                 )
-                yield self._wrong([writer, longest.reader], why)
+                yield self._contradiction([writer, longest.reader], why)
                 return
 
     def _snapshots(self) -> Iterator[Contradiction]:
-        """Under snapshot isolation, check that transactions that append to one list
-        do not overlap.
-        """
+        """Check snapshot isolation, where transactions that append to one list cannot overlap."""
         unread = {
             key: Versions(key, dict.fromkeys(writers)) for key, writers in self._unread().items()
         }
@@ -303,7 +303,7 @@ class _ListChecker:
             for writer in unread[longest.key].writers if longest.key in unread else ():
                 if last >= 0:
                     known.append((last, writer, ("ww", longest.key, None)))
-        for look in self._looks:
+        for look in self._list_reads:
             if look.key in unread and len(look.others) == len(self._longest[look.key].shown):
                 known.extend(
                     (look.reader, writer, ("rw", look.key, None))
@@ -330,7 +330,7 @@ class _ListChecker:
         return {key: list(writers) for key, writers in unread.items()}
 
     def _known(self) -> Iterator[Dependency]:
-        """Yield the order of transactions that the reads show: ww, then wr, then rw.
+        """Yield the dependencies that the reads prove: ww, then wr, then rw.
 
         Between two transactions the first reason stays, the one that the fewest levels allow.
         """
@@ -338,10 +338,10 @@ class _ListChecker:
         for key, longest in self._longest.items():
             for one, two in pairwise(item for item in longest.shown if (key, item) in writer):
                 yield writer[key, one], writer[key, two], ("ww", key, two)
-        for n, key, others, _ in self._looks:
+        for n, key, others, _ in self._list_reads:
             if others and (key, others[-1]) in writer:
                 yield writer[key, others[-1]], n, ("wr", key, others[-1])
-        for n, key, others, _ in self._looks:
+        for n, key, others, _ in self._list_reads:
             following = self._longest[key].shown[len(others) : len(others) + 1]
             if following and (key, following[0]) in writer:
                 yield n, writer[key, following[0]], ("rw", key, following[0])
@@ -359,9 +359,9 @@ class _ListChecker:
                 after[key].follow(last, ("ww", key, None))
         for arrow in self._known():
             self.graph.add(*arrow)
-        for n, key, others, _ in self._looks:
+        for n, key, others, _ in self._list_reads:
             if key in after and len(others) == len(self._longest[key].shown):
                 after[key].follow(n, ("rw", key, None))
 
-    def _wrong(self, which: list[int], why: str) -> Contradiction:
+    def _contradiction(self, which: list[int], why: str) -> Contradiction:
         return contradiction_of(self.transactions, which, why)

@@ -1,8 +1,8 @@
-"""Transactions on registers whose written values are all different: Elle's rw-register.
+"""Checks transactions on registers whose written values are all different (Elle's rw-register).
 
 The value of a read shows which transaction wrote it (wr).  Reads do not show the order of versions,
-so the check searches for one (see `versions`): a history passes if some order leaves no cycle that
-its level forbids.
+so the check searches for one (see `version_order`): a history passes if some order leaves no cycle
+that its level forbids.
 """
 
 from __future__ import annotations
@@ -42,10 +42,10 @@ def version_order_anomalies(
     for one, two, why in sorted(arrows, key=lambda arrow: rank[arrow[2][0]]):
         graph.add(one, two, why)
     named = False
-    for name, circle in forbidden_cycles(graph, len(found), kinds, expired):
+    for name, cycle in forbidden_cycles(graph, len(found), kinds, expired):
         named = True
-        yield cycle_contradiction(found, name, circle)
-    assert named, "arrows without an order have a circle that the level forbids"
+        yield cycle_contradiction(found, name, cycle)
+    assert named, "arrows without an order have a cycle that the level forbids"
 
 
 def _moment(operation: Operation) -> int:
@@ -53,7 +53,7 @@ def _moment(operation: Operation) -> int:
 
 
 class RegisterChecker:
-    """The transactions of one history on registers."""
+    """Finds the anomalies in a history of transactions that read and write registers."""
 
     def __init__(
         self,
@@ -64,9 +64,7 @@ class RegisterChecker:
         initial: Any,
         expired: Expired,
     ) -> None:
-        """`late`: the order that sessions or real time require, with nodes of its own
-        up to `nodes`.
-        """
+        """`late` has the session or real-time edges; `nodes` counts auxiliary nodes too."""
         self._found, self._kinds, self._late = found, kinds, late
         self._nodes, self._initial, self._expired = nodes, initial, expired
         self._committed = "wr" in kinds
@@ -158,9 +156,7 @@ class RegisterChecker:
                 yield contradiction_of(found, [writer, n], why)
 
     def _depend(self, initial: int) -> Iterator[Dependency]:
-        """Yield the known part of the order; `initial` represents the versions
-        before all others.
-        """
+        """Yield the dependencies that the reads prove; node `initial` wrote the initial values."""
         happened = {n for n, t in enumerate(self._found) if t.outcome == "ok"}
         seen = list(self._seen()) if self._committed else []
         happened.update(

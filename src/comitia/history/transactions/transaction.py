@@ -1,4 +1,4 @@
-"""Transactions as clients recorded them: on lists that grow, or on registers.
+"""Parses the transactions of a history, and describes anomalies between them in words.
 
 An operation is f = "txn" with value ((f, key, argument), ...).  On lists f is `append` or `r`, and
 a read returns the whole list; on registers f is `w` or `r`.  The output has the same form, with the
@@ -53,9 +53,9 @@ def _step(step: Any, returned: bool) -> str:
 
 
 def transactions(events: Iterable[Event], initial: Any = None) -> tuple[list[Transaction], bool]:
-    """Return the transactions, and whether they are on registers; raise HistoryError for others.
+    """Pair events into transactions; also return whether they use registers and not lists.
 
-    Only registers can have a first value, `initial`.
+    Only registers can have an `initial` value.  Raises HistoryError for an invalid transaction.
     """
     events = tuple(events)
     if has_confusable_types((initial, *(event.value for event in events))):
@@ -159,7 +159,7 @@ def _unknown(step: Any, registers: bool) -> str:
 
 
 def contradiction_of(found: Sequence[Transaction], which: Iterable[int], why: str) -> Contradiction:
-    """Return a contradiction between transactions, which describes their steps."""
+    """Return a contradiction of the transactions at indexes `which`, with their steps."""
     chosen = [found[n] for n in dict.fromkeys(which)]
     told = "; ".join([why, *(str(t) for t in chosen)])
     operations = sorted((t.operation for t in chosen), key=lambda o: o.call)
@@ -167,19 +167,19 @@ def contradiction_of(found: Sequence[Transaction], which: Iterable[int], why: st
 
 
 def cycle_contradiction(
-    found: Sequence[Transaction], name: str, circle: list[Edge]
+    found: Sequence[Transaction], name: str, cycle: list[Edge]
 ) -> Contradiction:
     """Return a cycle of dependencies as a contradiction, with the reason of every edge.
 
     Nodes that are not transactions only pass on an edge and its reason.
     """
     count = len(found)
-    start = next(n for n, (source, _, _) in enumerate(circle) if source < count)
-    circle = circle[start:] + circle[:start]
+    start = next(n for n, (source, _, _) in enumerate(cycle) if source < count)
+    cycle = cycle[start:] + cycle[:start]
     lines: list[str] = []
     nodes: list[int] = []
-    source, why = circle[0][0], None
-    for _, target, reason in circle:
+    source, why = cycle[0][0], None
+    for _, target, reason in cycle:
         why = why or (reason if reason[0] else None)
         if target < count:
             nodes.append(target)

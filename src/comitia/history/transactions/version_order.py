@@ -24,14 +24,12 @@ from typing import Any, Final
 from comitia.history.verdict import Expired, SearchTimeout
 
 Pair = tuple[int, int, Any]
-"""Two transactions that wrote one key."""
+"""Two transactions that wrote the same key, and that key."""
 Dependency = tuple[int, int, Any]
-"""(from, to, why), between transactions."""
+"""An edge between two transactions: (from, to, reason)."""
 
 _MAX_TRANSACTIONS: Final = 20_000
-"""With more transactions, not every pair is examined, because each needs a bit for
-every successor.
-"""
+"""Beyond this size only the first guess is tried, since the search needs quadratic memory."""
 
 
 @dataclass(slots=True)
@@ -54,7 +52,7 @@ class Versions:
 
 
 class VersionOrderSearch:
-    """A search for an order of all versions."""
+    """Searches for an order of each key's versions that leaves no forbidden cycle."""
 
     def __init__(
         self,
@@ -128,7 +126,7 @@ class VersionOrderSearch:
         return self._search([*arrows, *versions.before(two, one)], pairs[1:])
 
     def _ends_of(self, arrow: Dependency) -> tuple[int, int] | None:
-        """Return the moments that an arrow orders: begins are even, commits odd."""
+        """Return the two points that a dependency orders: 2n is the begin of n, 2n+1 its commit."""
         one, two, (kind, *_) = arrow
         if kind == "rw":
             if not self._anti:
@@ -137,9 +135,7 @@ class VersionOrderSearch:
         return 2 * one + 1, 2 * two
 
     def _order(self, arrows: Sequence[Dependency]) -> tuple[list[int], list[set[int]]] | None:
-        """Return all moments, the last first, with the successors of each; None if
-        there is a cycle.
-        """
+        """Return all begins and commits in reverse order, and their successors; None on a cycle."""
         after: list[set[int]] = [set() for _ in range(2 * self._count)]
         for node in range(self._count):
             after[2 * node].add(2 * node + 1)
@@ -153,7 +149,7 @@ class VersionOrderSearch:
             return None
 
     def _reached(self, arrows: Sequence[Dependency]) -> list[int] | None:
-        """Return the successors of each moment, as bits; None if there is a cycle."""
+        """Return a bit mask of all that each begin or commit precedes; None on a cycle."""
         found = self._order(arrows)
         if found is None:
             return None
@@ -185,7 +181,7 @@ class VersionOrderSearch:
         return guessed
 
     def _places(self, arrows: list[Dependency]) -> list[int]:
-        """Return the place of each transaction in an order that fits the arrows and the time."""
+        """Return each transaction's position in a topological order that prefers early returns."""
         before: dict[int, set[int]] = {node: set() for node in range(self._count)}
         for one, two, (kind, *_) in arrows:
             if kind != "rw" or (self._anti and not self._apart):

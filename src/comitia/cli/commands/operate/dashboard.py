@@ -28,6 +28,6 @@ def command(nodes: tuple[str, ...], port: int | None, no_browser: bool) -> None:
     found = cluster_status(nodes).found.values()  # or report at once that no node answers
     cluster = next(iter(found)).cluster.partition("+")[0]
     dashboard = Dashboard(nodes or DEFAULT_NODES)
-    dashboard.watch.start()
+    dashboard.monitor.start()
     says, path = f"cluster {cluster} is at", dashboard.path
     serve(dashboard.app(), says, port, DEFAULT_PORT, not no_browser, path)

@@ -34,18 +34,18 @@ def command(nodes: tuple[str, ...], once: bool) -> None:
 
     cluster_status(nodes)  # or report at once that no node answers
     watch, console = ClusterMonitor(nodes or DEFAULT_NODES), Console(highlight=False)
-    watch.look(time.time_ns() // 1_000_000)
+    watch.poll(time.time_ns() // 1_000_000)
     if once or not console.is_terminal:
         time.sleep(POLL_INTERVAL_S)
-        watch.look(time.time_ns() // 1_000_000)
-        console.print(render(watch.picture))
+        watch.poll(time.time_ns() // 1_000_000)
+        console.print(render(watch.view))
         return
-    with Live(render(watch.picture), console=console, screen=True, auto_refresh=False) as live:
+    with Live(render(watch.view), console=console, screen=True, auto_refresh=False) as live:
         try:
             while True:
                 time.sleep(POLL_INTERVAL_S)
-                watch.look(time.time_ns() // 1_000_000)
-                live.update(render(watch.picture, console.height), refresh=True)
+                watch.poll(time.time_ns() // 1_000_000)
+                live.update(render(watch.view, console.height), refresh=True)
         except KeyboardInterrupt:
             return
 

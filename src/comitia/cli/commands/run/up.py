@@ -219,5 +219,5 @@ def show_dashboard(cluster: LocalCluster, port: int, chaos: bool) -> None:
         redis,
         {name: tell(number) for name, number in acts.items()} if chaos else None,
     )
-    dashboard.serve_beside(listener)
+    dashboard.serve_in_background(listener)
     click.echo(f"  dashboard http://127.0.0.1:{port}{dashboard.path}")

@@ -1,4 +1,4 @@
-// What the page says, in the reader's language.
+// Translates the page's texts, and formats values and events for the reader.
 
 const catalogues = JSON.parse(document.getElementById('words').textContent)
 export const languages = Object.fromEntries(Object.entries(catalogues).map(([code, words]) => [code, words.language]))
@@ -9,52 +9,52 @@ let chosen = wanted.find(code => code in catalogues) ?? 'en'
 
 export const language = () => chosen
 
-export function speak(code) {
+export function setLanguage(code) {
   chosen = code
   document.documentElement.lang = code === 'zh' ? 'zh-CN' : code
-  try { localStorage.setItem('comitia.language', code) } catch { /* the choice lasts as long as the page */ }
+  try { localStorage.setItem('comitia.language', code) } catch { /* without storage, the choice lasts until the page is closed */ }
 }
-speak(chosen)
+setLanguage(chosen)
 
-/** The words of `key`, with {names} filled in. */
+/** The translation of `key`, with its {placeholders} filled in. */
 export function say(key, values = {}) {
   const text = catalogues[chosen][key] ?? catalogues.en[key] ?? key
   return text.replace(/\{(\w+)\}/g, (_, name) => values[name] ?? '')
 }
 
-/** The epoch of a node's view: a number, or the ballot that it is the round of. */
+/** The epoch in a node's view: a number, or a ballot if the view has a proposer. */
 export const epochOf = ({ epoch, proposer }) => (proposer ? { type: 'Ballot', round: epoch, proposer } : epoch)
 
-/** What gives a node its colour: the state that its protocol is about, or its epoch. */
+/** The value that selects a node's colour: its state if the protocol lists states, otherwise its epoch. */
 export const hue = (node, look) => (look.states?.includes(node.state) ? look.states.indexOf(node.state) + 1 : epochOf(node))
 
 const spaced = name => name.replace(/(?<=[a-z0-9])(?=[A-Z])|(?<=[A-Z])(?=[A-Z][a-z])/g, ' ').replaceAll('_', ' ')
 
-/** The name of a promise, field or timer, in the reader's language where it is known. */
+/** The name of an invariant, field or timer, translated if a translation exists. */
 export const named = (kind, name) => catalogues[chosen][`${kind}.${name}`] ?? spaced(name)
 
-/** What broke, which begins with the name of the promise. */
+/** A violation's message, with the invariant's name at its start translated. */
 export const violated = text => text.replace(/^\w+(?=:)/, name => catalogues[chosen][`promise.${name}`] ?? name)
 
-/** What is wrong with a cluster that runs: servers say it in English. */
+/** A running cluster's problem, translated from the server's English if possible. */
 export function trouble(text) {
   for (const [key, words] of Object.entries(catalogues[chosen])) if (key.startsWith('trouble.')) text = text.replace(new RegExp(key.slice(8), 'g'), words)
   return text
 }
 
-/** What a node calls itself, in the reader's language where it is known. */
+/** The name of a node's role, translated if a translation exists. */
 export const role = name => catalogues[chosen][`role.${name}`] ?? name
 
-/** The same of a client, which the trace calls `client 1`. */
+/** The translated name of a client, which the trace calls `client 1`. */
 export const client = text => (text ?? '').replace(/^client (\d+)$/, (_, number) => say('client', { number }))
 
-/** Is there something to say for `key`? */
+/** Is there a text for `key`? */
 export const known = key => key in catalogues.en || key in catalogues[chosen]
 
-/** Of a text that has both: {en, zh}. */
+/** Pick the reader's language from {en, zh}. */
 export const pick = text => (typeof text === 'string' ? text : text[chosen] ?? text.en)
 
-/** A value of a trace as people write it. */
+/** Format a value of a trace for reading. */
 export function short(value, width = 80) {
   let text
   if (value === null || value === undefined || value === '') text = '–'
@@ -70,7 +70,7 @@ export function short(value, width = 80) {
   return text.length > width ? `${text.slice(0, width - 1)}…` : text
 }
 
-/** The same in a few characters: only what differs from node to node. */
+/** Format a value in a few characters, keeping only the parts that differ between nodes. */
 export function brief(value, width = 28) {
   let text = short(value, width)
   if (Array.isArray(value)) text = value.map(item => brief(item)).join(' ')
@@ -84,7 +84,7 @@ export function brief(value, width = 28) {
   return text.length > width ? `${text.slice(0, width - 1)}…` : text
 }
 
-/** All ballots in a value, each once: they have colours. */
+/** The distinct ballots inside a value, so that they can be coloured. */
 export function ballots(value) {
   if (!value || typeof value !== 'object') return []
   if (value.type === 'Ballot') return value.round ? [value] : []
@@ -92,7 +92,7 @@ export function ballots(value) {
   return found.filter((ballot, n) => found.findIndex(other => short(other) === short(ballot)) === n).slice(0, 4)
 }
 
-/** One sentence on what happened in a moment. */
+/** Describe the events of a moment in one sentence. */
 export function narrate(events, look) {
   const event = events.find(e => e.kind !== 'send') ?? events[0]
   if (!event) return ''
@@ -119,7 +119,7 @@ function became({ node, view }, look) {
   const epoch = view.epoch === undefined || !look.epoch ? '' : say('in.epoch', { name: say(`epoch.${look.epoch}`), epoch: short(epochOf(view)) })
   if (view.role) return say('is.role', { who, role: role(view.role), epoch })
   if (view.committed && look.log) return say('is.committed', { who, slot: view.committed })
-  if (view.committed && look.epoch) return say('is.decided', { who }) // there is one decision
+  if (view.committed && look.epoch) return say('is.decided', { who }) // a protocol without a log decides only once
   if (view.epoch !== undefined && epoch) return say('is.epoch', { who, epoch })
   return view.leader ? say('is.following', { who, leader: `n${view.leader}` }) : ''
 }

@@ -1,4 +1,4 @@
-// What a person can do to a node or a link: the entries of their menus, as [name, action].
+// The entries of the menus of nodes and links, each as [name, action].
 
 const links = (id, state) => Object.keys(state.nodes).filter(other => Number(other) !== id).flatMap(other => [`${id}>${other}`, `${other}>${id}`])
 const others = (id, state) => Object.keys(state.nodes).filter(other => Number(other) !== id).join(',')
@@ -6,7 +6,7 @@ const others = (id, state) => Object.keys(state.nodes).filter(other => Number(ot
 /** Is every link of node `id` cut? */
 export const isolated = (id, state) => links(id, state).every(link => state.cut.includes(link))
 
-export function nodeDeeds(node, state, { verbs, begins, lies }) {
+export function nodeActions(node, state, { verbs, begins, lies }) {
   const { id } = node
   const asked = begins ? (node.leader === id ? [['begin', `begin ${id}`]] : []) : ['write', 'read'].filter(verb => verbs.includes(verb)).map(verb => [verb, `${verb} ${id}`])
   if (!node.up) return [['start', `start ${id}`]]
@@ -19,7 +19,7 @@ export function nodeDeeds(node, state, { verbs, begins, lies }) {
   ]
 }
 
-export function linkDeeds([a, b], state) {
+export function linkActions([a, b], state) {
   const there = state.cut.includes(`${a}>${b}`), back = state.cut.includes(`${b}>${a}`), worn = state.worn?.[`${a}>${b}`]
   return [
     ...(there && back ? [] : [['cut', `cut ${a} ${b}`]]), ...(there || back ? [['heal', `heal ${a} ${b}`]] : []),
