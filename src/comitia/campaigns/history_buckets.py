@@ -31,7 +31,7 @@ from comitia.history import Event, HistoryError, Model, Operation, operations
 from comitia.history.completions import kind_of
 from comitia.history.formats import edn
 from comitia.history.formats.decoding import text_of
-from comitia.history.formats.entries import (
+from comitia.history.formats.event_maps import (
     ParsedHistory,
     collect_events,
     finish_history,

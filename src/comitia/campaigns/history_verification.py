@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from types import FrameType
 
     from comitia.history import Model, Verdict
-    from comitia.history.formats.entries import ParsedHistory
+    from comitia.history.formats.event_maps import ParsedHistory
     from comitia.history.verdict import Expired
 
 ISOLATION_LEVELS = (

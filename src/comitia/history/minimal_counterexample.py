@@ -14,12 +14,12 @@ from dataclasses import replace
 from functools import partial
 from typing import Any, TypeVar
 
+from comitia.history.event_ranks import ranks
 from comitia.history.model import Model
 from comitia.history.operation import UNKNOWN, Operation
 from comitia.history.registers.operation_kinds import OTHER, SWAP, WRITE, RegisterHistory
 from comitia.history.registers.sweep import DeadEnd, Sweep
 from comitia.history.search import Search
-from comitia.history.timeline import ranks
 from comitia.history.verdict import Contradiction, Expired, SearchTimeout, never
 
 T = TypeVar("T")

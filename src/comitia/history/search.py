@@ -22,9 +22,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Any
 
+from comitia.history.event_ranks import NEVER, ranks
 from comitia.history.model import IMPOSSIBLE, Model
 from comitia.history.operation import Operation
-from comitia.history.timeline import NEVER, ranks
 from comitia.history.verdict import Expired, SearchTimeout, never
 
 _TIMEOUT_CHECK_INTERVAL = 2048

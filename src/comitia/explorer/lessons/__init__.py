@@ -3,16 +3,24 @@
 from __future__ import annotations
 
 from comitia.explorer.lesson import Lesson
-from comitia.explorer.lessons import commit, generals, liars, locks, logs, paxos, raft
+from comitia.explorer.lessons import (
+    leader_change,
+    paxos,
+    pbft,
+    raft,
+    redlock,
+    two_generals,
+    two_phase_commit,
+)
 
 LESSONS: tuple[Lesson, ...] = (
     *raft.LESSONS,
     *paxos.LESSONS,
-    *generals.LESSONS,
-    *logs.LESSONS,
-    *commit.LESSONS,
-    *liars.LESSONS,
-    *locks.LESSONS,
+    *two_generals.LESSONS,
+    *leader_change.LESSONS,
+    *two_phase_commit.LESSONS,
+    *pbft.LESSONS,
+    *redlock.LESSONS,
 )
 
 

@@ -19,10 +19,10 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
+from comitia.history.event_ranks import NEVER, ranks
 from comitia.history.models import INSERTS
 from comitia.history.operation import UNKNOWN, Operation
 from comitia.history.registers.operation_kinds import Order
-from comitia.history.timeline import NEVER, ranks
 from comitia.history.verdict import Expired, SearchTimeout
 
 _TIMEOUT_CHECK_INTERVAL: Final = 1024

@@ -22,11 +22,11 @@ from typing import Any
 
 from sortedcontainers import SortedDict
 
+from comitia.history.event_ranks import NEVER, ranks
 from comitia.history.minimal_counterexample import minimal, why
 from comitia.history.models import INSERTS, REMOVES
 from comitia.history.operation import UNKNOWN, Operation, in_words
 from comitia.history.registers.operation_kinds import Order
-from comitia.history.timeline import NEVER, ranks
 from comitia.history.verdict import Contradiction
 
 STAYS = NEVER + 1

@@ -26,11 +26,11 @@ from math import gcd
 from operator import le
 from typing import Any, Final, NamedTuple
 
+from comitia.history.event_ranks import NEVER, ranks
 from comitia.history.minimal_counterexample import bounded, minimal, relaxed
 from comitia.history.models import READS
 from comitia.history.operation import UNKNOWN, Operation
 from comitia.history.registers.operation_kinds import Order
-from comitia.history.timeline import NEVER, ranks
 from comitia.history.verdict import Expired, SearchTimeout, never
 
 _INITIAL_WIDTH: Final = 64

@@ -18,10 +18,10 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
+from comitia.history.event_ranks import NEVER, ranks
 from comitia.history.models import READS
 from comitia.history.operation import UNKNOWN, Operation, in_words
 from comitia.history.registers.operation_kinds import Order
-from comitia.history.timeline import NEVER, ranks
 from comitia.history.verdict import Contradiction
 
 _NOBODY = -1

@@ -11,9 +11,9 @@ from collections.abc import Sequence
 from typing import Any
 
 from comitia.history.counting.grow_only_sets import describe_duplicate
+from comitia.history.event_ranks import NEVER
 from comitia.history.models import READS, Bank
 from comitia.history.operation import UNKNOWN, HistoryError, Operation, in_words
-from comitia.history.timeline import NEVER
 from comitia.history.verdict import Contradiction
 
 Tally = tuple[str, Contradiction | None]

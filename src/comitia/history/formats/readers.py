@@ -15,7 +15,7 @@ import msgspec
 
 from comitia.history.completions import resolve_jepsen_echoes
 from comitia.history.formats import edn, jepsen_lines, spreadsheets
-from comitia.history.formats.entries import ParsedHistory, json_values, parse_history
+from comitia.history.formats.event_maps import ParsedHistory, json_values, parse_history
 from comitia.history.models import READS
 from comitia.history.operation import Event, HistoryError, Operation, Pairs, operations
 

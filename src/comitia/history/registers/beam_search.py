@@ -12,12 +12,12 @@ from collections import deque
 from heapq import nsmallest
 from typing import Any, Final
 
+from comitia.history.event_ranks import NEVER, ranks
 from comitia.history.minimal_counterexample import contradicts
 from comitia.history.registers.dominance import Configuration
 from comitia.history.registers.open_operations import OpenOperations
 from comitia.history.registers.operation_kinds import READ, SWAP, WRITE, Order, RegisterHistory
 from comitia.history.registers.sweep import DeadEnd, Sweep
-from comitia.history.timeline import NEVER, ranks
 from comitia.history.verdict import Expired, never
 
 _WIDTH: Final = 4

@@ -15,10 +15,10 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Any
 
+from comitia.history.event_ranks import NEVER
 from comitia.history.registers.linearization import Trail
 from comitia.history.registers.lookahead import Lookahead
 from comitia.history.registers.open_operations import OpenOperations
-from comitia.history.timeline import NEVER
 
 UNSEEN = object()
 """Represents every value that no operation will find before it is overwritten."""

@@ -5,8 +5,8 @@ from __future__ import annotations
 from bisect import bisect_right
 from typing import Any
 
+from comitia.history.event_ranks import NEVER
 from comitia.history.registers.operation_kinds import OTHER, WRITE, Order, RegisterHistory
-from comitia.history.timeline import NEVER
 
 Trail = tuple[Any, int, int] | None
 """A linked list of the operations that changed the value: (previous node, operation, rank)."""

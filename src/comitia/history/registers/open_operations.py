@@ -5,8 +5,8 @@ from __future__ import annotations
 from bisect import insort
 from typing import Any
 
+from comitia.history.event_ranks import NEVER
 from comitia.history.registers.operation_kinds import OTHER, READ, WRITE, RegisterHistory
-from comitia.history.timeline import NEVER
 
 
 class OpenOperations:

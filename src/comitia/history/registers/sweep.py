@@ -26,6 +26,7 @@ from collections import deque
 from collections.abc import Iterator
 from typing import Any, Final
 
+from comitia.history.event_ranks import NEVER, ranks
 from comitia.history.registers.dominance import (
     UNSEEN,
     Configuration,
@@ -44,7 +45,6 @@ from comitia.history.registers.operation_kinds import (
     Order,
     RegisterHistory,
 )
-from comitia.history.timeline import NEVER, ranks
 from comitia.history.verdict import Expired, SearchTimeout, never
 
 _BRANCHES: Final = 64

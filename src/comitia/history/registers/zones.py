@@ -19,6 +19,7 @@ from dataclasses import dataclass
 from itertools import pairwise
 from typing import Any
 
+from comitia.history.event_ranks import NEVER
 from comitia.history.operation import Operation, in_words
 from comitia.history.registers.operation_kinds import (
     OTHER,
@@ -28,7 +29,6 @@ from comitia.history.registers.operation_kinds import (
     Order,
     RegisterHistory,
 )
-from comitia.history.timeline import NEVER
 from comitia.history.verdict import Contradiction
 
 _BEFORE_ALL = -NEVER
