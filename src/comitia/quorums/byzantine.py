@@ -23,14 +23,14 @@ def quorum_size(n: int, f: int) -> int:
     It is 2f+1 only when n = 3f+1; with more members a fixed 2f+1 is too small.
     """
     if f < 0 or n < 3 * f + 1:
-        raise ValueError(f"tolerating {f} Byzantine members needs {3 * f + 1} members, not {n}")
+        raise ValueError(f"tolerating {f} Byzantine members needs at least {3 * f + 1}, not {n}")
     return (n + f + 2) // 2
 
 
 def masking_quorum_size(n: int, f: int) -> int:
     """Return the least size at which two quorums of `n` share 2f+1 members: ceil((n+2f+1)/2)."""
     if f < 0 or n < 4 * f + 1:
-        raise ValueError(f"masking {f} Byzantine members needs {4 * f + 1} members, not {n}")
+        raise ValueError(f"masking {f} Byzantine members needs at least {4 * f + 1}, not {n}")
     return (n + 2 * f + 2) // 2
 
 
