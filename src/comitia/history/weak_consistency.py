@@ -113,7 +113,7 @@ class _SequentialSearch:
             seen.add(configuration)
             self._steps += 1
             if self._steps % 1024 == 0 and self._expired():
-                raise SearchTimeout(f"out of time after {self._looks} configurations")
+                raise SearchTimeout(f"out of time after {self._steps} configurations")
             path.append(operation)
             if self._done(configuration[0]):
                 return path

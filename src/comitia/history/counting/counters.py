@@ -285,7 +285,7 @@ class CounterSearch:
     def _check_timeout(self) -> None:
         self._steps += 1
         if self._steps % _TIMEOUT_CHECK_INTERVAL == 0 and self._expired():
-            raise SearchTimeout(f"out of time after {self._looks} choices")
+            raise SearchTimeout(f"out of time after {self._steps} choices")
 
     def _begins(self, place: int, width: int) -> int | None:
         """Return the index of a nearby earlier sum from which sum `place` cannot be reached."""
