@@ -33,15 +33,15 @@ ROWS: dict[str, Callable[[], Space]] = {
     "Paxos, 2 ballots each, full": lambda: _full(synod(ballots=2)),
     "ABD, 3 servers, linearizability, full": lambda: _full(replicated(2, 3)),
     "Raft elections, 1 crash, full": lambda: _full(elections()),
-    "Raft elections, 1 crash, reduced": lambda: World(elections(), PROTOCOL.promises),
+    "Raft elections, 1 crash, reduced": lambda: World(elections(), PROTOCOL.invariants),
     "Raft replication, 2 terms, full": lambda: _full(replication()),
-    "Raft replication, 1 crash, reduced": lambda: World(replication(crashes=1), PROTOCOL.promises),
+    "Raft replication, 1 crash, reduced": lambda: World(replication(crashes=1), PROTOCOL.invariants),
 }
 LIMITS = Limits(states=1_000_000, seconds=20)
 
 
 def _full(model: object) -> World:
-    promises = PROTOCOL.promises if "raft" in str(model).lower() else ()
+    promises = PROTOCOL.invariants if "raft" in str(model).lower() else ()
     return World(model, promises, drop_stale=False, symmetric=False, subsume=False)  # type: ignore[arg-type]
 
 

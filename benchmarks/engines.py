@@ -39,7 +39,7 @@ MODULES = {"dask": "distributed", "quiet-dask": "distributed", "spark": "pyspark
 
 def paxos() -> World:
     """Return Paxos without reductions: like a large model, it has few local states for its size."""
-    return World(agreement(ballots=2), PROTOCOL.promises, drop_stale=False, symmetric=False)
+    return World(agreement(ballots=2), PROTOCOL.invariants, drop_stale=False, symmetric=False)
 
 
 class Tree(SystemSpace):

@@ -55,9 +55,9 @@ class Host:
         batch = Batch(CLIENT, 1, sequence, sequence, 1000, [command])
         self.service.apply(sequence, encode_batch(batch))
 
-    def foresee(self, sequence: int, *command: bytes) -> bytes:
+    def execute_tentatively(self, sequence: int, *command: bytes) -> bytes:
         batch = encode_batch(Batch(CLIENT, 1, sequence, sequence, 1000, [command]))
-        self.service.foresee(sequence, batch, VOTE)
+        self.service.execute_tentatively(sequence, batch, VOTE)
         return batch
 
     def ask(self, ask: ReplicaQuery) -> ReplicaReply:
@@ -146,7 +146,7 @@ def test_what_would_change_something_is_left_to_the_order() -> None:
 
 def test_what_was_executed_early_is_told_with_a_vote_until_it_is_decided() -> None:
     host = hosts()[0]
-    batch = host.foresee(1, b"INCR", b"k")
+    batch = host.execute_tentatively(1, b"INCR", b"k")
     (told,) = host.told
     assert told.replies is not None and unpack_replies(told.replies) == [1]
     assert told.digest == digest(told.replies) + VOTE and host.service.ahead
@@ -162,7 +162,7 @@ def test_what_was_executed_early_is_told_with_a_vote_until_it_is_decided() -> No
 
 def test_another_batch_than_the_one_executed_early_is_never_taken_for_it() -> None:
     host = hosts()[0]
-    host.foresee(1, b"INCR", b"k")
+    host.execute_tentatively(1, b"INCR", b"k")
     with pytest.raises(AssertionError, match="foreseen to be another"):
         host.apply(1, b"DECR", b"k")
 
@@ -170,12 +170,12 @@ def test_another_batch_than_the_one_executed_early_is_never_taken_for_it() -> No
 def test_nothing_is_executed_early_while_clients_of_this_replica_look_on() -> None:
     host = hosts()[0]
     host.service.machine.subscribe(lambda published: None)
-    host.foresee(1, b"SET", b"k", b"1")
+    host.execute_tentatively(1, b"SET", b"k", b"1")
     assert not host.service.ahead and not host.told
     host.service.machine.subscribe(None)
-    host.foresee(2, b"SET", b"k", b"1")
+    host.execute_tentatively(2, b"SET", b"k", b"1")
     assert not host.service.ahead, "the one before it is missing"
-    host.foresee(1, b"SET", b"k", b"1")
+    host.execute_tentatively(1, b"SET", b"k", b"1")
     assert host.service.ahead
 
 

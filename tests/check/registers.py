@@ -202,7 +202,7 @@ def _model(servers: dict[NodeId, Any], clients: int) -> Model:
     return Model(
         servers,
         network=Network.BAG,
-        promises=(RegisterIsLinearizable,),
+        invariants=(RegisterIsLinearizable,),
         sometimes={
             "all got": lambda up: all(getattr(n, "asked", None) is None for n in up.values())
         },

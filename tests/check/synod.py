@@ -155,7 +155,7 @@ def synod(
         within=lambda node: not isinstance(node, Proposer) or node.n.round <= ballots,
         network=network,
         crashes=crashes,
-        promises=(Agreement,),
+        invariants=(Agreement,),
         sometimes={"decided": lambda up: any(getattr(n, "done", False) for n in up.values())},
         symmetry=Symmetry(frozenset(ids), {Proposer: _renamed}) if symmetric else None,
     )

@@ -45,7 +45,7 @@ FLAT: Callable[[], Model] = partial(Model, ONE, clients=((1, ASKS),))  # type: i
         ({"clients": (((1, b"x"),),)}, "clients"),
         ({"within": True}, "within"),
         ({"crashes": "1"}, "crashes"),
-        ({"promises": {}}, "promises"),
+        ({"invariants": {}}, "invariants"),
         ({"sometimes": [bool]}, "sometimes"),
         ({"eventually": {"done": True}}, "eventually"),
         ({"prologue": ("election",)}, "prologue"),

@@ -30,7 +30,7 @@ def test_a_log_of_one_leader_is_a_list() -> None:
         clients=(asked,),
         within=lambda n: n.current_term <= 1 and n.round <= 2 and (n.id == 1 or n.role == FOLLOWER),
         dead={},
-        promises=(LinearizableLog,),
+        invariants=(LinearizableLog,),
         sometimes={"a read is answered": lambda up: up[1].round == 2 and not up[1].confirming},
     )
     assert breadth_first(World(model)).outcome == Outcome.HOLDS
@@ -42,7 +42,7 @@ def test_an_old_leader_that_asks_nobody_hides_what_a_client_has_appended() -> No
         reads(),
         nodes={id: partial(Hasty, id, (1, 2, 3), OPTIONS) for id in (1, 2, 3)},
         clients=(((2, Propose(b"x")), (1, Read(1))),),
-        promises=(LinearizableLog,),
+        invariants=(LinearizableLog,),
     )
     assert breadth_first(World(model)).property == "LinearizableLog"
 

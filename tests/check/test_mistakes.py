@@ -125,7 +125,7 @@ PINGS = Model({1: partial(Pinger, 1, 2), 2: partial(Pinger, 2, 1)})
         ({"within": lambda node: node.m}, "`within` raises AttributeError"),
         ({"ends": lambda up: up[3]}, "`ends` raises KeyError: 3"),
         ({"sometimes": {"x": lambda up: up[3]}}, "raises KeyError: 3"),
-        ({"promises": (Invariant(),)}, "`promises` are classes: Invariant"),
+        ({"invariants": (Invariant(),)}, "`invariants` are classes: Invariant"),
     ],
 )
 def test_a_model_that_says_nothing_is_refused(wrong: dict[str, Any], why: str) -> None:

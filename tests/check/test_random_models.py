@@ -125,7 +125,7 @@ def drawn(seed: int) -> Model:
             {"ends": condition()},
             {"sometimes": {"it": condition()}},
             {"sometimes": {"it": condition()}, "ends": lambda up: True},
-            {"promises": (NotAllAtTwo,), "ends": lambda up: True},
+            {"invariants": (NotAllAtTwo,), "ends": lambda up: True},
             {"eventually": {"it": condition()}},
             {"leads_to": {"it": (condition(), condition())}},
         ]
@@ -168,7 +168,7 @@ def has_deadlock(model: Model) -> bool:
 def compare(seed: int) -> tuple[str, str] | None:
     """Return the verdict that all searches give; None if the model is too large."""
     model = drawn(seed)
-    whole = replace(model, ends=lambda up: True, promises=(), eventually={}, leads_to={})
+    whole = replace(model, ends=lambda up: True, invariants=(), eventually={}, leads_to={})
     if breadth_first(World(whole, **OFF), LIMITS).cut:
         return None
     full = verdict(breadth_first(World(model, **OFF)))

@@ -184,7 +184,7 @@ def test_a_crash_may_fall_between_what_is_written_apart() -> None:
         lambda: World(synod(crashes=1)),
         lambda: World(synod(crashes=1, symmetric=True)),
         lambda: World(synod(proposer=Stubborn)),
-        lambda: World(elections(), PROTOCOL.promises),
+        lambda: World(elections(), PROTOCOL.invariants),
     ],
     ids=["system", "stale messages", "symmetry", "broken", "crashes that change nothing"],
 )
@@ -203,4 +203,4 @@ def test_all_cores_are_counted_where_the_system_knows_no_affinity(
 ) -> None:
     monkeypatch.delattr("os.sched_getaffinity", raising=False)  # as on macOS
     monkeypatch.setattr("os.cpu_count", lambda: 7)
-    assert ParallelBreadthFirst(World(elections(), PROTOCOL.promises)).jobs == 7
+    assert ParallelBreadthFirst(World(elections(), PROTOCOL.invariants)).jobs == 7

@@ -142,7 +142,7 @@ class NoneUnanswered(Invariant):
 
 @pytest.mark.parametrize("network", Network)
 def test_no_search_tells_an_invariant_of_an_ignored_message(network: Network) -> None:
-    model = rally(True, network=network, ends=lambda up: True, promises=(NoneUnanswered,))
+    model = rally(True, network=network, ends=lambda up: True, invariants=(NoneUnanswered,))
     assert breadth_first(World(model)).outcome == "holds"
 
 
@@ -157,7 +157,7 @@ class NotAlone(Invariant):
 @pytest.mark.parametrize("search", SEARCHES)
 def test_an_invariant_sees_a_step_before_and_after_the_stop_of_another_node(search: Any) -> None:
     nodes = {1: partial(Ticker, 1, lambda *_: 1), 2: partial(Ticker, 2, lambda *_: 0)}
-    assert search(World(Model(nodes, stops=1, promises=(NotAlone,)))).property == "NotAlone"
+    assert search(World(Model(nodes, stops=1, invariants=(NotAlone,)))).property == "NotAlone"
 
 
 class Writer(Node):

@@ -59,7 +59,7 @@ class FirstNeverVotes(Invariant):
 
 def test_a_promise_that_knows_nodes_apart_is_noticed_late_in_a_run() -> None:
     ids = frozenset({1, 2, 3})
-    model = Model({id: partial(Candidate, id) for id in ids}, promises=(FirstNeverVotes,))
+    model = Model({id: partial(Candidate, id) for id in ids}, invariants=(FirstNeverVotes,))
     assert breadth_first(World(model)).property == "FirstNeverVotes"
     with pytest.raises(NotSymmetric, match="n1 as n2"):
         World(replace(model, symmetry=Symmetry(ids)))

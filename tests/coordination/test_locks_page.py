@@ -41,7 +41,7 @@ def test_the_first_example_runs_again(
 
 @pytest.mark.slow
 def test_the_run_is_the_one_that_the_checker_finds() -> None:
-    report = breadth_first(space_of(models.no_token(), PROTOCOL.promises))
+    report = breadth_first(space_of(models.no_token(), PROTOCOL.invariants))
     assert report.story is not None
     told = [" ".join(line.split()) for line in str(report.story).splitlines()]
     (run,) = re.findall(r"```text\n(.*?)```", PAGE, re.S)

@@ -91,7 +91,7 @@ def test_a_node_may_hold_the_maps_of_the_library_immutables_instead(monkeypatch)
     raft = protocols.load("raft")
 
     def run() -> tuple[object, ...]:
-        report = breadth_first(World(models.elections(), raft.promises), Limits(states=100))
+        report = breadth_first(World(models.elections(), raft.invariants), Limits(states=100))
         return simulate(raft, 1, Settings(steps=300)), report.outcome, report.states
 
     own = run()

@@ -652,11 +652,11 @@ def test_a_node_whose_state_shows_what_was_not_decided_starts_again(
         await cluster.start_all()
         await cluster.propose([b"a", b"b"])
         host = await cluster.leader()
-        host.recant()
+        host.roll_back()
         assert not host.outgrown.is_set(), "nothing was executed early"
         with monkeypatch.context() as patched:
             patched.setattr(type(host.application), "ahead", True)
-            host.recant()
+            host.roll_back()
             assert host.outgrown.is_set()
         await cluster.stop(host.id)
         await cluster.start(host.id)

@@ -83,11 +83,11 @@ class Port(Out):
         for promise in self.world.promises:
             promise.on_deliver(self.id, slot, value)
 
-    def foresee(self, slot: int, value: bytes, vote: bytes, needed: int) -> None:
+    def execute_tentatively(self, slot: int, value: bytes, vote: bytes, needed: int) -> None:
         self.world.foreseen[self.id].append((slot, value.decode(), vote.decode()))
 
-    def recant(self) -> None:
-        self.world.foreseen[self.id].append("recant")
+    def roll_back(self) -> None:
+        self.world.foreseen[self.id].append("roll_back")
 
     def answer(self, request: Request, result: object) -> None:
         self.world.answers.append((self.id, request, result))
@@ -125,11 +125,11 @@ class HandWorld:
         self.refusals: list[tuple[NodeId, Request, str]] = []
         self.installed: list[tuple[NodeId, int]] = []
         self.foreseen: dict[NodeId, list[Any]] = defaultdict(list)
-        """What each host was given early: (slot, value, vote), and "recant"."""
+        """What each host was given early: (slot, value, vote), and "roll_back"."""
         self.snapshots_sent = 0
         self.carriers: set[Message] = set()
         """Messages that came, or will come, with a snapshot."""
-        self.promises = [promise() for promise in protocol.promises]
+        self.promises = [promise() for promise in protocol.invariants]
         for id in self.voters:
             self.start(id)
 

@@ -20,13 +20,13 @@ REFINEMENT = "Refinement"
 def alone(protocol: Protocol) -> Protocol:
     """Return `protocol` with no invariant but its specification."""
     refined = refining(protocol)
-    return replace(refined, promises=refined.promises[-1:])
+    return replace(refined, invariants=refined.invariants[-1:])
 
 
 def explored(protocol: Protocol, model: Model, states: int) -> Report:
     """Return the report of the first `states` states of `model`."""
-    model = replace(model, promises=(), symmetry=None, sometimes={}, breaks="")
-    return breadth_first(World(model, alone(protocol).promises), Limits(states=states))
+    model = replace(model, invariants=(), symmetry=None, sometimes={}, breaks="")
+    return breadth_first(World(model, alone(protocol).invariants), Limits(states=states))
 
 
 def fails(protocol: Protocol, seeds: Iterable[int], settings: Settings | None = None) -> bool:

@@ -114,14 +114,14 @@ def test_rare_steps_are_allowed_by_the_specification(name, seed) -> None:
 @each_simulated
 def test_a_thousand_seeds_are_allowed_by_the_specification(protocol, settings) -> None:
     if protocol.name == "two_generals":  # it shows that its invariant cannot be kept
-        protocol = replace(protocol, promises=())
+        protocol = replace(protocol, invariants=())
     conform(protocol, range(1000), settings)
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("protocol", "model"), MODELS.values(), ids=MODELS)
 def test_steps_in_every_order_are_allowed_by_the_specification(protocol, model) -> None:
-    promises = refining(protocol).promises
+    promises = refining(protocol).invariants
     world = World(model(), promises, symmetric=False, codec=protocol.codec)
     report = on_all_cores(world, Limits(states=10_000))
     assert report.outcome is not Outcome.BROKEN, f"{report}\n{report.story}"

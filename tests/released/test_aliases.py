@@ -2,15 +2,24 @@
 
 from __future__ import annotations
 
+import dataclasses
 import pickle
 import pkgutil
 import subprocess
 import sys
+import warnings
 from importlib import import_module
 
 import pytest
 
 from comitia._deprecated.aliases import MODULES, NAMES
+from comitia.check import World, space_of
+from comitia.kernel import Invariant, Model, Out
+from comitia.machines.multiplexer import Multiplexer
+from comitia.machines.redis import Redis
+from comitia.protocols import raft
+from comitia.protocols.pbft import PbftReplica
+from comitia.service.replicated import ReplicatedService
 
 pytestmark = pytest.mark.filterwarnings("ignore::DeprecationWarning")
 
@@ -30,8 +39,6 @@ def test_a_renamed_member_is_the_same_under_its_old_name() -> None:
 
 
 def test_a_pickle_finds_a_class_under_its_old_name() -> None:
-    from comitia.service.replicated import ReplicatedService
-
     assert pickle.loads(b"ccomitia.serve.service\nService\n.") is ReplicatedService  # noqa: S301
 
 
@@ -55,3 +62,116 @@ assert Service and backend.Backend and comitia.net.process.run and identity_in
     done = subprocess.run([sys.executable, program], check=True, capture_output=True, text=True)
     for line in range(1, 5):
         assert f"program.py:{line}: DeprecationWarning: comitia." in done.stderr
+
+
+@pytest.mark.parametrize(
+    ("module", "old", "new"),
+    [
+        ("kernel", "Look", "Appearance"),
+        ("kernel.view", "Look", "Appearance"),
+        ("check", "Story", "Counterexample"),
+        ("check.story", "Story", "Counterexample"),
+    ],
+)
+def test_a_star_import_binds_old_and_new_names_without_a_warning(module, old, new) -> None:
+    import_module(f"comitia.{module}")
+    names: dict[str, object] = {}
+    with warnings.catch_warnings(action="error"):
+        exec(f"from comitia.{module} import *", names)  # noqa: S102
+    assert names[old] is names[new]
+
+
+def test_an_old_caller_reaches_the_override_of_the_new_name() -> None:
+    class New(Out):
+        undone = False
+
+        def roll_back(self) -> None:
+            self.undone = True
+
+    out = New()
+    with pytest.warns(DeprecationWarning, match="Out.recant is deprecated: use roll_back") as seen:
+        out.recant()
+    assert out.undone
+    assert seen[0].filename == __file__
+
+
+def test_overrides_under_either_name_are_called_and_can_call_super() -> None:
+    calls = []
+
+    class First(Out):
+        def roll_back(self) -> None:
+            calls.append("first")
+
+    with pytest.warns(DeprecationWarning, match="Out.recant") as seen:
+
+        class Old(First):
+            def recant(self) -> None:
+                calls.append("old")
+                super().recant()
+
+    class Last(Old):
+        def roll_back(self) -> None:
+            calls.append("last")
+            super().roll_back()
+
+    Last().roll_back()
+    Last().recant()
+    assert calls == ["last", "old", "first"] * 2
+    assert seen[0].filename == __file__
+
+
+def test_a_mixin_overrides_a_method_under_its_old_name() -> None:
+    class Mixin:
+        def foresee(self, out: Out) -> str:
+            return "mixin"
+
+    class Replica(Mixin, PbftReplica):
+        pass
+
+    assert Replica.execute_tentatively(None, Out()) == "mixin"
+    assert Replica.handlers == PbftReplica.handlers
+
+
+def test_an_attribute_is_read_set_and_overridden_under_its_old_name() -> None:
+    class Older(Redis):
+        knows = 1
+
+    machine = Redis()
+    assert Redis.knows == machine.knows == Redis.supported_level
+    machine.knows = 2
+    assert machine.supported_level == machine.knows == 2
+    assert ReplicatedService(Older()).supported_level == 1
+
+
+@pytest.mark.parametrize(
+    "user", [ReplicatedService, lambda machine: Multiplexer(machine, {})], ids=["alone", "first"]
+)
+def test_a_state_machine_without_a_base_class_may_have_only_the_old_name(user) -> None:
+    class Own:
+        def __init__(self) -> None:
+            self.knows = self.level = 7
+
+    with pytest.warns(DeprecationWarning, match="StateMachine.knows"):
+        assert user(Own()).supported_level == 7
+
+
+def test_a_field_is_passed_replaced_and_read_under_its_old_name() -> None:
+    with pytest.warns(DeprecationWarning, match=r"Protocol\(promises=\)") as seen:
+        protocol = dataclasses.replace(raft.PROTOCOL, promises=(Invariant,))
+    assert seen[0].filename == __file__
+    assert protocol.promises == protocol.invariants == (Invariant,)
+    assert dataclasses.replace(protocol, name="other").invariants == (Invariant,)
+    assert Model({}, promises=(Invariant,)) == Model({}, invariants=(Invariant,))
+
+
+@pytest.mark.parametrize("make", [space_of, World])
+def test_a_keyword_is_passed_under_its_old_name(make) -> None:
+    made = []
+
+    class Counted(Invariant):
+        def __init__(self) -> None:
+            made.append(self)
+
+    with pytest.warns(DeprecationWarning, match="use invariants="):
+        make(raft.PROTOCOL.models[0](), promises=(Counted,))
+    assert made

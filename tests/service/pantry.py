@@ -14,7 +14,7 @@ import msgspec
 
 
 class Pantry:
-    knows = level = 1
+    supported_level = level = 1
 
     def __init__(self) -> None:
         self.time_ms = self.number = 0

@@ -29,7 +29,7 @@ def in_a_loop(test):
 
 
 def with_session():
-    cluster = Cluster(partial(Redis, Redis.knows))
+    cluster = Cluster(partial(Redis, Redis.supported_level))
     Client(cluster.hosts[1]).write("COORDINATION.DO OPEN a 8000 -")
     cluster.run()
     return cluster

@@ -196,7 +196,7 @@ def test_promises_are_asked_of_honest_nodes_only() -> None:
             assert src == 3
             return ()
 
-    protocol = replace(DURABLE, promises=(LogsStayShort,))
+    protocol = replace(DURABLE, invariants=(LogsStayShort,))
     sim = build(protocol, 1, Settings(faults=(), nodes=3), adversary=Silent([3]))
     sim.begin()
     sim.run(500)

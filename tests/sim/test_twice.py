@@ -110,7 +110,7 @@ def test_an_error_is_told_with_its_method_and_line() -> None:
     assert failure is not None
     assert failure.promise == "NoError"
     assert failure.text.startswith("Wrong.on_timer raised KeyError: 'ask' (test_twice.py, line ")
-    failure = certain(replace(DURABLE, promises=(Careless,)), 1, CALM).failure
+    failure = certain(replace(DURABLE, invariants=(Careless,)), 1, CALM).failure
     assert failure is not None
     assert failure.promise == "Careless"
     assert "Careless.on_deliver raised AssertionError: assert not " in failure.text

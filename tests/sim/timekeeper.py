@@ -117,6 +117,6 @@ PROTOCOL = Protocol(
     source="comitia.kernel.cluster_time",
     codec=Codec("timekeeper", 1, [Shows]),
     make=Timekeeper,
-    promises=(TimeToLiveIsElapsedTime,),
+    invariants=(TimeToLiveIsElapsedTime,),
     view=lambda node: View("member", 0, None, 0, 0, node.voters),
 )

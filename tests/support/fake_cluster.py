@@ -105,7 +105,7 @@ class Cluster:
         self.up = {1, 2, 3}
         self.without_redis: set[NodeId] = set()
         self.now_ms = 1_000_000
-        self.knows = dict.fromkeys(self.members, Redis.knows)  # what each has told
+        self.knows = dict.fromkeys(self.members, Redis.supported_level)  # what each has told
         self.log: list[bytes] = []
         self.forwards: deque[tuple[NodeId, NodeId, bytes]] = deque()
         self.refusing = False

@@ -25,7 +25,7 @@ from comitia.system.ports import free_ports
 class Ledger(Application):
     """An application that keeps every value."""
 
-    knows = level = 0
+    supported_level = level = 0
 
     def __init__(self) -> None:
         super().__init__()

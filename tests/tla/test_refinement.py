@@ -155,13 +155,13 @@ def by_actions(actions) -> Protocol:
         lambda server, former: {"term": server.current_term},
         actions=actions,
     )
-    return replace(raft.PROTOCOL, promises=(), specification=mapping)
+    return replace(raft.PROTOCOL, invariants=(), specification=mapping)
 
 
 def compared(actions, path: Path, crashes: int = 0):
     refined = refining(by_actions(actions), path)
     model = raft.elections(servers=2, crashes=crashes)
-    return breadth_first(World(model, refined.promises))
+    return breadth_first(World(model, refined.invariants))
 
 
 def test_a_mapping_sees_the_messages_and_the_restarts_of_a_step(write) -> None:

@@ -1,6 +1,6 @@
 """The table of aliases: each name of a released version that has changed, and its current name.
 
-All names are relative to `comitia`.
+Dotted names are relative to `comitia`.
 """
 
 MODULES: dict[str, str] = {
@@ -581,6 +581,8 @@ NAMES: dict[str, str] = {
     "bft.replica_set.SILENCE_S": "bft.replica_set.SUSPICION_S",
     "bft.replica_set.chosen": "bft.replica_set.designated_replier",
     "bft.reply_quorum.Poll": "bft.reply_quorum.ReplyQuorum",
+    "kernel.Promise": "kernel.Invariant",
+    "kernel.invariant.Promise": "kernel.invariant.Invariant",
     "campaigns.engines.PROCESSES": "campaigns.engine_defaults.PROCESSES",
     "campaigns.history_verification.How": "campaigns.history_verification.VerifyOptions",
     "campaigns.history_verification.Judged": "campaigns.history_verification.FileVerdict",
@@ -1432,4 +1434,16 @@ NAMES: dict[str, str] = {
 """Classes, functions and constants that were renamed or moved.
 
 A key consists of the module's current name and the member's old name.
+"""
+
+METHODS: dict[str, str] = {
+    "foresee": "execute_tentatively",
+    "glance": "read_local",
+    "knows": "supported_level",
+    "promises": "invariants",
+    "recant": "roll_back",
+}
+"""Methods, attributes and keyword arguments that were renamed.
+
+The classes and functions that had them carry a decorator of `members.py`.
 """

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from functools import partial
 from importlib import import_module
 from importlib.machinery import ModuleSpec
-from types import ModuleType
+from types import FrameType, ModuleType
 from typing import TYPE_CHECKING, Any
 
 from comitia._deprecated.aliases import MODULES, NAMES
@@ -35,14 +35,28 @@ def install() -> None:
 
 def warn(old: str, new: str) -> None:
     """Issue a DeprecationWarning at the line of the program that has used the name `old`."""
-    level, frame = 1, sys._getframe()
+    level, _ = _calling_frame()
+    warnings.warn(f"{old} is deprecated: use {new}", DeprecationWarning, level)
+
+
+def _calling_frame() -> tuple[int, FrameType]:
+    """Return the stack level and the frame of the program's code that has led to this package."""
+    level, frame = 1, sys._getframe(1)
     while frame.f_back and (
         (module := frame.f_globals.get("__name__", "")).startswith(("importlib", __package__))
-        or module in ("pkgutil", "_frozen_importlib")
+        or module in ("pkgutil", "_frozen_importlib", "dataclasses", "abc")
     ):
         level += "importlib._bootstrap" not in frame.f_code.co_filename  # `warnings` skips those
         frame = frame.f_back
-    warnings.warn(f"{_ROOT}{old} is deprecated: use {_ROOT}{new}", DeprecationWarning, level)
+    return level, frame
+
+
+def _in_star_import() -> bool:
+    """Return whether the program is executing `from ... import *`."""
+    from opcode import opname
+
+    _, frame = _calling_frame()
+    return opname[frame.f_code.co_code[frame.f_lasti]] in ("IMPORT_STAR", "CALL_INTRINSIC_1")
 
 
 class AliasFinder:
@@ -75,7 +89,7 @@ class _ProxyLoader(Loader):
         old = module.__name__.removeprefix(_ROOT)
         _current(module)
         if not any(each.startswith(f"{old}.") for each in MODULES):  # one warning for each import
-            warn(old, MODULES[old])
+            warn(_ROOT + old, _ROOT + MODULES[old])
 
 
 class _Proxy(ModuleType):
@@ -86,7 +100,7 @@ class _Proxy(ModuleType):
             return import_module(f"{self.__name__}.{name}")
         module = _current(self)
         if name == "__all__" and not hasattr(module, name):
-            return [each for each in vars(module) if not each.startswith("_")]
+            return _public_names(module)
         return getattr(module, name)
 
     def __setattr__(self, name: str, value: object) -> None:
@@ -108,7 +122,7 @@ def _current(proxy: ModuleType) -> ModuleType:
 
 
 class _GetattrLoader(Loader):
-    """Gives a new module a `__getattr__` for old names, then leaves it to its ordinary loader.
+    """Gives a new module a `__getattr__` for old names, and has its ordinary loader execute it.
 
     In the module's source, a `__getattr__` would hide every misspelt import from mypy.
     """
@@ -119,15 +133,40 @@ class _GetattrLoader(Loader):
     def __getattr__(self, name: str) -> Any:
         return getattr(self._loader, name)
 
-    def create_module(self, spec: ModuleSpec) -> ModuleType:
-        spec.loader = self._loader
-        module = ModuleType(spec.name)
-        vars(module)["__getattr__"] = partial(_resolve, spec.name.removeprefix(_ROOT))
-        return module
+    def create_module(self, spec: ModuleSpec) -> None:
+        return None
+
+    def exec_module(self, module: ModuleType) -> None:
+        assert module.__spec__ is not None and self._loader is not None
+        module.__loader__ = module.__spec__.loader = self._loader
+        name = module.__name__.removeprefix(_ROOT)
+        vars(module)["__getattr__"] = partial(_resolve, name)
+        self._loader.exec_module(module)
+        if "__all__" in vars(module):  # so that `import *` binds the old names as well
+            vars(module)["__all__"] = [*module.__all__, *_old_names(name)]
+
+
+def _public_names(module: ModuleType) -> list[str]:
+    return [name for name in vars(module) if not name.startswith("_")]
+
+
+def _old_names(module: str) -> list[str]:
+    """Return the released names that `module` no longer defines."""
+    return [name for home, _, name in (old.rpartition(".") for old in NAMES) if home == module]
 
 
 def _resolve(module: str, name: str) -> Any:
-    """Return what `name` meant in `module` in a released version."""
+    """Return what `name` meant in `module` in a released version.
+
+    `import *` gets the old names without a warning, because the program may not use any of them.
+    """
+    if name == "__all__" and _in_star_import():
+        homes = [module, MODULES[module]] if module in _NOW_PACKAGES else [module]
+        return [
+            each
+            for home in homes
+            for each in (*_public_names(import_module(_ROOT + home)), *_old_names(home))
+        ]
     old = f"{module}.{name}"
     new = NAMES.get(old)
     if new is None and module in _NOW_PACKAGES and not _is_submodule_or_special(module, name):
@@ -137,7 +176,8 @@ def _resolve(module: str, name: str) -> Any:
             new = f"{successor}.{name}"
     if new is None:
         raise AttributeError(f"module {_ROOT + module!r} has no attribute {name!r}")
-    warn(old, new)
+    if not _in_star_import():
+        warn(_ROOT + old, _ROOT + new)
     home, _, member = new.rpartition(".")
     return getattr(import_module(_ROOT + home), member)
 

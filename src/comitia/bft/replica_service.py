@@ -124,7 +124,7 @@ class ReplicaService(ReplicatedService):
     def ahead(self) -> bool:
         return bool(self._ahead)
 
-    def foresee(self, slot: Slot, value: bytes, vote: bytes) -> None:
+    def execute_tentatively(self, slot: Slot, value: bytes, vote: bytes) -> None:
         """Execute the batch of a client that asks all replicas, and send it the result.
 
         Not while clients of this member alone are served: they only get results of decided batches.

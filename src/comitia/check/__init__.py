@@ -2,7 +2,7 @@
 
     from comitia.check import breadth_first, space_of
 
-    report = breadth_first(space_of(model, PROTOCOL.promises))
+    report = breadth_first(space_of(model, PROTOCOL.invariants))
     assert report.outcome == "holds", report.story
 
 Explores a `comitia.kernel.Model`, whose nodes are the very classes that the network runs, or a
@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
+from comitia._deprecated.members import old_keywords
 from comitia.check.counterexample import Beat, Story
 from comitia.check.nodes.world import World
 from comitia.check.reductions.sleep_sets import SleepSets, with_sleep_sets
@@ -52,14 +53,15 @@ __all__ = [
 ]
 
 
+@old_keywords("promises")
 def space_of(
     what: Model | System,
-    promises: Sequence[Callable[[], Invariant]] = (),
+    invariants: Sequence[Callable[[], Invariant]] = (),
     codec: Codec | None = None,
 ) -> Space:
-    """Return what a search explores; `promises` and `codec` are those of the protocol that `what`
+    """Return what a search explores; `invariants` and `codec` are those of the protocol that `what`
     models.
     """
     if isinstance(what, System):
         return SystemSpace(what)
-    return World(what, promises, codec=codec)
+    return World(what, invariants, codec=codec)

@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from comitia.check.state_space import WrongModel
 from comitia.kernel import Node, Request
-from comitia.kernel.model import Symmetry
+from comitia.kernel.model import Model, Symmetry
 
 Test = Callable[[Any], bool]
 
@@ -60,7 +60,7 @@ FORMS: Final[dict[str, tuple[Test, str]]] = {
     "within": (callable, "lambda node: node.term <= 2"),
     "crashes": (_count, "1"),
     "stops": (_count, "1"),
-    "promises": (lambda value: isinstance(value, tuple | list), "(Agreement,)"),
+    "invariants": (lambda value: isinstance(value, tuple | list), "(Agreement,)"),
     "sometimes": (_NAMED, '{"somebody leads": lambda nodes: ...}'),
     "eventually": (_NAMED, '{"somebody leads": lambda nodes: ...}'),
     "prologue": (_many(_tells), '((1, "election"), (2, RequestVote))'),
@@ -73,15 +73,16 @@ FORMS: Final[dict[str, tuple[Test, str]]] = {
     "ends": (lambda value: value is None or callable(value), "lambda nodes: True"),
     "initial": (lambda value: isinstance(value, Iterable), "[0]"),
     "next": (callable, 'lambda state: [("up", state + 1)]'),
-    "invariants": (_NAMED, '{"Small": lambda state: state <= 3}'),
     "canonical": (lambda value: value is None or callable(value), "lambda state: min(state)"),
 }
-"""Fields of `Model` and of `System`; fields with the same name have the same form."""
+"""Fields of `Model` and of `System`; fields with the same name have the same form, except one."""
+_SYSTEM_FORMS: Final = FORMS | {"invariants": (_NAMED, '{"Small": lambda state: state <= 3}')}
 
 
 def check_forms(model: Any) -> None:
     """Raise WrongModel, with an example, where a field of `model` has the wrong form."""
+    forms = FORMS if isinstance(model, Model) else _SYSTEM_FORMS
     for name, value in vars(model).items():
-        test, example = FORMS.get(name, (None, ""))
+        test, example = forms.get(name, (None, ""))
         if test is not None and not test(value):
             raise WrongModel(f"`{name}` is {value!r:.60}; its form is {name}={example}")

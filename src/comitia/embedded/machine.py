@@ -116,7 +116,7 @@ class ObjectMachine:
         self._functions = {b"." + name.encode(): mark for name, mark in self.marks.items()}
 
     @property
-    def knows(self) -> int:
+    def supported_level(self) -> int:
         """The version of the class: a mark with a later `since` is a mistake."""
         version = getattr(self.kind, "version", 1)
         return version if type(version) is int else 1
@@ -276,7 +276,7 @@ class ObjectMachine:
 
     def _raise(self, level: int, shape: int, begin: bytes) -> None:
         """Allow calls to methods of version `level` from this point."""
-        if level > self.knows:
+        if level > self.supported_level:
             raise TooOld(self._newer(level))
         if not self.level:
             self.object, self._shape = self.values.unpack(begin), shape
@@ -290,7 +290,7 @@ class ObjectMachine:
 
     def _newer(self, level: int) -> str:
         name = self.kind.__qualname__
-        return f"the data are of {name} version {level}, and this is version {self.knows}"
+        return f"the data are of {name} version {level}, and this is version {self.supported_level}"
 
     def refusal(self, word: bytes, level: int) -> str | None:
         """Return why method `word` cannot be called at `level`, None if it can."""
@@ -434,7 +434,7 @@ class ObjectMachine:
         rest = iter(chunks)
         try:
             head = _decode_head(next(rest, b""))
-            if max(head.level, head.shape) > self.knows:
+            if max(head.level, head.shape) > self.supported_level:
                 raise DecodeError(self._newer(max(head.level, head.shape)))
             self.coordination.restore(islice(rest, head.beside))
             with collector.resting():  # the collector would examine all objects again and again

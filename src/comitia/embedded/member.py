@@ -111,7 +111,7 @@ class ObjectService(ReplicatedService):
     def level_command(self, level: int) -> Command:
         """Also bring the initial object, while there is none."""
         begin = b"" if self._object.level else self._object.begin_with()
-        return [b"LEVEL", b"%d" % level, b"%d" % self._object.knows, begin or b"-"]
+        return [b"LEVEL", b"%d" % level, b"%d" % self._object.supported_level, begin or b"-"]
 
 
 class Member:

@@ -67,7 +67,7 @@ class Rehearsal:
         self.after: list[bytes] = []
         """The reply and the object after each command, for the process that repeats them."""
         first = self._machines[0]
-        version = b"%d" % first.knows
+        version = b"%d" % first.supported_level
         self._execute([b"LEVEL", version, version, first.begin_with()], "the object as it was made")
 
     @property

@@ -78,7 +78,7 @@ def describe_protocol(protocol: Protocol) -> dict[str, Any]:
         "verbs": [] if begins or not served else list(protocol.verbs),
         "begins": begins,
         "lies": protocol.lies is not None,
-        "promises": [_describe_invariant(type(invariant())) for invariant in protocol.promises],
+        "promises": [_describe_invariant(type(invariant())) for invariant in protocol.invariants],
     }
 
 

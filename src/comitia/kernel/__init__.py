@@ -2,7 +2,7 @@
 
 from comitia.kernel.ballot import ZERO, Ballot
 from comitia.kernel.codec import Codec, DecodeError
-from comitia.kernel.invariant import Broken, Invariant, Promise
+from comitia.kernel.invariant import Broken, Invariant
 from comitia.kernel.map import Map
 from comitia.kernel.message import Message, Record, replace
 from comitia.kernel.model import Fate, Model, Network, Symmetry
@@ -48,7 +48,6 @@ __all__ = [
     "Node",
     "NodeId",
     "Out",
-    "Promise",
     "Propose",
     "Protocol",
     "Read",

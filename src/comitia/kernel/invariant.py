@@ -75,7 +75,3 @@ class Invariant:
     def __deepcopy__(self, memo: object) -> Self:
         """Values need no copies."""
         return self.clone()
-
-
-Promise = Invariant
-"""The name that `Invariant` had in released versions."""

@@ -17,6 +17,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Any
 
+from comitia._deprecated.members import old_members
 from comitia.kernel.invariant import Invariant
 from comitia.kernel.message import Message
 from comitia.kernel.node import Node, NodeId, Timer
@@ -91,6 +92,7 @@ def anything(node: Any) -> bool:
     return True
 
 
+@old_members("promises")
 @dataclass(frozen=True)
 class Model:
     """A world to explore.  Make the reachable states few: small bounds find most bugs."""
@@ -111,7 +113,7 @@ class Model:
     """The number of crashes in all; after each the node restarts with its stable state."""
     stops: int = 0
     """The number of nodes that may stop for good."""
-    promises: tuple[Callable[[], Invariant], ...] = ()
+    invariants: tuple[Callable[[], Invariant], ...] = ()
     """Invariants that must hold besides those of the protocol."""
     sometimes: Mapping[str, Callable[[Nodes], bool]] = field(default_factory=dict)
     """Conditions that must be true in some reachable state; otherwise the model shows nothing."""

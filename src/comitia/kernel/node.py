@@ -20,6 +20,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import ClassVar, Self, TypeVar
 
+from comitia._deprecated.members import old_members
 from comitia.kernel.message import Message
 from comitia.kernel.request import Request
 
@@ -46,6 +47,7 @@ class LawBroken(AssertionError, TypeError):
         self.law = law
 
 
+@old_members("foresee", "recant")
 class Out:
     """The effects of one step.
 
@@ -126,7 +128,7 @@ class Out:
         """
         raise NotImplementedError
 
-    def foresee(self, slot: Slot, value: bytes, vote: bytes, needed: int) -> None:
+    def execute_tentatively(self, slot: Slot, value: bytes, vote: bytes, needed: int) -> None:
         """`value` will be decided at `slot` next, unless the leader is replaced before.
 
         The host may already execute it and send the client the reply together with `vote`.  The
@@ -134,7 +136,7 @@ class Out:
         sees any effect before `deliver`.  By default the host does nothing, which is always legal.
         """
 
-    def recant(self) -> None:
+    def roll_back(self) -> None:
         """Values foreseen but not yet delivered were not decided: the host undoes them."""
 
     def answer(self, request: Request, result: object) -> None:

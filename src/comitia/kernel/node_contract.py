@@ -12,6 +12,7 @@ from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Mapping, Sequence
 from copy import copy, deepcopy
 from functools import cache, lru_cache
+from inspect import getattr_static
 from typing import Any
 
 import msgspec
@@ -195,7 +196,7 @@ def _shared(kind: type) -> tuple[tuple[str, Any, Any], ...]:
     """Return the mutable values bound in the class, each with its name and a copy of its start."""
     found = []
     for name in dict.fromkeys(name for owner in kind.__mro__ for name in vars(owner)):
-        value = getattr(kind, name, None)
+        value = getattr_static(kind, name)
         if type(value) in INSTEAD and not name.startswith("__"):
             begun = deepcopy(value)
             found.append((name, value, begun if begun == value else copy(value)))

@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
+from comitia._deprecated.members import old_members
 from comitia.kernel.codec import Codec
 from comitia.kernel.invariant import Invariant
 from comitia.kernel.model import Model
@@ -35,6 +36,7 @@ class Lies:
     """The names of the attacks, each with its description."""
 
 
+@old_members("promises")
 @dataclass(frozen=True)
 class Protocol:
     """All that a runtime needs to know of a protocol, so that no runtime imports one."""
@@ -50,7 +52,7 @@ class Protocol:
     An id outside `voters` makes a node that waits to be added.  Options are the protocol's own and
     have defaults fit for production.
     """
-    promises: tuple[Callable[[], Invariant], ...] = ()
+    invariants: tuple[Callable[[], Invariant], ...] = ()
     """The invariants that the protocol promises to keep."""
     view: Callable[[Any], View] = plain_view
     stress: Mapping[str, tuple[Any, ...]] = field(default_factory=dict)

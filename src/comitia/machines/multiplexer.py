@@ -14,6 +14,8 @@ from itertools import chain, groupby
 from operator import itemgetter
 from typing import TypeVar
 
+from comitia._deprecated.members import adapt
+from comitia._deprecated.members import old_members
 from comitia.extension import Packed
 from comitia.kernel import DecodeError
 from comitia.machines.cluster_state import ClusterState, ClusterStateStore
@@ -37,6 +39,7 @@ M = TypeVar("M")
 _name, _rest = itemgetter(0), itemgetter(slice(1, None))
 
 
+@old_members("knows")
 class Multiplexer:
     """The `first` machine, and others by name; see `comitia.machines.state_machine` for each
     call."""
@@ -46,6 +49,7 @@ class Multiplexer:
     ) -> None:
         """The names must not contain a zero byte."""
         assert not any(b"\0" in name or not name for name in others), others
+        adapt(first, StateMachine, "knows")
         assert isinstance(first, ClusterStateStore), first
         self.cluster = ClusterState()
         """Cluster time and the feature level."""
@@ -63,9 +67,9 @@ class Multiplexer:
         ]
 
     @property
-    def knows(self) -> int:
+    def supported_level(self) -> int:
         """The newest feature level that this version supports."""
-        return self.first.knows
+        return self.first.supported_level
 
     @property
     def level(self) -> int:

@@ -25,7 +25,7 @@ _MALFORMED: Final = Failure("ERR the machine knows no such command")
 class QuotaBaseline:
     """See `comitia.machines.state_machine` for each call."""
 
-    knows = level = 0  # the first machine of the log keeps the level
+    supported_level = level = 0  # the first machine of the log keeps the level
 
     def __init__(self) -> None:
         self.held: dict[bytes, int] = {}

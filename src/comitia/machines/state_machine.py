@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Protocol, runtime_checkable
 
+from comitia._deprecated.members import old_members
 from comitia.machines.reply import Reply
 
 Command = Sequence[bytes]
@@ -24,11 +25,12 @@ Millis = int
 """Milliseconds since 1970, by cluster time: see `comitia.kernel.cluster_time`."""
 
 
+@old_members("knows")
 class StateMachine(Protocol):
     """The interface that sessions, services and tests rely on, whatever the machine stores."""
 
     @property
-    def knows(self) -> int:
+    def supported_level(self) -> int:
         """The newest feature level that this version supports."""
 
     @property

@@ -13,12 +13,14 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from types import MappingProxyType
 from typing import Protocol
 
+from comitia._deprecated.members import old_members
 from comitia.kernel import Node, NodeId, Request, Slot, View
 from comitia.node.flow_control import Intake
 from comitia.node.transport.peer_status import Memory
 from comitia.system.service_reports import Reporter, Usage
 
 
+@old_members("foresee", "knows")
 class Application:
     """The service that a host runs; a subclass overrides the methods it needs, and leaves out the
     rest.
@@ -39,7 +41,7 @@ class Application:
         """Returns what clients hold of each resource that they share, for operators."""
 
     @property
-    def knows(self) -> int:
+    def supported_level(self) -> int:
         """Return the feature level of this version, a number that only grows; peers receive it."""
         return 0
 
@@ -70,9 +72,9 @@ class Application:
         """Return whether the state includes values that are not decided yet."""
         return False
 
-    def foresee(self, slot: Slot, value: bytes, vote: bytes) -> None:
+    def execute_tentatively(self, slot: Slot, value: bytes, vote: bytes) -> None:
         """`value` is very probably the next one for `apply`, at `slot`: it may be executed already,
-        and clients may get the result with `vote` (`comitia.kernel.Out.foresee`).
+        and clients may get the result with `vote` (`comitia.kernel.Out.execute_tentatively`).
 
         If another value is decided, the node starts again from the decided state.
         """

@@ -71,14 +71,14 @@ class Delivery(Condition):
         self.applied = slot
         self.compaction.applied_bytes += len(value)
 
-    def foresee(self, slot: Slot, value: bytes, vote: bytes) -> None:
+    def execute_tentatively(self, slot: Slot, value: bytes, vote: bytes) -> None:
         """Let the application execute `value` tentatively, if that can be undone and no caller
         waits for a state without it.
         """
         if self.restarts and not self._onlookers:
-            self.application.foresee(slot, value, vote)
+            self.application.execute_tentatively(slot, value, vote)
 
-    def recant(self) -> None:
+    def roll_back(self) -> None:
         """A tentatively executed value was not decided: start again from the disk, without it."""
         if self.application.ahead:
             log.info("starting again", reason="what was executed early was not decided")

@@ -120,7 +120,7 @@ class Condition:
             self.view.committed,
             self.now_ms() if self.timed else 0,
             tuple(self.links.connected),
-            self.application.knows,
+            self.application.supported_level,
             self.served.get("redis"),
             0.0 if self.certificates is None else self.certificates.end_s,
             self.storage.works or time.monotonic() < self._at_work_s,
@@ -161,7 +161,7 @@ class Condition:
         view, reports = self.view, self.links.reports
         others = {*view.voters, *view.learners} - {self.id}
         told = [reports[id].knows if id in reports else 0 for id in others]
-        return min([self.application.knows, *told])
+        return min([self.application.supported_level, *told])
 
     @property
     def memories(self) -> list[Memory]:

@@ -77,11 +77,11 @@ class Turn(Out):
     def deliver(self, slot: Slot, value: bytes) -> None:
         self._held.append((self._host.apply, (slot, value)))
 
-    def foresee(self, slot: Slot, value: bytes, vote: bytes, needed: int) -> None:
-        self._held.append((self._host.foresee, (slot, value, vote)))
+    def execute_tentatively(self, slot: Slot, value: bytes, vote: bytes, needed: int) -> None:
+        self._held.append((self._host.execute_tentatively, (slot, value, vote)))
 
-    def recant(self) -> None:
-        self._held.append((self._host.recant, ()))
+    def roll_back(self) -> None:
+        self._held.append((self._host.roll_back, ()))
 
     def answer(self, request: Request, result: object) -> None:
         self._held.append((self._host.answered, (request, result)))

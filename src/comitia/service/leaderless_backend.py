@@ -52,7 +52,7 @@ class RegisterAdapter(Protocol):
     """Turns commands into requests; see `comitia.frontends.redis.leaderless_commands`."""
 
     @property
-    def knows(self) -> int:
+    def supported_level(self) -> int:
         """Return the feature level of this version."""
 
     @property
@@ -134,8 +134,8 @@ class LeaderlessBackend(BaseService):
     read = write  # a read is a change that changes nothing: it needs its quorum, too
 
     @property
-    def knows(self) -> int:
-        return self.registers.knows
+    def supported_level(self) -> int:
+        return self.registers.supported_level
 
     @property
     def level(self) -> int:

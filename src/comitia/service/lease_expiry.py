@@ -78,7 +78,7 @@ class LeaseExpiry:
         self.stop()
         deadlines, self._looked_ms, self._heeds = self._deadlines, elapsed_ms(), True
         service, older = self._service, len(deadlines)
-        deadlines.upgrading = service.level < service.knows
+        deadlines.upgrading = service.level < service.supported_level
         served, self._served = self._served, service.takes_writes
         deadlines.renew(self._machine.renewed(), self._looked_ms, served and self._served)
         if self._disturbances != service.disturbances:

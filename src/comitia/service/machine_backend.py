@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
 
+from comitia._deprecated.members import old_members
 from comitia.extension import USED, native
 from comitia.machines.reply import Reply
 from comitia.machines.state_machine import Command
@@ -23,6 +24,7 @@ OUTDATED = NotExecuted(
 )
 
 
+@old_members("glance")
 class MachineBackend:
     """A `Backend` for one machine of `comitia.machines.multiplexer`."""
 
@@ -107,13 +109,13 @@ class MachineBackend:
                 "its clients are refused until every member has a version that knows the service"
             )
 
-    def glance(self, command: Command) -> Reply:
+    def read_local(self, command: Command) -> Reply:
         """Return the answer of this member's copy to a read, at once, however old it is.
 
         Do not call this while a batch is executed, and so not from callbacks for replies or
         changes.
         """
-        return self.service.glance([*self._prefix, *command])
+        return self.service.read_local([*self._prefix, *command])
 
     def left_ms(self, lease: bytes) -> int | None:
         """Return how long a lease lives unless it is renewed, as this member times it; None for an

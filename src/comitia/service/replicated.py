@@ -19,6 +19,8 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Literal, Protocol
 
+from comitia._deprecated.members import adapt
+from comitia._deprecated.members import old_members
 from comitia.kernel import NodeId, Propose, Read, Replica, Request, Slot
 from comitia.machines.reply import Reply
 from comitia.machines.sessions import Batch, BatchStatus, SessionTable, decode_batch
@@ -59,6 +61,7 @@ class LeaseTimer(Protocol):
         """Return how long a lease lives unless it is renewed; None if there is none."""
 
 
+@old_members("glance")
 class ReplicatedService(BaseService):
     """One member's part."""
 
@@ -80,6 +83,7 @@ class ReplicatedService(BaseService):
         `coalescing` and `pacing` replace the default rules of `comitia.service.batching`.
         """
         super().__init__(deadline_ms)
+        adapt(machine, StateMachine, "knows")
         self.intake.limit = FIRST_UNDER_WAY
         self.sessions = SessionTable(machine)
         self.machine, self._stale = machine, reads == "stale"
@@ -129,7 +133,7 @@ class ReplicatedService(BaseService):
         writes = self._writes
         if not writes or not writes[-1].has_room(size):
             writes.append(PendingBatch(self._begin()))
-            self._upgrading = self.machine.level < self.machine.knows
+            self._upgrading = self.machine.level < self.machine.supported_level
         if self._upgrading:
             self._raise_level(writes[-1])
         writes[-1].add(commands, size, done)
@@ -162,9 +166,9 @@ class ReplicatedService(BaseService):
     # -- levels of features --
 
     @property
-    def knows(self) -> int:
+    def supported_level(self) -> int:
         """Return the feature level of this version."""
-        return self.machine.knows
+        return self.machine.supported_level
 
     @property
     def level(self) -> int:
@@ -175,7 +179,7 @@ class ReplicatedService(BaseService):
     def usable(self) -> int:
         """Return the feature level that commands of the next batch may use."""
         level = self.machine.level
-        if level >= self.machine.knows or not self.member:
+        if level >= self.machine.supported_level or not self.member:
             return level
         return max(level, self.host.known)
 
@@ -239,7 +243,7 @@ class ReplicatedService(BaseService):
             return ()
         return [asker for _, asker in timed.gathered.asked()][sum(timed.sizes) :]
 
-    def glance(self, command: Command) -> Reply:
+    def read_local(self, command: Command) -> Reply:
         """Return the answer of this member's copy to a read, between two batches, however old."""
         return self.machine.read([command], self.host.now_ms())[0]
 

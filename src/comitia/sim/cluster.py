@@ -354,9 +354,9 @@ class Cluster:
             elif what == KEEP:
                 self.keep(host)
             elif what == FORESEE:
-                self.foresee(host, subject, *object)
+                self.execute_tentatively(host, subject, *object)
             elif what == RECANT:
-                self.recant(host)
+                self.roll_back(host)
             elif what == STEP:
                 self.step_released(subject)
             elif what == SEND_SNAPSHOT:
@@ -425,7 +425,7 @@ class Cluster:
         if host.parked:
             self._serve_parked(host)
 
-    def foresee(self, host: Host, slot: Slot, value: bytes, vote: bytes, needed: int) -> None:
+    def execute_tentatively(self, host: Host, slot: Slot, value: bytes, vote: bytes, needed: int) -> None:
         """Apply `value` tentatively: the node of `host` expects it to be decided at `slot`.
 
         Every host tells the client of this result, and liars tell it whatever does most harm.  A
@@ -446,7 +446,7 @@ class Cluster:
             self.ledger.decided(host.id, slot, slot - 1, value)
             self.complete(host, op, place, result)
 
-    def recant(self, host: Host) -> None:
+    def roll_back(self, host: Host) -> None:
         """Undo the tentative values of `host`, which will not be decided as its node expected."""
         if host.ahead:
             host.machine.load(host.behind)

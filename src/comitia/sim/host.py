@@ -190,10 +190,10 @@ class Host(Out):
     def deliver(self, slot: Slot, value: bytes) -> None:
         self.said.append((DELIVER, slot, value))
 
-    def foresee(self, slot: Slot, value: bytes, vote: bytes, needed: int) -> None:
+    def execute_tentatively(self, slot: Slot, value: bytes, vote: bytes, needed: int) -> None:
         self.said.append((FORESEE, slot, (value, vote, needed)))
 
-    def recant(self) -> None:
+    def roll_back(self) -> None:
         self.said.append((RECANT, None, None))
 
     def answer(self, request: Request, result: object) -> None:

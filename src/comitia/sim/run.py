@@ -147,7 +147,7 @@ def build(
         makers.update(dict.fromkeys(liars, lying))
         adversary = Adversary(liars)
     make = partial(_make, protocol.make, makers, voters, drawn, settings.options)
-    promises = [promise() for promise in protocol.promises]
+    promises = [promise() for promise in protocol.invariants]
     workload = settings.workload()
     if protocol.ask is not None and isinstance(workload, Registers):
         workload = Requests(protocol.ask, protocol.verbs)

@@ -167,7 +167,7 @@ def test_services_with_a_port_share_the_memory(tmp_path, memory):
 def test_data_from_before_the_upgrade_may_double_and_no_more(tmp_path, memory, monkeypatch):
     with Stage(tmp_path, **QUICK) as stage:
         with monkeypatch.context() as older:
-            older.setattr(Redis, "knows", 2)
+            older.setattr(Redis, "supported_level", 2)
             stage.stop(1)
             stage.start(1)
             client = stage.client()

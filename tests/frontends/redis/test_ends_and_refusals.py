@@ -113,7 +113,7 @@ def test_a_member_that_starts_serves_when_it_knows_its_users_and_what_all_member
     stage: Stage,
 ) -> None:
     stage.cluster.knows[3] = 0  # it has told nothing yet, or is down
-    level = [b"LEVEL", b"%d" % stage.host.service.knows]
+    level = [b"LEVEL", b"%d" % stage.host.service.supported_level]
     user = b"USER carol on nopass +@all".split()
     stage.cluster.log.append(encode_batch(Batch(2, 1, 1, 1, 0, [level, user])))
     stage.run(stage.front.wait(stage.listen))

@@ -163,10 +163,10 @@ def test_a_peer_is_dialled_again_after_any_error(
 def test_a_node_that_does_not_know_what_is_stored_is_no_peer_any_more(tmp_path: Path) -> None:
     async def scene(cluster: Cluster) -> None:
         old, new = cluster.hosts[3], cluster.hosts[1]
-        new.application.knows = new.application.level = 1  # type: ignore[misc]
+        new.application.supported_level = new.application.level = 1  # type: ignore[misc]
         await eventually(lambda: "n3 runs an older version" in new.links.refusals.get(3, ""))
         assert 3 not in new.links.connected
-        old.application.knows = 1  # type: ignore[misc]
+        old.application.supported_level = 1  # type: ignore[misc]
         await eventually(lambda: 3 in new.links.connected)
 
     play(tmp_path, scene)

@@ -73,6 +73,6 @@ def test_quorums_that_do_not_meet_lose_writes(read: int, write: int) -> None:
 @pytest.mark.slow
 def test_one_timestamp_has_one_value_in_every_order() -> None:
     report = breadth_first(
-        space_of(models.writers(), PROTOCOL.promises), limits=Limits(states=3_000_000)
+        space_of(models.writers(), PROTOCOL.invariants), limits=Limits(states=3_000_000)
     )
     assert report.outcome is Outcome.HOLDS, report

@@ -261,7 +261,7 @@ def compare(kind: type[General], n: int, m: int, traitors: set[int], found: Sear
         replace(each, constants=lambda nodes, of=each.constants: {**of(nodes), "Punctual": True})
         for each in PROTOCOL.specifications
     )
-    refinement = refining(replace(PROTOCOL, specification=punctual)).promises[-1]()
+    refinement = refining(replace(PROTOCOL, specification=punctual)).invariants[-1]()
     ids = tuple(range(1, n + 1))
     nodes = {id: kind(id, ids, m, ATTACK) for id in ids if id not in traitors}
     for general in nodes.values():
@@ -330,12 +330,12 @@ def test_a_general_who_believes_everybody_is_told_what_loyal_generals_never_said
 @pytest.mark.parametrize("traitor", [1, 4])
 @pytest.mark.parametrize("command", ORDERS)
 def test_om_1_holds_in_every_order_of_messages(traitor: int, command: str) -> None:
-    report = breadth_first(space_of(oral(traitor=traitor, command=command), PROTOCOL.promises))
+    report = breadth_first(space_of(oral(traitor=traitor, command=command), PROTOCOL.invariants))
     assert report.outcome == Outcome.HOLDS, report.story
 
 
 def test_the_checker_finds_the_lie_that_three_generals_do_not_cope_with() -> None:
-    report = breadth_first(space_of(three_generals(), PROTOCOL.promises))
+    report = breadth_first(space_of(three_generals(), PROTOCOL.invariants))
     assert report.property == "IC2"
     assert "n2 obeys RETREAT, its loyal commander ordered ATTACK" in report.reason
 
@@ -401,6 +401,6 @@ def test_a_general_who_decided_stays_decided_after_a_restart() -> None:
 
 def test_the_run_on_the_page_is_the_one_that_the_checker_finds() -> None:
     page = Path(__file__).parents[3] / "docs" / "byzantine.md"
-    report = breadth_first(space_of(three_generals(), PROTOCOL.promises))
+    report = breadth_first(space_of(three_generals(), PROTOCOL.invariants))
     again = "put there what is printed by: comitia check byzantine three_generals"
     assert f"```text\n{report.story}\n```" in page.read_text(), again

@@ -38,7 +38,7 @@ def test_the_simulator_kills(mutant) -> None:
 
 
 def test_quorums_that_do_not_meet_break_the_chain() -> None:
-    report = breadth_first(space_of(models.quorums_that_miss(), PROTOCOL.promises))
+    report = breadth_first(space_of(models.quorums_that_miss(), PROTOCOL.invariants))
     assert (report.outcome, report.property) == (Outcome.BROKEN, "Chain")
 
 
@@ -49,7 +49,7 @@ def test_quorums_that_do_not_meet_break_the_chain() -> None:
     ids=("two append", "two append and retry", "one round trip"),
 )
 def test_acknowledged_states_form_a_chain_in_every_order(model) -> None:
-    report = breadth_first(space_of(model, PROTOCOL.promises), limits=Limits(states=500_000))
+    report = breadth_first(space_of(model, PROTOCOL.invariants), limits=Limits(states=500_000))
     assert report.outcome is Outcome.HOLDS, report
 
 
@@ -65,7 +65,7 @@ class Changes(Invariant):
 @pytest.mark.slow
 def test_members_change_under_faults_and_registers_stay_linearizable() -> None:
     faults = ("membership", "loss", "partition", "crash", "sync")
-    counting = replace(PROTOCOL, promises=(*PROTOCOL.promises, Changes))
+    counting = replace(PROTOCOL, invariants=(*PROTOCOL.invariants, Changes))
     Changes.done = 0
     for seed in range(50, 62):  # seed 57 was a bug: see test_membership
         failure = simulate(counting, seed, Settings(steps=8_000, faults=faults)).failure

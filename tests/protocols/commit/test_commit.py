@@ -19,7 +19,7 @@ from comitia.quorums import Majority
 
 
 def explore(model: Model, states: int = 400_000) -> Report:
-    return breadth_first(space_of(model, PROTOCOL.promises), limits=Limits(states=states))
+    return breadth_first(space_of(model, PROTOCOL.invariants), limits=Limits(states=states))
 
 
 def test_two_phase_commit_is_consistent_although_members_crash() -> None:

@@ -73,7 +73,7 @@ def test_a_majority_and_two_fast_quorums_have_a_member_in_common(n: int, fast: i
 
 
 def explored(states: int, **bounds: int):
-    space = space_of(models.fast(**bounds), FAST_PAXOS.promises)
+    space = space_of(models.fast(**bounds), FAST_PAXOS.invariants)
     return breadth_first(space, limits=Limits(states=states))
 
 

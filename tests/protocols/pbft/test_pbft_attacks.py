@@ -30,7 +30,7 @@ class OnlyLiarsAreSuspected(Invariant):
                 raise Broken(f"n{node.id} says that n{member} {lie}")
 
 
-AMONG_LIARS = replace(PROTOCOL, promises=(*PROTOCOL.promises, OnlyLiarsAreSuspected))
+AMONG_LIARS = replace(PROTOCOL, invariants=(*PROTOCOL.invariants, OnlyLiarsAreSuspected))
 
 
 EACH_NUMBER = pytest.mark.parametrize(
@@ -114,7 +114,7 @@ def test_with_one_liar_too_many_correct_replicas_execute_different_requests(
 ) -> None:
     options = {"authenticator": authenticator}
     settings = replace(EQUIVOCATING, nodes=nodes, liars=liars, options=options)
-    failure = fork(replace(PROTOCOL, promises=(ExecutedAgree,)), settings)
+    failure = fork(replace(PROTOCOL, invariants=(ExecutedAgree,)), settings)
     assert failure.promise in ("ExecutedAgree", "Agreement"), str(failure)
 
 

@@ -13,7 +13,7 @@ from comitia.sim.mutants import edited
 @pytest.mark.slow
 @pytest.mark.parametrize("hides", [False, True])
 def test_what_was_executed_survives_a_change_of_view_in_any_order(hides: bool) -> None:
-    report = breadth_first(space_of(acknowledged(hides=hides), PROTOCOL.promises))
+    report = breadth_first(space_of(acknowledged(hides=hides), PROTOCOL.invariants))
     assert report.outcome == "holds", report.story
     assert report.states > 1000
 
@@ -27,6 +27,6 @@ def test_a_null_request_too_early_loses_what_was_executed() -> None:
         "elif False:",
     )
     broken = type("Broken", (Impatient,), mutant.attributes)
-    report = breadth_first(space_of(acknowledged(broken, hides=True), PROTOCOL.promises))
+    report = breadth_first(space_of(acknowledged(broken, hides=True), PROTOCOL.invariants))
     assert report.outcome == "broken", report.states
     assert "StatesAgree" in str(report.story)

@@ -40,7 +40,7 @@ from comitia.sim.mutants import Mutant, edited, replaced
 
 
 def explore(model: Model) -> Report:
-    return breadth_first(space_of(model, PROTOCOL.promises))
+    return breadth_first(space_of(model, PROTOCOL.invariants))
 
 
 def saying(model: Model, liar: NodeId, script: list[tuple[NodeId, Message]]) -> Model:

@@ -197,14 +197,14 @@ CASES: list[tuple[Mutant, Settings]] = [
     (
         edited(
             "a client believes f + 1 tentative replies",
-            R.foresee,
+            R.execute_tentatively,
             "vote, self.quorum",
             "vote, self.faults + 1",
         ),
         EARLY,
     ),
     (
-        edited("what was executed early is never taken back", R.confirm, "out.recant()", "pass"),
+        edited("what was executed early is never taken back", R.confirm, "out.roll_back()", "pass"),
         EARLY,
     ),
 ]
@@ -366,7 +366,7 @@ BY_RULE = [
     (
         edited(
             "a batch is executed early that was accepted, and has not prepared",
-            R.foresee,
+            R.execute_tentatively,
             "self.prepared.get(number)",
             "self.accepted.get(number)",
         ),
@@ -375,7 +375,7 @@ BY_RULE = [
     (
         edited(
             "tentative replies do not name the view",
-            R.foresee,
+            R.execute_tentatively,
             "chosen.view, number)",
             "0, number)",
         ),
@@ -407,19 +407,19 @@ def test_a_rule_s_own_test_kills_its_mutant(
     dies_by(rule, R, mutant, monkeypatch)
 
 
-recant = Cluster.recant
+roll_back = Cluster.roll_back
 
 
 def keeps_clients(self: Cluster, host: Host) -> None:
     """Go back without the machine's table of clients."""
     clients = host.machine.sessions  # type: ignore[attr-defined]
-    recant(self, host)
+    roll_back(self, host)
     host.machine.sessions = clients  # type: ignore[attr-defined]
 
 
 def test_who_takes_back_the_state_and_not_the_table_of_clients_is_found(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    mutant = replaced("the table of clients is not taken back", recant=keeps_clients)
+    mutant = replaced("the table of clients is not taken back", roll_back=keeps_clients)
     rule = tentative.test_what_was_taken_back_is_executed_when_its_place_has_come
     dies_by(rule, Cluster, mutant, monkeypatch)  # type: ignore[arg-type]

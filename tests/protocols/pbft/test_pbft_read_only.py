@@ -76,7 +76,7 @@ class QuorumsKnowAll(Invariant):
             raise Broken(f"n{node.id} has executed {last}, and {know} know of it")
 
 
-ASKED = replace(PROTOCOL, promises=(QuorumsKnowAll,))
+ASKED = replace(PROTOCOL, invariants=(QuorumsKnowAll,))
 
 
 def lying(nodes: int = 4) -> Settings:

@@ -54,7 +54,7 @@ def test_what_loses_its_place_is_taken_back_before_anything_else_is_executed(
     assert cluster.foreseen[2] == [(1, "x", "0/0/1")] and cluster.values(2) == []
     cluster.heal()
     cluster.elapse(lambda: cluster.values(2) == cluster.values(4))
-    assert cluster.foreseen[2][:2] == [(1, "x", "0/0/1"), "recant"]
+    assert cluster.foreseen[2][:2] == [(1, "x", "0/0/1"), "roll_back"]
     assert cluster.values(2) == ["y", "x"]
 
 
@@ -115,9 +115,9 @@ def test_what_was_taken_back_is_executed_when_its_place_has_come() -> None:
     host = sim.hosts[1]
     machine = host.machine
     assert isinstance(machine, RegisterMachine)
-    sim.foresee(host, 1, early.data, b"0/0/1", 3)
+    sim.execute_tentatively(host, 1, early.data, b"0/0/1", 3)
     assert machine.registers == {"r": 1}
-    sim.recant(host)
+    sim.roll_back(host)
     assert machine.registers == {}
     sim.deliver(host, 1, other.data)
     sim.deliver(host, 2, early.data)

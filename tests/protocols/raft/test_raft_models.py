@@ -116,7 +116,7 @@ EARLY_CHANGES = replace(
 
 
 def explore(model: Model) -> Report:
-    return breadth_first(space_of(model, PROTOCOL.promises))
+    return breadth_first(space_of(model, PROTOCOL.invariants))
 
 
 def with_mutant(model: Model, mutant: Mutant) -> Model:
@@ -180,7 +180,7 @@ def test_a_snapshot_replaces_another_history_in_every_order() -> None:
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize("crashes", [0, 1])
 def test_a_later_leader_keeps_what_an_earlier_one_committed_in_every_order(crashes: int) -> None:
-    report = on_all_cores(space_of(replication(crashes=crashes), PROTOCOL.promises))
+    report = on_all_cores(space_of(replication(crashes=crashes), PROTOCOL.invariants))
     assert report.outcome == "holds", report.story
     assert report.states > (10_000_000 if crashes else 600_000)
 
@@ -282,7 +282,7 @@ def test_nothing_breaks_in_the_elections_in_which_mutants_die(model: Model) -> N
     ],
 )
 def test_nothing_breaks_as_deep_as_the_last_mutant_dies(model: Model, depth: int) -> None:
-    space = space_of(replace(model, sometimes={}), PROTOCOL.promises)
+    space = space_of(replace(model, sometimes={}), PROTOCOL.invariants)
     report = breadth_first(space, Limits(depth=depth + 1))
     assert report.outcome == "cut", report.story
     assert report.depth == depth + 1

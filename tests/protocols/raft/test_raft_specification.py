@@ -71,7 +71,7 @@ ETCD = os.environ.get("COMITIA_ETCD_RAFT")
 @pytest.mark.slow
 @pytest.mark.skipif(not ETCD, reason="set COMITIA_ETCD_RAFT to the file etcdraft.tla")
 def test_the_specification_of_etcd_allows_the_class_and_refuses_a_second_vote() -> None:
-    promises = refining(etcd_mapping.PROTOCOL, ETCD).promises[-1:]
+    promises = refining(etcd_mapping.PROTOCOL, ETCD).invariants[-1:]
     model, limits = elections(crashes=0), Limits(states=300)
     assert breadth_first(World(model, promises), limits).outcome == "cut"
     broken = with_mutant(model, m.VOTES_TWICE)

@@ -14,7 +14,7 @@ from comitia.protocols.redlock.messages import Count, Counted
 
 
 def explore(model: Model) -> Report:
-    return breadth_first(space_of(model, PROTOCOL.promises))
+    return breadth_first(space_of(model, PROTOCOL.invariants))
 
 
 @pytest.mark.slow

@@ -66,7 +66,7 @@ def rules(messengers: int, first: bool) -> Iterator[frozenset[int]]:
 
 
 def check(model: Model) -> tuple[Outcome, str]:
-    report = breadth_first(space_of(model, PROTOCOL.promises))
+    report = breadth_first(space_of(model, PROTOCOL.invariants))
     return report.outcome, report.property
 
 
@@ -85,10 +85,10 @@ def test_every_handshake_under_every_rule_breaks_something(messengers: int) -> N
 def test_without_one_of_the_three_demands_the_other_two_can_be_kept(messengers: int) -> None:
     always = [frozenset(range(awaited(messengers, first) + 1)) for first in (True, False)]
     model = handshake(messengers, *always)
-    together, unasked = PROTOCOL.promises
+    together, unasked = PROTOCOL.invariants
     assert breadth_first(space_of(model, (together,))).outcome == Outcome.HOLDS
     assert breadth_first(space_of(cautious(messengers), (unasked,))).outcome == Outcome.HOLDS
-    safe = breadth_first(space_of(stubborn(messengers), PROTOCOL.promises))
+    safe = breadth_first(space_of(stubborn(messengers), PROTOCOL.invariants))
     assert safe.property == f"sometimes {TOGETHER}"
 
 
@@ -97,7 +97,7 @@ def test_without_one_of_the_three_demands_the_other_two_can_be_kept(messengers: 
 def test_the_checker_finds_the_run_in_which_one_attacks_alone(
     messengers: int, model: type[Model]
 ) -> None:
-    report = breadth_first(space_of(model(messengers), PROTOCOL.promises))
+    report = breadth_first(space_of(model(messengers), PROTOCOL.invariants))
     assert report.property == "AttackTogether"
     assert "attacks alone" in report.reason
     assert len(report.story) > 2
@@ -173,7 +173,7 @@ def test_the_protocol_can_be_loaded_shown_and_sent() -> None:
 
 def test_the_run_on_the_page_is_the_one_that_the_checker_finds() -> None:
     page = Path(__file__).parents[3] / "docs" / "two_generals.md"
-    report = breadth_first(space_of(cautious(3), PROTOCOL.promises))
+    report = breadth_first(space_of(cautious(3), PROTOCOL.invariants))
     again = "put there what is printed by: comitia check two_generals"
     assert f"```text\n{report.story}\n```" in page.read_text(), again
 

@@ -25,7 +25,7 @@ from comitia.sim.mutants import Mutant
 
 
 def explore(model: Model) -> Report:
-    return breadth_first(space_of(model, PROTOCOL.promises))
+    return breadth_first(space_of(model, PROTOCOL.invariants))
 
 
 @pytest.mark.slow
@@ -55,7 +55,7 @@ def test_state_transfer_loses_nothing_in_any_order_of_what_follows() -> None:
     report = explore(paper)
     assert (report.outcome, report.property) == ("broken", "CommittedSurvive")
     ours = replace(paper, nodes=views().nodes, breaks="")
-    report = breadth_first(space_of(ours, PROTOCOL.promises), Limits(depth=8))
+    report = breadth_first(space_of(ours, PROTOCOL.invariants), Limits(depth=8))
     assert report.outcome == "cut", report.story
     assert report.states > 10_000
 

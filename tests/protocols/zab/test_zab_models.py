@@ -36,7 +36,7 @@ Z = ZabServer
 
 
 def explore(of: Model) -> Report:
-    return breadth_first(space_of(of, PROTOCOL.promises))
+    return breadth_first(space_of(of, PROTOCOL.invariants))
 
 
 @pytest.mark.slow

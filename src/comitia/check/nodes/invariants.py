@@ -42,7 +42,7 @@ class Observers:
         for make in promises:
             if not callable(make):
                 raise WrongModel(
-                    f"`promises` are classes: {type(make).__name__}, not one made of it"
+                    f"`invariants` are classes: {type(make).__name__}, not one made of it"
                 )
         first = [make() for make in promises]
         first += unsaid(first, clients)

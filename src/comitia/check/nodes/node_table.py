@@ -94,7 +94,7 @@ class Cast:
             raise WrongModel(f"there is no network {model.network!r}: {known}")
         self.strangers: set[tuple[NodeId, NodeId]] = set()
         """(sender, receiver) of messages to unknown nodes."""
-        self.observers = Observers((*promises, *model.promises), model.clients, self._up)
+        self.observers = Observers((*promises, *model.invariants), model.clients, self._up)
         self.envelopes: Numbers[Envelope] = Exact()
         self.scripts = Scripts(model.clients)
         self.inbox = inbox_of(model.network, lambda number: self.envelopes.values[number].src)

@@ -13,6 +13,7 @@ from functools import partial
 from itertools import product
 from typing import Any
 
+from comitia._deprecated.members import old_keywords
 from comitia.check.counterexample import Story, tell
 from comitia.check.nodes.invariants import FORGET
 from comitia.check.nodes.local_states import Event, Seat, Step
@@ -35,17 +36,18 @@ class World(Cast):
     tried: tuple[Event, ...] = ()
     """The latest starts of the nodes: if a start breaks a property, the guilty ones."""
 
+    @old_keywords("promises")
     def __init__(
         self,
         model: Model,
-        promises: Sequence[Callable[[], Invariant]] = (),
+        invariants: Sequence[Callable[[], Invariant]] = (),
         *,
         drop_stale: bool = True,
         symmetric: bool = True,
         subsume: bool = True,
         codec: Codec | None = None,
     ) -> None:
-        """`promises`: those of the protocol, which hold in all its models.  `drop_stale`: leave
+        """`invariants`: those of the protocol, which hold in all its models.  `drop_stale`: leave
         messages that no node will heed again out of the state, see
         `comitia.check.reductions.stale_messages`.  `symmetric`: use the symmetry of the model, if
         it has one and asks for no eventual properties, since fairness must tell nodes apart.
@@ -55,7 +57,7 @@ class World(Cast):
 
         Raises NotSymmetric when the model does not have the symmetry that it claims.
         """
-        super().__init__(model, promises, drop_stale, codec)
+        super().__init__(model, invariants, drop_stale, codec)
         self.sometimes, self.eventually = model.sometimes, model.eventually
         self.leads_to = model.leads_to
         self.dead_end: State | None = None
@@ -64,7 +66,7 @@ class World(Cast):
         self.width = (self._budget_shift + 16) // 8
         self._spare = _spare(model, self._budget_shift) if subsume and not runs else {}
         if symmetric and model.symmetry is not None and not runs:
-            plain = World(model, promises, drop_stale=False, symmetric=False, codec=codec)
+            plain = World(model, invariants, drop_stale=False, symmetric=False, codec=codec)
             refute(plain, places := Places(plain, model.symmetry))
             first = set(plain.initial())
             self._start_alike = all(first.issuperset(places.images(state)) for state in first)

@@ -64,7 +64,7 @@ class ReadService:
         command = [word, call.credentials, encode(request)]
         if not stale:
             call.client.submit(call, command, size, False)
-        elif isinstance(reply := self._services.backend.glance(command), Failure):
+        elif isinstance(reply := self._services.backend.read_local(command), Failure):
             call.end(GrpcStatus.of(reply))
         else:
             self._services.respond(call, reply)

@@ -238,7 +238,7 @@ class BlockedClients:
         """Return how many clients with this question could be served, as far as is known here."""
         if self._telling is None:
             return len(self._everybody)
-        reply = self._telling.glance(_await_command(waiter))
+        reply = self._telling.read_local(_await_command(waiter))
         return reply if isinstance(reply, Failure) else cast(list[int], reply)[0]
 
     # -- questions to the cluster, which may answer while a batch is executed --

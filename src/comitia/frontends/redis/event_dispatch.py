@@ -60,12 +60,12 @@ class DatabaseEvents:
         """Questions between members about their clients."""
         return self._service.peer_queries
 
-    def glance(self, command: Command) -> Reply:
+    def read_local(self, command: Command) -> Reply:
         """Return the answer of this member's copy to a read, however old it is.
 
         Do not call this while a batch is executed, and so not from callbacks for replies.
         """
-        return self._service.glance(command)
+        return self._service.read_local(command)
 
 
 def events_of(backend: Backend) -> DatabaseEvents | None:

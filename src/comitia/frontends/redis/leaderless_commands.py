@@ -123,7 +123,7 @@ class CasPaxosRegisters:
     """Every command about one key."""
 
     name = "caspaxos"
-    knows = LEVEL
+    supported_level = LEVEL
 
     def __init__(self) -> None:
         self._seen: Table[bytes, Register] = Table()
@@ -199,7 +199,7 @@ class AbdRegisters:
     """GET key, and SET key value."""
 
     name = "abd"
-    knows = LEVEL
+    supported_level = LEVEL
     level = 0
 
     def usable(self, known: int) -> int:

@@ -88,7 +88,7 @@ class MemoryLimiter:
         return CHECK_S if self.limit[0] or self._spare < AMPLE_BYTES else IDLE_CHECK_S
 
     def _weigh(self, group: int) -> tuple[int, str, int, int, int]:
-        answer = self._service.glance([b"WEIGH", b"%d" % group])
+        answer = self._service.read_local([b"WEIGH", b"%d" % group])
         return cast(tuple[int, str, int, int, int], answer)
 
     def look_soon(self) -> None:
@@ -146,7 +146,7 @@ class MemoryLimiter:
         """Remove about `count` keys; return whether there are any that may be removed."""
         shard = random.randrange(SHARDS)
         asked = [b"VICTIMS", b"%d" % min(count + 1, MAX_EVICTIONS), b"%d" % shard]
-        commands = cast(list[list[bytes]], self._service.glance(asked))
+        commands = cast(list[list[bytes]], self._service.read_local(asked))
         facts = self._service.facts()
         if commands and not self._removing and facts["leader"] == facts["member"]:
             self._removing = True

@@ -79,7 +79,7 @@ class _SnapshotHeader(msgspec.Struct, array_like=True):
 class Etcd:
     """The etcd state machine: keys, leases and users.  `StateMachine` documents its methods."""
 
-    knows = level = 0
+    supported_level = level = 0
 
     def __init__(self) -> None:
         self.store = MvccStore()

@@ -31,6 +31,7 @@ from hashlib import blake2b
 
 import msgspec
 
+from comitia._deprecated.members import old_members
 from comitia.kernel import DecodeError
 from comitia.machines.locks.state import (
     ClaimKind,
@@ -183,11 +184,12 @@ class _Rows(msgspec.Struct, array_like=True):
     counters: list[tuple[bytes, int]] = []
 
 
+@old_members("knows")
 class LockMachine:
     """Sessions and their claims.  See `comitia.machines.state_machine.StateMachine` for each
     call."""
 
-    knows = level = 0
+    supported_level = level = 0
     timed = True
     """Does any observer send EXPIRE?  Without one, claims would be held for ever."""
 

@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from operator import itemgetter
 
+from comitia._deprecated.members import old_members
 from comitia.extension import Packed
 from comitia.machines.cluster_state import LEVEL, ClusterState
 from comitia.machines.locks import LockMachine
@@ -59,10 +60,11 @@ def only_reads(args: Sequence[bytes]) -> bool:
     return isinstance(command, Command) and not command.writes
 
 
+@old_members("knows")
 class Redis:
     """The Redis state machine, with 16 databases.  `StateMachine` documents its methods."""
 
-    knows = LEVEL
+    supported_level = LEVEL
     """The newest feature level of this version: see `comitia.machines.cluster_state`."""
 
     def __init__(self, level: int = 0, timed: bool = True) -> None:

@@ -98,7 +98,7 @@ class _SnapshotHeader(msgspec.Struct, array_like=True):
 class ZooKeeper:
     """ZooKeeper's tree and sessions: a `StateMachine`, a `ChangeSource` and a `LeaseOwner`."""
 
-    knows = level = 0  # the first machine of the log keeps the level
+    supported_level = level = 0  # the first machine of the log keeps the level
 
     def __init__(self) -> None:
         self.tree = DataTree.initial()

@@ -168,7 +168,7 @@ def status(host: Host, doors: dict[str, str]) -> Status:
         troubles={f"n{id}": reason for id, reason in members.troubles},
         quorum=view.quorum,
         budget=dict(host.application.budget_usage()),
-        level=host.application.knows,
+        level=host.application.supported_level,
         services={name: each.summary() for name, each in host.application.reporters.items()},
         tolerates=members.tolerates,
         commands=host.application.intake.total,

@@ -40,7 +40,7 @@ class Report(Record):
     linked: tuple[NodeId, ...] | None = None
     """The members that it can send to; None from a version that does not report them."""
     knows: int = 0
-    """The feature level of its application: see `comitia.node.application.Application.knows`."""
+    """The feature level of its application: see `Application.supported_level`."""
     served: Address | None = None
     """The address for its Redis clients; None if it only serves its own machine."""
     certified_s: float = 0.0

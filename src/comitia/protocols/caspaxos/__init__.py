@@ -55,7 +55,7 @@ PROTOCOL = Protocol(
         ),
     ),
     make=CasPaxos,
-    promises=(Chain, OneStateABallot, OneConfigurationAVersion),
+    invariants=(Chain, OneStateABallot, OneConfigurationAVersion),
     view=view,
     look=LOOK,
     ask=lambda token, verb, key, value: messages.Change(

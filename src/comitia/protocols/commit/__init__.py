@@ -55,7 +55,7 @@ PROTOCOL = Protocol(
         ),
     ),
     make=make,
-    promises=(Consistency,),
+    invariants=(Consistency,),
     view=view,
     look=LOOK,
     models=(
@@ -74,7 +74,7 @@ TRANSACTIONS = Protocol(
     source='Jim Gray and Leslie Lamport, "Consensus on Transaction Commit", 2006',
     codec=Codec("transactions", 2, (messages.Of, messages.Over)),
     make=Transactions,
-    promises=(),
+    invariants=(),
     view=transactions_view,
 )
 

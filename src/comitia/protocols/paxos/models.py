@@ -63,7 +63,7 @@ def synod(
         network=network,
         within=within,
         crashes=crashes,
-        promises=(partial(Chosen, system),),
+        invariants=(partial(Chosen, system),),
         sometimes={"every proposer learns the choice": learnt},
         symmetry=Symmetry(frozenset(system), RENAMES) if symmetric and first > 2 else None,
         breaks=breaks,
@@ -124,7 +124,7 @@ def fast(
         },
         clients=tuple(((i, Decide(i, b"v%d" % i)),) for i in voters[:proposals]),
         within=within,
-        promises=(partial(FastChosen, Majority(voters), smaller if fast_quorum else None),),
+        invariants=(partial(FastChosen, Majority(voters), smaller if fast_quorum else None),),
         sometimes={"a collision is recovered": recovered},
         breaks="FastChosen" if fast_quorum else "",
     )

@@ -60,7 +60,7 @@ class Bounded(PbftReplica):
     def suspect(self, member: NodeId, lie: str) -> None:
         """Record nothing: reports for people do not affect what a replica does."""
 
-    def foresee(self, out: Out) -> None:
+    def execute_tentatively(self, out: Out) -> None:
         """Execute nothing early: that does not affect the protocol's state."""
 
 

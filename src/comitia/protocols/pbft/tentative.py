@@ -19,16 +19,18 @@ make clients wait for ever (see `read_only.py`).
 
 from __future__ import annotations
 
+from comitia._deprecated.members import old_members
 from comitia.kernel import Out
 from comitia.protocols.pbft.messages import Committed
 from comitia.protocols.pbft.section import Section
 from comitia.protocols.pbft.state import WISH, take_new
 
 
+@old_members("foresee")
 class TentativeExecution(Section):
     """Executes batches before they are committed."""
 
-    def foresee(self, out: Out) -> None:
+    def execute_tentatively(self, out: Out) -> None:
         """The turn ends: execute the next batch if it has prepared."""
         number = self.executed.sequence + 1
         proof = self.prepared.get(number) if self.options.tentative else None
@@ -42,10 +44,10 @@ class TentativeExecution(Section):
         vote = b"%d/%d/%d" % (self.configuration.epoch, chosen.view, number)
         asked = [request.operation for request in new if request.operation]
         for slot, operation in enumerate(asked, self.executed.slot + 1):
-            out.foresee(slot, operation, vote, self.quorum)
+            out.execute_tentatively(slot, operation, vote, self.quorum)
 
     def confirm(self, committed: Committed, out: Out) -> None:
         """The next batch is committed: undo the tentative one if it was another."""
         foreseen, self.foreseen = self.foreseen, None
         if foreseen is not None and foreseen != committed.commits[0].digest:
-            out.recant()
+            out.roll_back()

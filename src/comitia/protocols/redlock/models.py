@@ -33,7 +33,7 @@ def _renamed(client: Client, new: Rename) -> dict[str, Any]:
 
 def _world(
     lapses: Collection[int] = (),
-    promises: tuple[Callable[[], Invariant], ...] = (),
+    invariants: tuple[Callable[[], Invariant], ...] = (),
     master: type[Master] = Master,
     one_round: bool = False,
     checks: bool = True,
@@ -54,7 +54,7 @@ def _world(
             RESOURCE: partial(Resource, RESOURCE, checks),
         },
         within=within,
-        promises=promises,
+        invariants=invariants,
         ends=anything,
         symmetry=Symmetry(alike, {Client: _renamed}),
         **more,
@@ -84,7 +84,7 @@ def no_time_passes() -> Model:
     """No client is paused, no clock jumps, no master forgets: then only one client
     holds the lock.
     """
-    return _world(promises=(OneHolder,), sometimes={"held": lambda up: up[CLIENTS[0]].holds})
+    return _world(invariants=(OneHolder,), sometimes={"held": lambda up: up[CLIENTS[0]].holds})
 
 
 PAUSED: tuple[Line, ...] = (
@@ -100,19 +100,19 @@ PAUSED: tuple[Line, ...] = (
 
 def pause() -> Model:
     """Must fail: a client is paused for longer than the lock lasts, and does not notice it."""
-    return _world(MASTERS, promises=(OneHolder,), prologue=PAUSED, breaks="OneHolder")
+    return _world(MASTERS, invariants=(OneHolder,), prologue=PAUSED, breaks="OneHolder")
 
 
 def clock_jump() -> Model:
     """Must fail: one master's clock jumps, and the first client had only a bare majority."""
-    return _world(MASTERS[:1], promises=(OneHolder,), breaks="OneHolder")
+    return _world(MASTERS[:1], invariants=(OneHolder,), breaks="OneHolder")
 
 
 def forgetful_master() -> Model:
     """Must fail: one master restarts without its data: two clients hold the lock,
     with one token.
     """
-    return _world(promises=(OneHolder,), master=ForgetfulMaster, crashes=1, breaks="TokensGrow")
+    return _world(invariants=(OneHolder,), master=ForgetfulMaster, crashes=1, breaks="TokensGrow")
 
 
 def one_round() -> Model:

@@ -36,7 +36,7 @@ def refining(protocol: Protocol, file: str | Path | None = None) -> Protocol:
     `file`, by default its own.  Raises SpecError."""
     spared = protocol.spared.union(*(each.spared for each in protocol.specifications))
     invariant = refinement(protocol, file)
-    return replace(protocol, promises=(*protocol.promises, invariant), spared=spared)
+    return replace(protocol, invariants=(*protocol.invariants, invariant), spared=spared)
 
 
 def refinement(protocol: Protocol, file: str | Path | None = None) -> type[Refinement]:

@@ -365,7 +365,7 @@ def _target(protocol: str, arguments: list[str], refines: str | None = None) -> 
     if refines is not None:
         found = with_refinement(found, refines, in_model=True)
     if isinstance(found, Protocol):
-        promises, view, codec = found.promises, found.view, found.codec
+        promises, view, codec = found.invariants, found.view, found.codec
         models: dict[str, Callable[..., Any]] = {}
         for model in found.models:
             models.setdefault(_name(found, model), model)

@@ -52,7 +52,7 @@ def world(
         nodes={id: partial(Modelled, id, ids, id == refuser) for id in ids},
         clients=clients,
         within=within,
-        promises=INVARIANTS,
+        invariants=INVARIANTS,
         # After a crash a transaction may need more ballots than the bound allows.
         leads_to={} if more.get("crashes") else {"every transaction ends": (anything, ended)},
         ends=anything,

@@ -1,0 +1,135 @@
+"""Keeps the released names of methods, attributes and keyword arguments working.
+
+`aliases.METHODS` has the names.  An alias is one more attribute of a class, so code that uses the
+new name never passes through this module, except to call a function with a renamed keyword.
+"""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Callable, Sequence
+from dataclasses import is_dataclass
+from functools import wraps
+from operator import attrgetter
+from typing import Any, TypeVar, cast
+
+from comitia._deprecated.aliases import METHODS
+from comitia._deprecated.finder import warn
+
+F = TypeVar("F", bound=Callable[..., Any])
+C = TypeVar("C", bound=type)
+
+_MISSING = object()
+
+
+def old_keywords(*names: str) -> Callable[[F], F]:
+    """Let the callers of a function pass keyword arguments under these old names.
+
+    If a call has both names, the old one wins: `dataclasses.replace` always adds the new one.
+    """
+
+    def decorate(function: F) -> F:
+        where = function.__qualname__.removesuffix(".__init__")
+        where = f"{function.__module__}.{where}"
+
+        @wraps(function)
+        def call(*args: Any, **keywords: Any) -> Any:
+            for old in keywords.keys() & names:
+                warn(f"{where}({old}=)", f"{METHODS[old]}=")
+                keywords[METHODS[old]] = keywords.pop(old)
+            return function(*args, **keywords)
+
+        signature = inspect.signature(function)
+        rest = inspect.Parameter("deprecated", inspect.Parameter.VAR_KEYWORD)
+        vars(call)["__signature__"] = signature.replace(
+            parameters=[*signature.parameters.values(), rest]
+        )
+        return cast(F, call)
+
+    return decorate
+
+
+def old_members(*names: str) -> Callable[[C], C]:
+    """Let programs use members of a class under these old names, and override them in subclasses.
+
+    The constructor of a dataclass also accepts the names as keywords.
+    """
+
+    def decorate(base: Any) -> Any:
+        own_hook = vars(base).get("__init_subclass__")
+
+        def init_subclass(cls: Any, **options: Any) -> None:
+            if own_hook is None:
+                super(base, cls).__init_subclass__(**options)
+            else:
+                own_hook.__func__(cls, **options)
+            _link_names(cls, base, names)
+
+        base.__init_subclass__ = classmethod(init_subclass)
+        _link_names(base, base, names)
+        if is_dataclass(base):
+            cast(Any, base).__init__ = old_keywords(*names)(vars(base)["__init__"])
+        return base
+
+    return decorate
+
+
+def adapt(implementation: object, interface: type, old: str) -> None:
+    """Give the class of `implementation` the new name of the attribute `old`, if it lacks it.
+
+    Call this where a program hands over an object that need not inherit from its `interface`.
+    """
+    new = METHODS[old]
+    if _defines(implementation, new):
+        return
+    if _defines(implementation, old) or (
+        not hasattr(implementation, new) and hasattr(implementation, old)  # by its `__getattr__`
+    ):
+        warn(_full_name(interface, old), new)
+        setattr(type(implementation), new, property(attrgetter(old)))
+
+
+def _link_names(cls: type, base: type, names: Sequence[str]) -> None:
+    """Make the old and the new name of each member lead to the definition that `cls` uses."""
+    for old in names:
+        new = METHODS[old]
+        owner = next(each for each in cls.__mro__ if old in vars(each) or new in vars(each))
+        if old not in vars(owner):
+            setattr(cls, old, _Alias(owner, new, deprecated=_full_name(base, old)))
+        elif new not in vars(owner):
+            warn(_full_name(base, old), new)
+            setattr(cls, new, _Alias(owner, old))
+
+
+class _Alias:
+    """A second name for the member `target` of the class `owner`.
+
+    It leads to the definition in `owner`, and not to an override of it, so that an override can
+    call `super()` under either name.
+    """
+
+    def __init__(self, owner: type, target: str, deprecated: str = "") -> None:
+        self._owner, self._target, self._deprecated = owner, target, deprecated
+
+    def __get__(self, instance: object, cls: type | None = None) -> Any:
+        self._warn()
+        if instance is not None and self._target in getattr(instance, "__dict__", ()):
+            return vars(instance)[self._target]
+        member = vars(self._owner)[self._target]
+        return member.__get__(instance, cls) if hasattr(member, "__get__") else member
+
+    def __set__(self, instance: object, value: object) -> None:
+        self._warn()
+        object.__setattr__(instance, self._target, value)
+
+    def _warn(self) -> None:
+        if self._deprecated:
+            warn(self._deprecated, self._target)
+
+
+def _defines(thing: object, name: str) -> bool:
+    return inspect.getattr_static(thing, name, _MISSING) is not _MISSING
+
+
+def _full_name(cls: type, member: str) -> str:
+    return f"{cls.__module__}.{cls.__qualname__}.{member}"
