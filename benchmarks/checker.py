@@ -35,7 +35,9 @@ ROWS: dict[str, Callable[[], Space]] = {
     "Raft elections, 1 crash, full": lambda: _full(elections()),
     "Raft elections, 1 crash, reduced": lambda: World(elections(), PROTOCOL.invariants),
     "Raft replication, 2 terms, full": lambda: _full(replication()),
-    "Raft replication, 1 crash, reduced": lambda: World(replication(crashes=1), PROTOCOL.invariants),
+    "Raft replication, 1 crash, reduced": lambda: World(
+        replication(crashes=1), PROTOCOL.invariants
+    ),
 }
 LIMITS = Limits(states=1_000_000, seconds=20)
 

@@ -77,7 +77,7 @@ def test_a_star_import_binds_old_and_new_names_without_a_warning(module, old, ne
     import_module(f"comitia.{module}")
     names: dict[str, object] = {}
     with warnings.catch_warnings(action="error"):
-        exec(f"from comitia.{module} import *", names)  # noqa: S102
+        exec(f"from comitia.{module} import *", names)
     assert names[old] is names[new]
 
 

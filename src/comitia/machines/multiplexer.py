@@ -14,8 +14,7 @@ from itertools import chain, groupby
 from operator import itemgetter
 from typing import TypeVar
 
-from comitia._deprecated.members import adapt
-from comitia._deprecated.members import old_members
+from comitia._deprecated.members import adapt, old_members
 from comitia.extension import Packed
 from comitia.kernel import DecodeError
 from comitia.machines.cluster_state import ClusterState, ClusterStateStore

@@ -19,8 +19,7 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Literal, Protocol
 
-from comitia._deprecated.members import adapt
-from comitia._deprecated.members import old_members
+from comitia._deprecated.members import adapt, old_members
 from comitia.kernel import NodeId, Propose, Read, Replica, Request, Slot
 from comitia.machines.reply import Reply
 from comitia.machines.sessions import Batch, BatchStatus, SessionTable, decode_batch

@@ -425,7 +425,9 @@ class Cluster:
         if host.parked:
             self._serve_parked(host)
 
-    def execute_tentatively(self, host: Host, slot: Slot, value: bytes, vote: bytes, needed: int) -> None:
+    def execute_tentatively(
+        self, host: Host, slot: Slot, value: bytes, vote: bytes, needed: int
+    ) -> None:
         """Apply `value` tentatively: the node of `host` expects it to be decided at `slot`.
 
         Every host tells the client of this result, and liars tell it whatever does most harm.  A

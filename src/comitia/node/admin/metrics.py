@@ -69,7 +69,11 @@ class Metrics:
             ("comitia_wal_used_bytes", "Size of the write-ahead log", storage.wal.used_bytes),
             ("comitia_sync_in_thread", "Whether a thread does the syncs", float(storage.slow)),
             ("comitia_peers_connected", "Peers that can be sent to", len(links.connected)),
-            ("comitia_feature_level", "Feature level of this version", host.application.supported_level),
+            (
+                "comitia_feature_level",
+                "Feature level of this version",
+                host.application.supported_level,
+            ),
             ("comitia_memory_limit_bytes", "Memory that the process may use", memory_limit()),
             ("comitia_commands_in_flight", "Commands that await replies", intake.commands),
             ("etcd_server_has_leader", "As comitia_has_leader", led),

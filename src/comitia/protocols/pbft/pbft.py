@@ -88,4 +88,6 @@ class PbftReplica(
         self.send_requests(out)
         self.order(out)
         self.be_patient(out)
-        self.execute_tentatively(out)  # after the reads were answered, since they must not see its effects
+        self.execute_tentatively(
+            out
+        )  # after the reads were answered, since they must not see its effects
