@@ -38,7 +38,7 @@ import hiredis
 from comitia import protocols
 from comitia.clients.admin import status_of
 from comitia.clients.redis import RedisConnection
-from comitia.node.admin.status import Status
+from comitia.node.admin.status import NodeStatus
 from comitia.system.addresses import Address
 from comitia.system.ports import free_ports
 from comitia.torture.partition_proxy import PartitionProxy
@@ -79,7 +79,7 @@ class Cluster:
                 env=os.environ | {"PYTHONPATH": str(ROOT / "src")},
             )
 
-    async def statuses(self) -> list[Status]:
+    async def statuses(self) -> list[NodeStatus]:
         """Return what the nodes that answer say of themselves."""
         found = []
         for id in IDS:
@@ -135,7 +135,7 @@ class Cluster:
         self.processes[id].send_signal(signal.SIGCONT)
 
 
-def _is_back(status: Status, applied: int) -> bool:
+def _is_back(status: NodeStatus, applied: int) -> bool:
     return (
         status.applied >= applied
         and (status.leader is not None or not status.led)

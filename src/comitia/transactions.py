@@ -60,7 +60,7 @@ from comitia.protocols.commit.messages import (
     Willing,
 )
 from comitia.service.member import ClusterMember
-from comitia.system.logging import Journal
+from comitia.system.logging import Logger
 
 PART_BYTES = 16 << 20
 """The most bytes of a part, so that it fits into a message."""
@@ -131,7 +131,7 @@ class TransactionProcess(Application):
             tls=str(tls or ""),
             options={name: _checked(name, value) for name, value in options.items()},
         )
-        Journal.to_logging = True
+        Logger.to_logging = True
         with contextlib.ExitStack() as opened:
             self._listen: socket.socket = opened.enter_context(listening("members", members[node]))
             try:

@@ -16,7 +16,7 @@ from comitia.bft.gateway_process import GatewaySettings, MemoryAddressBook
 from comitia.kernel import NodeId
 from comitia.node.storage.wal_segment import Identity
 from comitia.node.tls.keyring import CLIENT, Keyring, KeysError, generate
-from comitia.node.transport.links import Links
+from comitia.node.transport.links import PeerLinks
 from comitia.protocols.pbft import PROTOCOL
 from comitia.system.addresses import Address
 
@@ -40,7 +40,9 @@ async def replicas(keys: Path) -> AsyncIterator[dict[NodeId, Address]]:
         at = {}
         for id in MEMBERS:
             identity = Identity("comitia", id, PROTOCOL.name, PROTOCOL.codec.version)
-            links = Links(identity, MemoryAddressBook(keys / "book", []), None, Keyring(keys, id))
+            links = PeerLinks(
+                identity, MemoryAddressBook(keys / "book", []), None, Keyring(keys, id)
+            )
             await links.start(Address("127.0.0.1", 0), Silent())
             stack.push_async_callback(links.close)
             assert links._server is not None

@@ -21,7 +21,7 @@ from comitia.kernel import Fate, Message, Model, Node, NodeId, Out
 from comitia.node.application import Application
 from comitia.node.assembly import assemble
 from comitia.node.listen_addresses import listening
-from comitia.node.transport.address_book import Place
+from comitia.node.transport.address_book import AddressEntry
 from comitia.sim.determinism import certain
 from comitia.sim.replay.counterexample import record, story
 from comitia.sim.run import Settings, build, simulate
@@ -232,7 +232,9 @@ def test_real_hosts_run_ben_or(tmp_path: Path) -> None:
             def apply(self, slot: int, value: bytes) -> None:
                 decided.put_nowait(value)
 
-        places = [Place(id, Address("127.0.0.1", at)) for id, at in enumerate(free_ports(3), 1)]
+        places = [
+            AddressEntry(id, Address("127.0.0.1", at)) for id, at in enumerate(free_ports(3), 1)
+        ]
         hosts = []
         try:
             for place in places:

@@ -9,11 +9,11 @@ import pytest
 from comitia.check import World, breadth_first
 from comitia.check.nodes.run_prefix import NoSuchStep
 from comitia.kernel import Fate, Model
-from comitia.kernel.model import Line
+from comitia.kernel.model import ScriptedStep
 
 from .synod import Accept, Forgetful, Prepare, Promised, Stubborn, synod
 
-PROMISED: tuple[Line, ...] = (
+PROMISED: tuple[ScriptedStep, ...] = (
     (4, "propose"),
     (1, Prepare),
     (2, Prepare),
@@ -22,7 +22,7 @@ PROMISED: tuple[Line, ...] = (
 )
 
 
-def after(model: Model, *lines: Line) -> Model:
+def after(model: Model, *lines: ScriptedStep) -> Model:
     return replace(model, prologue=lines)
 
 
@@ -47,7 +47,7 @@ def test_what_may_follow_is_a_part_of_what_can_be_reached() -> None:
 
 
 def test_a_crash_that_is_told_does_not_count() -> None:
-    lines: tuple[Line, ...] = (
+    lines: tuple[ScriptedStep, ...] = (
         *PROMISED,
         (5, "propose"),
         (1, Prepare, 5),
@@ -64,7 +64,7 @@ def test_a_crash_that_is_told_does_not_count() -> None:
 
 def test_a_message_that_seemed_stale_may_be_told() -> None:
     # The lower ballot is ignored until n1 has forgotten the higher one.
-    lines: tuple[Line, ...] = (
+    lines: tuple[ScriptedStep, ...] = (
         (4, "propose"),
         (5, "propose"),
         (1, Prepare, 5),
@@ -83,7 +83,7 @@ def test_a_message_that_seemed_stale_may_be_told() -> None:
         ((3, Prepare, 5), r"no way to tell n3 Prepare from n5; it can receive Prepare\(n=Ballot"),
     ],
 )
-def test_a_line_that_is_no_step_is_refused(line: Line, says: str) -> None:
+def test_a_line_that_is_no_step_is_refused(line: ScriptedStep, says: str) -> None:
     with pytest.raises(NoSuchStep, match=says):
         World(after(synod(), *PROMISED, line)).initial()
 

@@ -16,7 +16,7 @@ import pytest
 import redis
 
 from comitia.ops.local_cluster import Ports
-from comitia.system.nonblocking_stderr import WAITING_BYTES, Unawaited
+from comitia.system.nonblocking_stderr import WAITING_BYTES, NonBlockingStream
 
 PIPE_BYTES = 4096
 
@@ -43,7 +43,7 @@ def lines(reader: int, last: bytes) -> list[bytes]:
 
 def test_what_was_written_arrives_whole_and_in_order(pipe: tuple[int, int]) -> None:
     reader, writer = pipe
-    stream = Unawaited(writer)
+    stream = NonBlockingStream(writer)
     written = [f"{number} é \ud800" for number in range(5000)]
     for line in written:
         stream.write(line + "\n")
@@ -56,7 +56,7 @@ def test_a_reader_that_stalls_holds_up_nothing_and_hears_later_how_much_it_misse
     pipe: tuple[int, int],
 ) -> None:
     reader, writer = pipe
-    stream = Unawaited(writer)
+    stream = NonBlockingStream(writer)
     line = "x" * 999 + "\n"
     count = 2 * WAITING_BYTES // len(line)
     for _ in range(count):
@@ -76,7 +76,7 @@ def test_a_reader_that_stalls_holds_up_nothing_and_hears_later_how_much_it_misse
 def test_a_reader_that_is_gone_is_no_error(pipe: tuple[int, int]) -> None:
     reader, writer = pipe
     os.close(reader)
-    stream = Unawaited(writer)
+    stream = NonBlockingStream(writer)
     for number in range(1000):
         stream.write(f"{number}\n")
     stream.drain(10)

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 import comitia
-from comitia.node.storage.durable_state import Locked
+from comitia.node.storage.durable_state import DirectoryLocked
 
 
 def test_the_names_for_programs_are_shown_before_they_are_imported() -> None:
@@ -29,7 +29,7 @@ def test_a_mistyped_name_is_answered_with_the_names_there_are() -> None:
 @pytest.mark.parametrize("other", [TimeoutError, ConnectionError])
 def test_one_handler_catches_every_exception_of_the_library(other: type[Exception]) -> None:
     raised = [comitia.Lost, comitia.NotAcquired, comitia.Unreachable, comitia.Unsupported]
-    for each in (*raised, comitia.NotExecuted, comitia.OutcomeUnknown, Locked):
+    for each in (*raised, comitia.NotExecuted, comitia.OutcomeUnknown, DirectoryLocked):
         assert issubclass(each, comitia.Error)
     assert any(issubclass(each, other) for each in raised)  # as programs caught them before
 

@@ -16,8 +16,8 @@ from comitia.clients.admin import status_of
 from comitia.coordination.loop_thread import Home
 from comitia.embedded.proxy import access_to
 from comitia.node.clocks import wall_ms
-from comitia.node.storage.identity import Outdated
-from comitia.node.tls.certificate_authority import Authority
+from comitia.node.storage.identity import OutdatedDisk
+from comitia.node.tls.certificate_authority import CertificateAuthority
 from comitia.ops.local_cluster import Ports
 from comitia.torture.partition_proxy import PartitionProxy
 
@@ -211,7 +211,7 @@ def test_a_member_with_an_older_copy_of_its_folder_says_so_however_often_it_is_a
     shutil.rmtree(one_s)
     older.rename(one_s)
     for _ in range(3):  # it learns of it while it opens, or soon after
-        with pytest.raises((comitia.NotExecuted, Outdated), match="older copy of its disk"):
+        with pytest.raises((comitia.NotExecuted, OutdatedDisk), match="older copy of its disk"):
             opened(tmp_path, members, 1).put("chair")
     assert others[0].put("chair") == 3
     for stock in others:
@@ -272,7 +272,7 @@ def test_without_a_majority_a_call_says_who_is_missing(tmp_path):
 @pytest.mark.slow
 def test_members_with_certificates_talk_encrypted_and_refuse_others(tmp_path):
     members = addresses()
-    Authority(tmp_path / "tls").certify(dict.fromkeys(members, ()), days=2)
+    CertificateAuthority(tmp_path / "tls").certify(dict.fromkeys(members, ()), days=2)
     stocks = [opened(tmp_path, members, node, tls=tmp_path / "tls" / f"n{node}") for node in (1, 2)]
     stocks.append(opened(tmp_path, members, 3))
     with comitia.within(3), pytest.raises(comitia.NotExecuted):  # a founder that proves nothing

@@ -19,7 +19,7 @@ from comitia.explorer.dashboard import Dashboard
 from comitia.explorer.server import listen_on, server
 from comitia.ops.cluster_status import poll_nodes
 from comitia.ops.local_cluster import LocalCluster
-from comitia.system.service_reports import Excerpt, Held, Summary, string_key
+from comitia.system.service_reports import Excerpt, HeldLock, Summary, string_key
 
 __all__ = ["browser", "tab"]
 playwright = pytest.importorskip("playwright.sync_api")
@@ -85,7 +85,7 @@ def test_all_is_not_well_while_a_member_does_not_answer(tab: Any) -> None:
 def test_any_service_is_shown_with_its_figures_alarms_keys_and_locks(
     tab: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    held = Held(name="jobs", size=1, waiters=2, holders=["worker"], tokens=[])
+    held = HeldLock(name="jobs", size=1, waiters=2, holders=["worker"], tokens=[])
     excerpt = Excerpt(keys=[string_key(b"/shop/open", b"yes")], held=[held])
     monkeypatch.setattr("comitia.explorer.dashboard.excerpts", lambda *_: {"sql": excerpt})
     monkeypatch.setattr("comitia.explorer.dashboard.redis_addresses", lambda _: [])

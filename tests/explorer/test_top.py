@@ -8,7 +8,7 @@ from rich.console import Console
 
 from comitia.cli.commands.operate.top import render, sparkline
 from comitia.explorer.cluster_monitor import ClusterChange, ClusterView, MemberView
-from comitia.node.admin.service_summary import Service
+from comitia.node.admin.service_summary import ServiceSummary
 
 
 def text_of(picture: ClusterView) -> str:
@@ -34,7 +34,9 @@ def test_a_cluster_is_shown_with_load_members_and_what_has_changed() -> None:
             changes=[ClusterChange(at_ms=0, kind="leads", who=1, epoch=7)],
             rates=[(1, 0.0), (2, 1234.0)],
             services=[
-                Service(name="etcd", addresses=[], figures={"keys": 1200}, totals={}, alarms={})
+                ServiceSummary(
+                    name="etcd", addresses=[], figures={"keys": 1200}, totals={}, alarms={}
+                )
             ],
             service_rates={"etcd": {"requests": 40.0, "errors": 0.0}},
         )

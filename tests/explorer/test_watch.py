@@ -7,12 +7,12 @@ from typing import Any
 from msgspec.structs import replace
 
 from comitia.explorer.cluster_monitor import ClusterChange, ClusterMonitor
-from comitia.node.admin.status import Peer, Status
+from comitia.node.admin.status import NodeStatus, PeerStatus
 from comitia.ops.cluster_status import ClusterStatus
 from comitia.system.service_reports import Summary, Usage
 
 
-def said(id: int, leader: int | None = 1, epoch: int = 1, **more: Any) -> Status:
+def said(id: int, leader: int | None = 1, epoch: int = 1, **more: Any) -> NodeStatus:
     """What a follower says, or the leader."""
     usual: dict[str, Any] = {
         "cluster": "demo",
@@ -36,17 +36,17 @@ def said(id: int, leader: int | None = 1, epoch: int = 1, **more: Any) -> Status
         "now_ms": 0,
         "tolerates": 1,
     }
-    return Status(node=id, leader=leader, epoch=epoch, **{**usual, **more})
+    return NodeStatus(node=id, leader=leader, epoch=epoch, **{**usual, **more})
 
 
-def peer(id: int, connected: bool = True) -> Peer:
+def peer(id: int, connected: bool = True) -> PeerStatus:
     at = f"127.0.0.1:720{id}"
-    return Peer(
+    return PeerStatus(
         node=id, address=at, http=at, connected=connected, rtt_ms=1.0, refused=None, dropped=0
     )
 
 
-def told(*found: Status, failed: dict[int, str] | None = None) -> ClusterStatus:
+def told(*found: NodeStatus, failed: dict[int, str] | None = None) -> ClusterStatus:
     return ClusterStatus({status.node: status for status in found}, failed or {}, {})
 
 
@@ -133,7 +133,7 @@ def test_when_nobody_answers_the_last_picture_stays_and_says_so() -> None:
 
 
 def test_services_are_summed_over_the_members_and_a_restart_is_no_negative_rate() -> None:
-    def member(id: int, requests: int) -> Status:
+    def member(id: int, requests: int) -> NodeStatus:
         totals = {"requests": requests}
         summary = Summary(local={"clients": id}, stored={"keys": 10 - id}, totals=totals)
         return said(id, services={"redis": summary, "closed": summary})

@@ -22,7 +22,7 @@ from comitia.machines.multiplexer import Multiplexer
 from comitia.machines.redis import Redis
 from comitia.machines.reply import OK
 from comitia.machines.sessions import Batch, decode_batch, encode_batch
-from comitia.node.flow_control import Intake
+from comitia.node.flow_control import FlowControl
 from comitia.service.key_expiry import KeyExpiry
 from comitia.wire.redis.encoder import bulk_command
 
@@ -154,10 +154,10 @@ def clients_of_three_members(seed: int):
     "seed", [0, 1, *(pytest.param(s, marks=pytest.mark.slow) for s in range(2, 8))]
 )
 def test_clients_cannot_tell_whether_members_use_it(seed: int, monkeypatch) -> None:
-    monkeypatch.setattr(Intake, "_tick_later", lambda self: None)
-    monkeypatch.setattr(Intake, "worked", lambda *_: None)  # how fast they are may not matter
+    monkeypatch.setattr(FlowControl, "_tick_later", lambda self: None)
+    monkeypatch.setattr(FlowControl, "worked", lambda *_: None)  # how fast they are may not matter
     monkeypatch.setattr("comitia.service.input_scheduler.SLICE_S", 3600)
-    monkeypatch.setattr("comitia.service.replicated.FIRST_UNDER_WAY", 1 << 30)
+    monkeypatch.setattr("comitia.service.replicated.INITIAL_IN_FLIGHT_BYTES", 1 << 30)
     monkeypatch.setattr(KeyExpiry, "_look_later", lambda self: None)
     monkeypatch.setattr("comitia.service.proposals.ProposalQueue.answers_soon", lambda self: False)
     monkeypatch.setattr(

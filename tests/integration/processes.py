@@ -17,7 +17,7 @@ import redis
 from slowness import wait
 
 from comitia.clients.admin import call
-from comitia.node.admin.status import Status
+from comitia.node.admin.status import NodeStatus
 from comitia.ops.local_cluster import LocalCluster, Ports
 from comitia.system.ports import free_block
 
@@ -85,7 +85,7 @@ class Cluster:
         else:
             self.processes[id].send_signal(number)
 
-    def status(self, id: int) -> Status | None:
+    def status(self, id: int) -> NodeStatus | None:
         return self._local.status(id)
 
     def leader(self, among: list[int] | None = None) -> int:

@@ -28,7 +28,7 @@ import pytest
 from processes import comitia
 
 from comitia.clients.admin import credentials
-from comitia.node.tls.certificates import trusting
+from comitia.node.tls.certificates import client_context
 from comitia.ops.local_cluster import LocalCluster, Ports
 from comitia.system.ports import free_block, free_ports
 
@@ -167,7 +167,7 @@ def cluster(
     comitia("tls", "init", str(certificates), *(f"n{id}=127.0.0.1" for id in (1, 2, 3)))
     comitia("tls", "client", str(certificates), "kube-apiserver")
     password.write_text("sesame\n")
-    monkeypatch.setattr(credentials, "tls", trusting(certificates))
+    monkeypatch.setattr(credentials, "tls", client_context(certificates))
     monkeypatch.setattr(credentials, "password", "sesame")
     settings = {"tls": str(certificates), "password_file": str(password), "timeout_ms": "7000"}
     made = LocalCluster(tmp_path, Ports.free(3), settings | getattr(request, "param", {}))

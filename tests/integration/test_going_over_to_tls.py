@@ -11,8 +11,8 @@ import redis
 from processes import wait
 
 from comitia.clients.admin import credentials
-from comitia.node.tls.certificate_authority import Authority
-from comitia.node.tls.certificates import trusting
+from comitia.node.tls.certificate_authority import CertificateAuthority
+from comitia.node.tls.certificates import client_context
 from comitia.ops.cluster_health import assess_health
 from comitia.ops.cluster_status import poll_nodes
 from comitia.ops.local_cluster import LocalCluster, Ports
@@ -69,12 +69,12 @@ def test_nobody_waits_for_a_cluster_that_begins_to_encrypt(
         list(cluster.wait_until_served())
         writer.start()
         certs = tmp_path / "certs"
-        Authority(certs).certify(dict.fromkeys(cluster.ids, ()), 30)
+        CertificateAuthority(certs).certify(dict.fromkeys(cluster.ids, ()), 30)
         cluster.settings["tls"] = str(certs)
         monkeypatch.setenv("COMITIA_TLS_OPTIONAL", "1")
         restart_each()
         writer.authority = str(certs / "ca.crt")
-        monkeypatch.setattr(credentials, "tls", trusting(certs))
+        monkeypatch.setattr(credentials, "tls", client_context(certs))
         monkeypatch.delenv("COMITIA_TLS_OPTIONAL")
         restart_each()
         writer.ended.set()

@@ -11,7 +11,7 @@ from processes import comitia
 
 from comitia.clients.admin import credentials
 from comitia.clients.zookeeper import EXISTS, buffer, integer
-from comitia.node.tls.certificates import trusting
+from comitia.node.tls.certificates import client_context
 from comitia.ops.local_cluster import LocalCluster, Ports
 from comitia.system.ports import free_ports
 
@@ -20,7 +20,7 @@ from comitia.system.ports import free_ports
 def test_no_reply_hides_behind_another(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """kazoo reads one reply and waits in select(), which does not see decrypted bytes."""
     comitia("tls", "init", str(tmp_path / "tls"))
-    monkeypatch.setattr(credentials, "tls", trusting(tmp_path / "tls/n1"))
+    monkeypatch.setattr(credentials, "tls", client_context(tmp_path / "tls/n1"))
     cluster = LocalCluster(tmp_path, Ports.free(1), {"tls": str(tmp_path / "tls")})
     cluster.doors = {"zookeeper": free_ports(1)[0]}
     try:

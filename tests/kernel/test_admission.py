@@ -8,17 +8,23 @@ from itertools import count
 import pytest
 
 from comitia.kernel import replace
-from comitia.kernel.admission import LIVES, Admission, Introduction, Papers, Refusal
+from comitia.kernel.admission import (
+    MAX_INCARNATIONS,
+    Admission,
+    DiskIdentity,
+    Introduction,
+    PeerRefusal,
+)
 
 IDS = (1, 2, 3)
 LIFE = count()
 
 
 def fresh(id: int, disk: bytes | None = None, ids: tuple[int, ...] = IDS) -> Admission:
-    return Admission(id, "demo", Papers(disk or b"disk%d" % id), ids)
+    return Admission(id, "demo", DiskIdentity(disk or b"disk%d" % id), ids)
 
 
-def meet(one: Admission, other: Admission) -> Refusal | None:
+def meet(one: Admission, other: Admission) -> PeerRefusal | None:
     """`one` dials `other`, and each says what it is."""
     refusal = other.refusal(one.id, one.introduction())
     refusal = refusal or one.refusal(other.id, other.introduction(), dialled=True)
@@ -138,7 +144,7 @@ def test_an_older_copy_that_was_told_so_does_not_start_again() -> None:
     assert meet(members[2], members[1]) is None
     assert meet(members[1], copy) is not None
     copy.outdated(members[1].introduction())
-    for _ in range(2 * LIVES):
+    for _ in range(2 * MAX_INCARNATIONS):
         copy = Admission(2, "demo", copy.papers, IDS)
         refusal = copy.start(800, b"again")
         assert refusal is not None
@@ -149,7 +155,7 @@ def test_who_was_away_for_many_restarts_knows_a_disk_again() -> None:
     members = founded()
     members[2] = again(members[2], 100)
     assert meet(members[2], members[3]) is None
-    for _ in range(2 * LIVES):
+    for _ in range(2 * MAX_INCARNATIONS):
         members[2].mark += 10
         members[2] = again(members[2])
     assert meet(members[2], members[3]) is None
@@ -170,7 +176,7 @@ def test_a_newcomer_knows_the_members_disks_from_whom_it_meets_first() -> None:
     copy = again(members[2], 100)
     members[2].mark = 700
     assert meet(members[2], members[1]) is None
-    newcomer = Admission(4, "demo", Papers(b"disk4"), ())
+    newcomer = Admission(4, "demo", DiskIdentity(b"disk4"), ())
     assert meet(newcomer, members[1]) is None
     assert meet(copy, newcomer) is not None
 
@@ -199,14 +205,14 @@ def test_members_of_two_clusters_of_one_name_refuse_each_other() -> None:
 
 def test_a_newcomer_joins_whom_it_meets_and_is_known_once_it_is_a_member() -> None:
     members = founded()
-    newcomer = Admission(4, "demo", Papers(b"disk4"), ())
+    newcomer = Admission(4, "demo", DiskIdentity(b"disk4"), ())
     assert meet(newcomer, members[1]) is None
     assert newcomer.papers.cluster == members[1].papers.cluster
     # Not a member yet: it may come again with an empty disk.
-    assert meet(Admission(4, "demo", Papers(b"other"), ()), members[1]) is None
+    assert meet(Admission(4, "demo", DiskIdentity(b"other"), ()), members[1]) is None
     members[1].members = frozenset((1, 2, 3, 4))
     assert meet(newcomer, members[1]) is None
-    refusal = meet(Admission(4, "demo", Papers(b"other"), ()), members[1])
+    refusal = meet(Admission(4, "demo", DiskIdentity(b"other"), ()), members[1])
     assert refusal is not None
     assert "members replace n4" in refusal.reason
 
@@ -215,7 +221,7 @@ def test_data_older_than_papers_settle_on_one_cluster_in_any_order() -> None:
     for seed in range(30):
         dice = random.Random(seed)
         members = {
-            id: Admission(id, "demo", Papers(b"disk%d" % id, dice.randbytes(16), False))
+            id: Admission(id, "demo", DiskIdentity(b"disk%d" % id, dice.randbytes(16), False))
             for id in IDS
         }
         for member in members.values():
@@ -243,12 +249,12 @@ def found_in_any_order(kind: type[Admission], seed: int) -> int:
     are left in the end.
     """
     dice = random.Random(seed)
-    members = {id: kind(id, "demo", Papers(b"disk%d" % id), IDS) for id in IDS}
+    members = {id: kind(id, "demo", DiskIdentity(b"disk%d" % id), IDS) for id in IDS}
     late: list[tuple[int, int, Introduction, bool]] = []  # what was said and has not arrived
     for step in range(60):
         one, other = dice.sample(IDS, 2)
         if dice.random() < 0.03:
-            members[one] = kind(one, "demo", Papers(b"%d after %d" % (one, step)), IDS)
+            members[one] = kind(one, "demo", DiskIdentity(b"%d after %d" % (one, step)), IDS)
             late = [word for word in late if word[0] != one]  # its connections ended
         elif dice.random() < 0.1:
             members[one] = kind(one, "demo", members[one].papers, IDS)

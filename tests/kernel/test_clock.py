@@ -6,9 +6,9 @@ from comitia.kernel.cluster_time import (
     AGREE_MS,
     FASTER_MS,
     FRESH_MS,
-    LOOK_MS,
+    REPORT_INTERVAL_MS,
     SLOWER_MS,
-    Clock,
+    ClusterClock,
     agreement,
 )
 
@@ -17,9 +17,9 @@ NOON = 1_700_000_000_000
 VOTERS = (1, 2, 3)
 
 
-def met(*walls: int, elapsed: int = 50) -> Clock:
+def met(*walls: int, elapsed: int = 50) -> ClusterClock:
     """n1, which has heard of n2, n3 ... that their clocks show `walls`, and no time."""
-    clock = Clock(1)
+    clock = ClusterClock(1)
     for peer, wall in enumerate(walls, 2):
         clock = clock.heard(peer, elapsed, wall, 0)
     return clock
@@ -54,7 +54,7 @@ def test_only_clocks_of_voters_count() -> None:
 
 
 def test_who_starts_takes_over_the_time_of_the_others_and_not_of_its_own_clock() -> None:
-    clock = Clock(3)
+    clock = ClusterClock(3)
     assert not clock.known
     clock = clock.heard(1, 7, NOON, NOON)
     assert clock.known
@@ -63,7 +63,7 @@ def test_who_starts_takes_over_the_time_of_the_others_and_not_of_its_own_clock()
 
 
 def test_a_machine_that_stood_still_catches_up_and_none_goes_back() -> None:
-    clock = Clock(1).begun(0, NOON, VOTERS)
+    clock = ClusterClock(1).begun(0, NOON, VOTERS)
     assert clock.heard(2, 10, NOON, NOON + HOUR).now(10) == NOON + HOUR
     assert clock.heard(2, 10, NOON, NOON - HOUR).now(10) == NOON + 10
     assert clock.reached(10, NOON + HOUR).now(10) == NOON + HOUR  # the log has seen it
@@ -71,12 +71,12 @@ def test_a_machine_that_stood_still_catches_up_and_none_goes_back() -> None:
 
 def test_time_is_drawn_towards_the_clocks_of_a_majority_and_to_no_other() -> None:
     def drawn(own: int, *others: int) -> int:
-        clock = Clock(1).begun(0, NOON, VOTERS)
+        clock = ClusterClock(1).begun(0, NOON, VOTERS)
         for peer, error in enumerate(others, 2):
             clock = clock.heard(peer, 0, NOON + error, NOON)
         clock = clock.looked(0, NOON + own, VOTERS)
         assert clock.now(0) == NOON  # it never jumps
-        assert clock.now(10 * LOOK_MS) == NOON + 10 * LOOK_MS + clock.drawn_ms
+        assert clock.now(10 * REPORT_INTERVAL_MS) == NOON + 10 * REPORT_INTERVAL_MS + clock.drawn_ms
         return clock.drawn_ms
 
     assert drawn(HOUR, 0, 0) == 0
@@ -87,8 +87,8 @@ def test_time_is_drawn_towards_the_clocks_of_a_majority_and_to_no_other() -> Non
 
 
 def test_time_never_goes_back_while_it_is_drawn() -> None:
-    clock = Clock(1).begun(0, NOON, (1,)).looked(0, NOON - HOUR, (1,))
-    shown = [clock.now(elapsed) for elapsed in range(0, 2 * LOOK_MS, 7)]
+    clock = ClusterClock(1).begun(0, NOON, (1,)).looked(0, NOON - HOUR, (1,))
+    shown = [clock.now(elapsed) for elapsed in range(0, 2 * REPORT_INTERVAL_MS, 7)]
     assert shown == sorted(shown)
 
 

@@ -7,7 +7,7 @@ from typing import Any, ClassVar
 import pytest
 
 from comitia.kernel import Log, Node
-from comitia.kernel.node_contract import DiskBeforeWire, LawBroken, ValuesLaw
+from comitia.kernel.node_contract import DurabilityCheck, ImmutabilityCheck, LawBroken
 from comitia.kernel.stable_state import StableCodec
 
 
@@ -24,7 +24,7 @@ class Voter(Node):
 
 def test_a_step_that_rebinds_obeys_the_law_of_values() -> None:
     node = Voter()
-    law = ValuesLaw(node)
+    law = ImmutabilityCheck(node)
     node.votes |= {2}
     node.log = node.log.append([3])
     law.check()
@@ -34,12 +34,12 @@ def test_a_mutable_attribute_is_named_before_the_step() -> None:
     node = Voter()
     node.votes = {1}
     with pytest.raises(LawBroken, match=r"Voter\.votes"):
-        ValuesLaw(node)
+        ImmutabilityCheck(node)
 
 
 def test_a_mutable_value_bound_by_the_step_is_named() -> None:
     node = Voter()
-    law = ValuesLaw(node)
+    law = ImmutabilityCheck(node)
     node.votes = [1]
     with pytest.raises(LawBroken, match=r"Voter\.votes"):
         law.check()
@@ -48,7 +48,7 @@ def test_a_mutable_value_bound_by_the_step_is_named() -> None:
 def test_a_log_changed_in_place_is_named_although_it_remembers_its_hash() -> None:
     node = Voter()
     hash(node.log)
-    law = ValuesLaw(node)
+    law = ImmutabilityCheck(node)
     node.log._backing[0] = 9
     with pytest.raises(LawBroken, match=r"Voter\.log was changed in place"):
         law.check()
@@ -62,7 +62,7 @@ class Sharing(Voter):
 def test_what_the_nodes_of_a_class_share_may_be_read_and_not_changed() -> None:
     """A list of the class would make any protocol agree, through every crash."""
     node = Sharing()
-    law = ValuesLaw(node)
+    law = ImmutabilityCheck(node)
     node.term = node.notes[0]
     law.check()
     node.names["a"].append(2)
@@ -72,12 +72,12 @@ def test_what_the_nodes_of_a_class_share_may_be_read_and_not_changed() -> None:
     law.check()
     node.notes.append(8)
     with pytest.raises(LawBroken, match=r"Sharing\.notes is a list of the class"):
-        ValuesLaw(Sharing()).check()
+        ImmutabilityCheck(Sharing()).check()
 
 
 def test_a_value_changed_in_place_and_then_rebound_is_still_caught() -> None:
     node = Voter()
-    law = ValuesLaw(node)
+    law = ImmutabilityCheck(node)
     node.log._backing[0] = 9
     node.log = Log([1, 2])
     with pytest.raises(LawBroken, match="changed in place"):
@@ -85,7 +85,7 @@ def test_a_value_changed_in_place_and_then_rebound_is_still_caught() -> None:
 
 
 def test_a_message_that_overtakes_the_disk_is_caught() -> None:
-    node, witness = Voter(), DiskBeforeWire(StableCodec(Voter))
+    node, witness = Voter(), DurabilityCheck(StableCodec(Voter))
     with pytest.raises(LawBroken, match=r"Voter\.term"):
         witness.on_release(node)
     witness.on_durable((0,))

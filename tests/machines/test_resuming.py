@@ -14,7 +14,7 @@ from comitia.machines.etcd.machine import encode
 from comitia.machines.etcd.users import OPERATOR
 from comitia.machines.reply import Failure
 from comitia.machines.sessions import Batch, encode_batch
-from comitia.node.storage.backup_file import Backup, Header, write
+from comitia.node.storage.backup_file import Backup, BackupHeader, write
 from comitia.ops.backup import verify_backup
 
 MONDAY_MS, DAY_MS = 1_800_000_000_000, 86_400_000
@@ -79,7 +79,7 @@ def test_a_session_of_the_backup_keeps_its_lock_until_it_runs_out_unrenewed() ->
 
 
 def restore(tmp_path: Path, service, *options: str):
-    header = Header(
+    header = BackupHeader(
         cluster="old", protocol="raft", version=__version__, node=1, slot=1, epoch=1, voters=(1,),
         taken_ms=MONDAY_MS,
     )  # fmt: skip

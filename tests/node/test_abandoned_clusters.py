@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 from net_cluster import Cluster, eventually
 
-from comitia.kernel.admission import Origin
-from comitia.node.storage.identity import SUCCESSOR, Gate, Outdated, read
+from comitia.kernel.admission import SourceCluster
+from comitia.node.storage.identity import SUCCESSOR, AdmissionGate, OutdatedDisk, read
 from comitia.node.storage.wal_segment import Identity
 from comitia.ops.bootstrap import write_identities
 
@@ -33,7 +33,7 @@ def run(directory: Path, lost: bool, scene: Callable[[Cluster, Cluster], Awaitab
         for id in new.voters:
             (directory / "new" / f"n{id}").mkdir(parents=True)
         new.name = "successor"
-        origins = (Origin(papers.cluster, old.name, lost),)
+        origins = (SourceCluster(papers.cluster, old.name, lost),)
         write_identities(directory / "new", new.name, new.voters, origins)
         new.sockets.pop(1).close()
         new.addresses[1] = old.addresses[1]
@@ -55,12 +55,14 @@ def test_members_of_a_cluster_that_was_given_up_stop_when_they_meet_its_successo
     async def scene(old: Cluster, new: Cluster) -> None:
         for id in (2, 3):
             host = await old.start(id)
-            with pytest.raises(Outdated, match="was given up and went on as successor: stop it"):
+            with pytest.raises(
+                OutdatedDisk, match="was given up and went on as successor: stop it"
+            ):
                 await asyncio.wait_for(host.failure, 20)
             assert any(f"n{id} at 127.0.0.1" in said for said in new.hosts[1].links.revenants)
         await old.stop_all()
         await new.stop(1)
-        with pytest.raises(Outdated, match="went on as successor"):  # it remembers, also alone
+        with pytest.raises(OutdatedDisk, match="went on as successor"):  # it remembers, also alone
             await old.start(2)
         await old.stop(2)
         (tmp_path / "old" / "n2" / SUCCESSOR).unlink()  # as the message says
@@ -89,7 +91,7 @@ def test_one_member_that_may_lie_ends_no_cluster(tmp_path: Path) -> None:
     async def scene() -> None:
         tmp_path.joinpath("n1").mkdir()
         identity = Identity("test", 1, "pbft", 1)
-        gate = Gate(tmp_path / "n1", identity, (1, 2, 3, 4), proved=True, liars=1)
+        gate = AdmissionGate(tmp_path / "n1", identity, (1, 2, 3, 4), proved=True, liars=1)
         gate.heard_of_successor(2, "other")
         gate.heard_of_successor(2, "other")
         assert not gate.successor

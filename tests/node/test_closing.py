@@ -12,16 +12,16 @@ import pytest
 from net_cluster import bound
 
 from comitia.node.storage.wal_segment import Identity
-from comitia.node.transport.address_book import Book, Place
-from comitia.node.transport.links import Links
-from comitia.node.transport.peer_connection import Inbound
+from comitia.node.transport.address_book import AddressBook, AddressEntry
+from comitia.node.transport.links import PeerLinks
+from comitia.node.transport.peer_connection import InboundConnection
 from comitia.service.connection import ClientConnection
 from comitia.service.listener import Listener
 from comitia.system.addresses import Address
 
 
-def links_in(directory: Path) -> Links:
-    return Links(Identity("demo", 1, "raft", 1), Book(directory / "book", []))
+def links_in(directory: Path) -> PeerLinks:
+    return PeerLinks(Identity("demo", 1, "raft", 1), AddressBook(directory / "book", []))
 
 
 def port() -> Listener:
@@ -66,7 +66,7 @@ def test_a_connection_that_is_accepted_just_as_its_port_closes_is_closed(
         owner = links_in(tmp_path) if kind == "peers" else port()
         arrivals: asyncio.Queue[tuple[asyncio.Task[None], bool]] = asyncio.Queue()
 
-        class Late(Inbound if kind == "peers" else ClientConnection):
+        class Late(InboundConnection if kind == "peers" else ClientConnection):
             def __init__(self, owner) -> None:
                 super().__init__(owner)
                 self.stopping = asyncio.create_task(owner.close())
@@ -77,7 +77,7 @@ def test_a_connection_that_is_accepted_just_as_its_port_closes_is_closed(
 
         listen = bound()
         if kind == "peers":
-            monkeypatch.setattr("comitia.node.transport.links.Inbound", Late)
+            monkeypatch.setattr("comitia.node.transport.links.InboundConnection", Late)
             await owner.start(listen, Mock())
         else:
             owner.connection = lambda: Late(owner)
@@ -93,9 +93,9 @@ def test_a_connection_that_is_accepted_just_as_its_port_closes_is_closed(
 def test_a_member_that_becomes_known_while_the_links_close_is_not_dialled(tmp_path: Path) -> None:
     async def scene(nobody: Address) -> None:
         links = links_in(tmp_path)
-        links.book.learn([Place(2, nobody)])
+        links.book.learn([AddressEntry(2, nobody)])
         await links.start(None, Mock())
-        asyncio.get_running_loop().call_soon(links.book.learn, [Place(3, nobody)])
+        asyncio.get_running_loop().call_soon(links.book.learn, [AddressEntry(3, nobody)])
         await links.close()
         assert links.book.place(3) is not None
         assert asyncio.all_tasks() == {asyncio.current_task()}

@@ -7,23 +7,23 @@ import asyncio
 import pytest
 
 from comitia.node import flow_control
-from comitia.node.flow_control import MAX_UNDER_WAY, Intake
+from comitia.node.flow_control import MAX_IN_FLIGHT_BYTES, FlowControl
 
 
 @pytest.fixture
-def clients(monkeypatch: pytest.MonkeyPatch) -> Intake:
-    monkeypatch.setattr(Intake, "_tick_later", lambda self: None)
-    return Intake()
+def clients(monkeypatch: pytest.MonkeyPatch) -> FlowControl:
+    monkeypatch.setattr(FlowControl, "_tick_later", lambda self: None)
+    return FlowControl()
 
 
-def test_clients_are_read_again_once_there_is_room(clients: Intake) -> None:
+def test_clients_are_read_again_once_there_is_room(clients: FlowControl) -> None:
     told: list[bool] = []
     clients.on_room(lambda: told.append(clients.full))
-    clients.came(1, MAX_UNDER_WAY)
+    clients.came(1, MAX_IN_FLIGHT_BYTES)
     clients.came(1, 1)
     assert clients.full
     clients.answered(1, 1)
-    clients.answered(1, MAX_UNDER_WAY)
+    clients.answered(1, MAX_IN_FLIGHT_BYTES)
     assert told == [False]
 
 
@@ -33,7 +33,7 @@ def test_what_waits_too_long_is_looked_for_while_anything_is_under_way(
     monkeypatch.setattr(flow_control, "TICK_S", 0.0)
 
     async def scene() -> int:
-        clients, looks = Intake(), 0
+        clients, looks = FlowControl(), 0
 
         def give_up() -> None:
             nonlocal looks

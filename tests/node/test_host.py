@@ -13,9 +13,9 @@ from net_cluster import Cluster, Ledger, eventually
 from replicated_logs import every_log
 
 from comitia.kernel import Message, NodeId, Propose, Read, Request
-from comitia.kernel.node_contract import DiskBeforeWire, LawBroken, ValuesLaw
+from comitia.kernel.node_contract import DurabilityCheck, ImmutabilityCheck, LawBroken
 from comitia.kernel.stable_state import StableCodec
-from comitia.node.admin.admin_requests import Refused
+from comitia.node.admin.admin_requests import OperationRefused
 from comitia.node.host import Host
 from comitia.node.storage import compaction
 from comitia.node.storage.wal import Wal
@@ -32,7 +32,7 @@ class CheckedHost(Host):
 
     def __init__(self, *arguments: Any, **named: Any) -> None:
         super().__init__(*arguments, **named)
-        self.law = DiskBeforeWire(StableCodec(type(self.node)))
+        self.law = DurabilityCheck(StableCodec(type(self.node)))
         append = self.storage.wal.append
 
         def observed(items: list[tuple[int, bytes]]) -> int:
@@ -50,7 +50,7 @@ class CheckedHost(Host):
 
     def _lawful(self, step: Callable[..., None]) -> Callable[..., None]:
         def lawful(*arguments: Any) -> None:
-            law = ValuesLaw(self.node)
+            law = ImmutabilityCheck(self.node)
             step(*arguments)
             law.check()
 
@@ -74,7 +74,7 @@ class HastyHost(CheckedHost):
 @pytest.fixture(autouse=True)
 def inline(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("comitia.node.storage.durable_state.SLOW_SYNC_S", 10)
-    monkeypatch.setattr("comitia.node.storage.durable_state.PATIENCE_S", 60)
+    monkeypatch.setattr("comitia.node.storage.durable_state.SYNC_WAIT_S", 60)
 
 
 def run(directory: Path, play: Callable[[Cluster], Any], **options: Any) -> Cluster:
@@ -347,7 +347,7 @@ def test_an_operator_moves_the_leader_and_adds_and_removes_a_member(tmp_path: Pa
         await leader.operations.reconfigure(frozenset({1, 2, 3, 4}), frozenset())
         assert leader.view.voters == (1, 2, 3, 4)
         follower = next(host for host in cluster.hosts.values() if host is not leader)
-        with pytest.raises(Refused):
+        with pytest.raises(OperationRefused):
             await follower.operations.reconfigure(frozenset({1}), frozenset())
 
     run(tmp_path, scene)

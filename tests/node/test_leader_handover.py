@@ -14,21 +14,21 @@ from replicated_logs import every_log
 
 from comitia.kernel import Propose, View
 from comitia.node import leader_handover
-from comitia.node.admin.admin_requests import Refused
+from comitia.node.admin.admin_requests import OperationRefused
 from comitia.node.host import Host
-from comitia.node.leader_handover import FULL_LOOKS, SLOW_LOOKS, HandOver
-from comitia.node.transport.peer_status import Report
+from comitia.node.leader_handover import FULL_CHECKS, SLOW_CHECKS, LeaderHandover
+from comitia.node.transport.peer_status import PeerReport
 from comitia.protocols import load
 from comitia.system.durations import Durations
 
 pytestmark = pytest.mark.usefixtures("quick_disk")
 
 FULL = "wal: No space left on device"
-SOUND = Report(sync_ms=1.0, committed=50)
+SOUND = PeerReport(sync_ms=1.0, committed=50)
 
 
 def looks(
-    reports: dict[int, Report],
+    reports: dict[int, PeerReport],
     count: int,
     sync_ms: float = 1.0,
     low: str | None = None,
@@ -44,7 +44,7 @@ def looks(
         links=SimpleNamespace(reports=reports, connected=more.get("connected", [2, 3, 4])),
         compaction=SimpleNamespace(running=more.get("snapshot", False)),
     )
-    member = HandOver(host)
+    member = LeaderHandover(host)
     for _ in range(count):
         storage.syncs.count += more.get("syncs", 10)
         if (found := member.look()) is not None:
@@ -53,37 +53,39 @@ def looks(
 
 
 def test_a_full_disk_hands_over_to_the_fastest_that_has_kept_up_and_has_room() -> None:
-    fast = Report(sync_ms=0.5, committed=50)
-    assert looks({2: SOUND, 3: fast}, FULL_LOOKS, low=FULL) == 3
-    assert looks({2: SOUND, 3: Report(sync_ms=0.5, committed=49)}, FULL_LOOKS, low=FULL) == 2
-    assert looks({2: SOUND, 3: Report(disk=FULL, committed=50)}, FULL_LOOKS, low=FULL) == 2
-    assert looks({2: SOUND, 3: fast}, FULL_LOOKS, low=FULL, connected=[2]) == 2
-    assert looks({2: SOUND, 4: fast}, FULL_LOOKS, low=FULL) == 2  # n4 does not vote
+    fast = PeerReport(sync_ms=0.5, committed=50)
+    assert looks({2: SOUND, 3: fast}, FULL_CHECKS, low=FULL) == 3
+    assert looks({2: SOUND, 3: PeerReport(sync_ms=0.5, committed=49)}, FULL_CHECKS, low=FULL) == 2
+    assert looks({2: SOUND, 3: PeerReport(disk=FULL, committed=50)}, FULL_CHECKS, low=FULL) == 2
+    assert looks({2: SOUND, 3: fast}, FULL_CHECKS, low=FULL, connected=[2]) == 2
+    assert looks({2: SOUND, 4: fast}, FULL_CHECKS, low=FULL) == 2  # n4 does not vote
 
 
 def test_nobody_hands_over_without_a_better_disk_or_without_leading() -> None:
-    full = Report(disk=FULL, committed=50)
+    full = PeerReport(disk=FULL, committed=50)
     assert looks({2: full, 3: full}, 100, low=FULL) is None
     assert looks({}, 100, low=FULL) is None
     assert looks({2: SOUND}, 100, low=FULL, leader=2) is None
     assert looks({2: SOUND}, 100, low=FULL, stuck=FULL) is None
-    assert looks({2: SOUND}, FULL_LOOKS - 1, low=FULL) is None
+    assert looks({2: SOUND}, FULL_CHECKS - 1, low=FULL) is None
 
 
 def test_a_slow_disk_hands_over_when_it_lasts_and_another_is_several_times_as_fast() -> None:
-    assert looks({2: SOUND, 3: SOUND}, SLOW_LOOKS, sync_ms=20.0) == 2
-    assert looks({2: SOUND, 3: SOUND}, SLOW_LOOKS - 1, sync_ms=20.0) is None
+    assert looks({2: SOUND, 3: SOUND}, SLOW_CHECKS, sync_ms=20.0) == 2
+    assert looks({2: SOUND, 3: SOUND}, SLOW_CHECKS - 1, sync_ms=20.0) is None
     assert looks({2: SOUND}, 100, sync_ms=20.0, syncs=0) is None  # nobody writes
     assert looks({2: SOUND}, 100, sync_ms=20.0, snapshot=True) is None
     assert looks({2: SOUND}, 100, sync_ms=4.0) is None
-    assert looks({2: Report(sync_ms=6.0, committed=50)}, 100, sync_ms=20.0) is None
-    assert looks({2: Report(committed=50)}, 100, sync_ms=20.0) is None  # it has written nothing yet
+    assert looks({2: PeerReport(sync_ms=6.0, committed=50)}, 100, sync_ms=20.0) is None
+    assert (
+        looks({2: PeerReport(committed=50)}, 100, sync_ms=20.0) is None
+    )  # it has written nothing yet
 
 
 def test_only_handovers_that_the_protocol_has_accepted_are_counted() -> None:
-    transfer = AsyncMock(side_effect=[Refused("no leader"), TimeoutError, None])
+    transfer = AsyncMock(side_effect=[OperationRefused("no leader"), TimeoutError, None])
     host: Any = SimpleNamespace(operations=SimpleNamespace(transfer=transfer))
-    member = HandOver(host)
+    member = LeaderHandover(host)
     for count in (0, 0, 1):
         asyncio.run(member._hand_over(2, FULL))
         assert member.count == count
@@ -91,7 +93,7 @@ def test_only_handovers_that_the_protocol_has_accepted_are_counted() -> None:
 
 @pytest.fixture
 def hasty(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(leader_handover, "LOOK_S", 0.05)
+    monkeypatch.setattr(leader_handover, "CHECK_S", 0.05)
     monkeypatch.setattr(leader_handover, "LEAVE_S", 60)
     monkeypatch.setattr("comitia.node.transport.links.PING_S", 0.05)
 
@@ -105,7 +107,7 @@ async def served_by_another(cluster: Cluster, former: Host) -> None:
         while True:
             await eventually(lambda: former.view.leader not in (None, former.id))
             changes = former.leader_changes
-            await asyncio.sleep(20 * leader_handover.LOOK_S)
+            await asyncio.sleep(20 * leader_handover.CHECK_S)
             if former.leader_changes == changes:
                 break
     await cluster.propose([b"after"])

@@ -11,7 +11,7 @@ import pytest
 
 from comitia import protocols
 from comitia.kernel import Log, Map, Node, Table
-from comitia.node.step_trace import Recorder, Recording, TraceError
+from comitia.node.step_trace import StepRecorder, TraceError, TraceReader
 from comitia.quorums import ReadWrite
 from comitia.quorums.expression import choose, members_of
 
@@ -28,7 +28,7 @@ DIARY = replace(protocols.load("raft"), name="diary", make=Diary, specification=
 
 
 def started(folder, pages=(), founders=(1,)):
-    node, recorder = Diary(1), Recorder(folder, DIARY, founders)
+    node, recorder = Diary(1), StepRecorder(folder, DIARY, founders)
     node.pages = Log(pages)
     recorder.start(node, new=not pages)
     return node, recorder
@@ -43,7 +43,7 @@ def write(node, recorder, page, released=True):
 
 
 def read(folder):
-    recording = Recording(folder)
+    recording = TraceReader(folder)
     return [step.node for step in recording.steps(recording.nodes(DIARY)[1])]
 
 
@@ -174,4 +174,4 @@ def test_a_release_without_a_turn_is_damage(tmp_path):
 def test_another_protocol_is_refused_by_its_name(tmp_path):
     started(tmp_path)
     with pytest.raises(TraceError, match="ran diary, and not raft"):
-        Recording(tmp_path).nodes(protocols.load("raft"))
+        TraceReader(tmp_path).nodes(protocols.load("raft"))

@@ -17,7 +17,7 @@ from comitia.kernel import Propose
 from comitia.node import timeout_extension
 from comitia.node.host import Host
 from comitia.node.transport import frames
-from comitia.node.transport.peer_connection import Outbound
+from comitia.node.transport.peer_connection import OutboundConnection
 from comitia.protocols import load
 from comitia.protocols.raft import PROTOCOL
 from comitia.system.addresses import Address
@@ -177,7 +177,7 @@ def test_a_peer_that_reads_for_long_is_not_dialled_anew(
 def test_a_node_that_was_held_up_itself_gives_up_no_link_for_that() -> None:
     async def main() -> None:
         clock, aborted = SimpleNamespace(now_s=0.0), []
-        outbound = Outbound(cast(Any, None), 2)
+        outbound = OutboundConnection(cast(Any, None), 2)
         outbound._loop = cast(Any, SimpleNamespace(time=lambda: clock.now_s))
         outbound.transport = cast(Any, SimpleNamespace(abort=lambda: aborted.append(clock.now_s)))
         outbound.heard_s = outbound._pinged_s = 0.0
@@ -193,7 +193,7 @@ def test_a_ping_that_waited_behind_something_large_does_not_tell_how_far_a_peer_
 
     async def main() -> None:
         links = SimpleNamespace(on_pong=lambda peer, rtt_s: told.append(rtt_s))
-        outbound = Outbound(cast(Any, links), 2)
+        outbound = OutboundConnection(cast(Any, links), 2)
         outbound.transport = cast(Any, links)
         now_us = int(asyncio.get_running_loop().time() * 1e6)
         sent_us = [now_us - 3000, now_us - 2000, now_us + 1_000_000]

@@ -15,18 +15,18 @@ from net_cluster import Cluster, eventually
 from comitia.cli.commands.operate.status import _table
 from comitia.frontends.registry import servable_protocols
 from comitia.kernel import replace
-from comitia.node.admin.admin_requests import Refused
+from comitia.node.admin.admin_requests import OperationRefused
 from comitia.node.admin.metrics import Metrics
-from comitia.node.admin.passwords import marks
-from comitia.node.admin.status import Status, status, unready
-from comitia.node.transport.address_book import Place
-from comitia.node.transport.peer_status import Report
+from comitia.node.admin.passwords import fingerprints
+from comitia.node.admin.status import NodeStatus, status, unready
+from comitia.node.transport.address_book import AddressEntry
+from comitia.node.transport.peer_status import PeerReport
 from comitia.ops.cluster_health import ClusterHealth, assess_health, slow_disks
 from comitia.ops.doctor import check_machine, describe_voters
 from comitia.protocols import load
 
 
-def seen(cluster: Cluster) -> dict[int, Status]:
+def seen(cluster: Cluster) -> dict[int, NodeStatus]:
     return {id: status(host, {}) for id, host in cluster.hosts.items()}
 
 
@@ -49,7 +49,7 @@ def test_a_node_that_was_never_added_is_no_member_and_told_how_to_become_one(
 
 
 def test_members_with_other_versions_are_named(tmp_path: Path) -> None:
-    async def life() -> tuple[dict[int, Status], str]:
+    async def life() -> tuple[dict[int, NodeStatus], str]:
         cluster = Cluster(tmp_path)
         await cluster.start_all()
         await cluster.leader()
@@ -71,7 +71,7 @@ def test_terms_are_shown_whole_in_a_terminal_of_80_columns(
 ) -> None:
     """PBFT has long ones once its members have changed."""
 
-    async def life() -> dict[int, Status]:
+    async def life() -> dict[int, NodeStatus]:
         cluster = Cluster(tmp_path)
         await cluster.start_all()
         await cluster.leader()
@@ -98,7 +98,7 @@ def test_an_address_is_that_of_one_node(tmp_path: Path) -> None:
         await eventually(lambda: {1, 2, 3, 4} - {leader.id} <= set(leader.links.connected))
         voters = frozenset({1, 2, 3})
         for id in voters:
-            with pytest.raises(Refused, match=f"n{id} is at localhost:"):
+            with pytest.raises(OperationRefused, match=f"n{id} is at localhost:"):
                 await leader.operations.reconfigure_with(
                     voters, frozenset({4}), {4: replace(cluster.addresses[id], host="localhost")}
                 )
@@ -118,14 +118,14 @@ def test_who_was_removed_by_a_clock_that_was_ahead_is_added_again(tmp_path: Path
         await cluster.start(4)
         voters, book = frozenset({1, 2, 3}), leader.links.book
         tomorrow_ms = time.time_ns() // 1_000_000 + 86_400_000
-        book.learn([Place(4, cluster.addresses[4], stamp=tomorrow_ms, gone=True)])
+        book.learn([AddressEntry(4, cluster.addresses[4], stamp=tomorrow_ms, gone=True)])
         for _ in range(2):
             await leader.operations.reconfigure_with(
                 voters, frozenset({4}), {4: cluster.addresses[4]}
             )
             assert leader.view.learners == (4,)
             await leader.operations.reconfigure(voters, frozenset())
-            book.note([Place(4, cluster.addresses[4], gone=True)], now_ms=0)
+            book.note([AddressEntry(4, cluster.addresses[4], gone=True)], now_ms=0)
             assert book.place(4) is None
         await cluster.stop_all()
 
@@ -145,7 +145,7 @@ def test_a_certificate_is_named_before_and_after_it_ends_also_when_its_node_is_n
         other = next(host for id, host in cluster.hosts.items() if id != leader.id)
         report = other.report
 
-        def told() -> Report:
+        def told() -> PeerReport:
             return replace(report(), certified_s=end_s)
 
         other.links.reporter = told
@@ -263,13 +263,13 @@ def test_nodes_that_want_different_passwords_of_clients_are_named(tmp_path: Path
         leader = await cluster.leader()
         other = next(host for host in cluster.hosts.values() if host is not leader)
         for host in cluster.hosts.values():
-            host.passwords = lambda: marks(["old", "new"])
+            host.passwords = lambda: fingerprints(["old", "new"])
         for passwords, told in (
             (["new"], ""),
             (["else"], f"n{other.id} and n{leader.id} want different passwords of clients"),
             ([], f"n{leader.id} asks clients for a password, and n{other.id} for none"),
         ):
-            wanted = marks(passwords)
+            wanted = fingerprints(passwords)
             other.passwords = lambda wanted=wanted: wanted
             for host in cluster.hosts.values():
                 host.links.tell()

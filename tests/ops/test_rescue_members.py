@@ -13,7 +13,7 @@ from slowness import copy_in_use
 
 from comitia.kernel import Ballot
 from comitia.machines.sessions import Batch, encode_batch
-from comitia.node.transport.address_book import Place
+from comitia.node.transport.address_book import AddressEntry
 from comitia.ops.rescue.merge_logs import count_overwritten, merge_logs
 from comitia.ops.rescue.surviving_data import RescueFailed, SurvivingData
 from comitia.ops.rescue.voter_sets import missing_voters
@@ -40,7 +40,9 @@ def left(protocol: str, directory: Path, voters: frozenset[int], learners: froze
         for id in learners:
             await cluster.start(id)
         for host in cluster.hosts.values():  # as they do in processes of their own
-            host.links.book.learn(Place(id, at, stamp=1) for id, at in cluster.addresses.items())
+            host.links.book.learn(
+                AddressEntry(id, at, stamp=1) for id, at in cluster.addresses.items()
+            )
         if learners:
             await leader.operations.reconfigure(voters, learners)
         await cluster.propose([batch(1), batch(2), batch(3)])

@@ -36,7 +36,7 @@ from comitia.kernel import (
     Request,
     Transfer,
 )
-from comitia.kernel.node_contract import DiskBeforeWire, ValuesLaw
+from comitia.kernel.node_contract import DurabilityCheck, ImmutabilityCheck
 from comitia.kernel.stable_state import StableCodec, Values
 
 Flying = tuple[NodeId, NodeId, Message]
@@ -164,7 +164,7 @@ class HandWorld:
         Not `durable`: the process dies before the disk has anything of it.
         """
         node, port = self.nodes[id], self.ports[id]
-        law = ValuesLaw(node)
+        law = ImmutabilityCheck(node)
         do(port)
         node.on_turn(port)
         law.check()
@@ -172,7 +172,7 @@ class HandWorld:
             self.crash(id)
             return
         codec = StableCodec(type(node))
-        disk, before = DiskBeforeWire(codec), self.disk.get(id)
+        disk, before = DurabilityCheck(codec), self.disk.get(id)
         if difference := codec.difference(before, codec.values(node)):
             self.disk[id] = codec.apply(before, difference)
         disk.on_durable(self.disk[id])

@@ -21,7 +21,7 @@ import click
 
 import comitia
 from comitia.cli import main
-from comitia.node.admin.http_server import Api
+from comitia.node.admin.http_server import AdminApi
 
 
 def of_command(command: click.Command, path: str) -> Iterator[str]:
@@ -88,7 +88,7 @@ def of_aliases(lines: Iterable[str]) -> Iterator[str]:
 
 
 def of_http() -> Iterator[str]:
-    app = Api.__new__(Api).app(["*"])
+    app = AdminApi.__new__(AdminApi).app(["*"])
     for route in app.routes:
         yield f"{' '.join(sorted(route.methods - {'HEAD'}))} {route.path}"
 

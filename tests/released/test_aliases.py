@@ -57,10 +57,11 @@ from comitia.serve.service import Service
 from comitia.serve import backend
 import comitia.net.process
 from comitia.net.wal import *
+from comitia.kernel import Look
 assert Service and backend.Backend and comitia.net.process.run and identity_in
 """)
     done = subprocess.run([sys.executable, program], check=True, capture_output=True, text=True)
-    for line in range(1, 5):
+    for line in range(1, 6):
         assert f"program.py:{line}: DeprecationWarning: comitia." in done.stderr
 
 
@@ -69,8 +70,7 @@ assert Service and backend.Backend and comitia.net.process.run and identity_in
     [
         ("kernel", "Look", "Appearance"),
         ("kernel.view", "Look", "Appearance"),
-        ("check", "Story", "Counterexample"),
-        ("check.story", "Story", "Counterexample"),
+        ("kernel.laggards", "Laggards", "LaggingMembers"),
     ],
 )
 def test_a_star_import_binds_old_and_new_names_without_a_warning(module, old, new) -> None:
@@ -150,6 +150,9 @@ def test_a_state_machine_without_a_base_class_may_have_only_the_old_name(user) -
     class Own:
         def __init__(self) -> None:
             self.knows = self.level = 7
+
+        def store_cluster_state(self, state: object) -> None:
+            pass
 
     with pytest.warns(DeprecationWarning, match="StateMachine.knows"):
         assert user(Own()).supported_level == 7

@@ -7,7 +7,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from comitia.node.flow_control import Intake
+from comitia.node.flow_control import FlowControl
 from comitia.service import client_budget, file_descriptors
 from comitia.service.client_budget import STALLED_S, UNAUTHENTICATED_BYTES, ClientBudget
 from comitia.service.connection import ClientConnection
@@ -117,7 +117,7 @@ def test_a_pool_that_holds_nothing_never_wakes_the_member(member):
 
 def ports(monkeypatch, count, most_files):
     monkeypatch.setattr(resource, "getrlimit", lambda _: (most_files, most_files))
-    shared, made = ClientBudget(), [Listener(Intake()) for _ in range(count)]
+    shared, made = ClientBudget(), [Listener(FlowControl()) for _ in range(count)]
     for port in made:
         port.budget = shared
         port.max_clients = port.possible(port.max_clients)
@@ -160,7 +160,7 @@ def test_a_system_that_grants_fewer_files_than_it_reports_gets_a_smaller_request
     monkeypatch.setattr(resource, "getrlimit", lambda _: tuple(limits))
     monkeypatch.setattr(resource, "setrlimit", setrlimit)
     shared = file_descriptors.DescriptorBudget()
-    for port in Listener(Intake()), Listener(Intake()):
+    for port in Listener(FlowControl()), Listener(FlowControl()):
         shared.request(port, 10_000)
     assert limits == [soft, resource.RLIM_INFINITY]
     assert shared.limit == soft - file_descriptors.RESERVED
@@ -171,7 +171,7 @@ def test_a_port_reads_ahead_of_unread_replies_only_within_half_of_the_budget():
         pipelines = True
 
     async def scene():
-        port, transport = Listener(Intake()), Mock(get_extra_info=lambda _: None)
+        port, transport = Listener(FlowControl()), Mock(get_extra_info=lambda _: None)
         transport.get_write_buffer_size.return_value = 0
         port.budget.unfinished.limit = 8 * MB
         (client := Pipelining(port)).connection_made(transport)
@@ -187,7 +187,7 @@ def test_a_port_reads_ahead_of_unread_replies_only_within_half_of_the_budget():
 
 def test_a_connection_counts_while_its_client_does_not_read_and_no_longer_when_it_is_gone():
     async def scene():
-        port = Listener(Intake())
+        port = Listener(FlowControl())
         connection = ClientConnection(port)
         transport = Mock(get_extra_info=lambda _: None, get_write_buffer_size=lambda: MB)
         connection.connection_made(transport)

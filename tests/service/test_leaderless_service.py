@@ -14,7 +14,7 @@ from comitia.machines.cluster_state import LEVEL
 from comitia.machines.redis.arguments import MAX_STRING, TOO_LONG
 from comitia.machines.redis.commands.scripts import NO_SCRIPT
 from comitia.machines.reply import OK, Failure, Reply
-from comitia.node.flow_control import Intake
+from comitia.node.flow_control import FlowControl
 from comitia.protocols.caspaxos import PROTOCOL
 from comitia.protocols.caspaxos.messages import Change, Register, State
 from comitia.service.backend import NO_MEMBER
@@ -26,15 +26,15 @@ from comitia.service.leaderless_backend import (
     LeaderlessBackend,
 )
 from comitia.service.outcome import FailedOutcomes, NotExecuted, Reason
-from comitia.system.periodic import Regularly
+from comitia.system.periodic import PeriodicTimer
 
 
 class Registry:
     """A host whose protocol is one dictionary; it answers when it is told to."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch, id: int = 1) -> None:
-        monkeypatch.setattr(Intake, "_tick_later", lambda self: None)
-        monkeypatch.setattr(Regularly, "start", lambda self: None)
+        monkeypatch.setattr(FlowControl, "_tick_later", lambda self: None)
+        monkeypatch.setattr(PeriodicTimer, "start", lambda self: None)
         self.node: Any = PROTOCOL.make(id, (1, 2, 3))
         self.now, self.applied, self.timed, self.known = 1_000_000, 0, True, LEVEL
         self.asked: deque[Change] = deque()

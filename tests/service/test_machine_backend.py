@@ -12,7 +12,7 @@ from comitia.machines.locks import LockMachine
 from comitia.machines.multiplexer import Multiplexer
 from comitia.machines.redis import Redis
 from comitia.machines.sessions import decode_batch
-from comitia.node.flow_control import Intake
+from comitia.node.flow_control import FlowControl
 from comitia.service.auth import Authenticator
 from comitia.service.key_expiry import KeyExpiry
 from comitia.service.machine_backend import OUTDATED, MachineBackend
@@ -21,7 +21,7 @@ OPEN = [b"OPEN", b"a", b"1000", b"-"]
 
 
 def test_writes_wait_for_the_last_member_to_be_upgraded(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Intake, "_tick_later", lambda self: None)
+    monkeypatch.setattr(FlowControl, "_tick_later", lambda self: None)
     monkeypatch.setattr(KeyExpiry, "_look_later", lambda self: None)
 
     async def play() -> None:

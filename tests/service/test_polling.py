@@ -6,26 +6,26 @@ from types import SimpleNamespace
 
 import pytest
 
-from comitia.node.flow_control import Intake
+from comitia.node.flow_control import FlowControl
 from comitia.service.batching import polling
 from comitia.service.batching.polling import PASSES, SILENCE, ClientPolling
 
 
 @pytest.fixture
-def clients(monkeypatch: pytest.MonkeyPatch) -> Intake:
-    monkeypatch.setattr(Intake, "_tick_later", lambda self: None)
-    return Intake()
+def clients(monkeypatch: pytest.MonkeyPatch) -> FlowControl:
+    monkeypatch.setattr(FlowControl, "_tick_later", lambda self: None)
+    return FlowControl()
 
 
 @pytest.fixture
-def rule(clients: Intake, monkeypatch: pytest.MonkeyPatch) -> ClientPolling:
+def rule(clients: FlowControl, monkeypatch: pytest.MonkeyPatch) -> ClientPolling:
     monkeypatch.setattr(polling, "GATHER_S", 3600)
     return ClientPolling(clients)
 
 
 @pytest.mark.parametrize("more", [0, 1], ids=["asks nothing", "asks for ever"])
 def test_turns_end_although_clients_are_awaited_that(
-    clients: Intake, rule: ClientPolling, more: int
+    clients: FlowControl, rule: ClientPolling, more: int
 ) -> None:
     clients.came(1000, 0)
     clients.waiting = 0
@@ -40,7 +40,7 @@ def test_turns_end_although_clients_are_awaited_that(
 
 
 def test_slow_passes_do_not_hold_back_a_turn_and_its_heartbeats(
-    clients: Intake, rule: ClientPolling, monkeypatch
+    clients: FlowControl, rule: ClientPolling, monkeypatch
 ) -> None:
     clients.came(1000, 0)
     clients.waiting = 0
@@ -52,7 +52,7 @@ def test_slow_passes_do_not_hold_back_a_turn_and_its_heartbeats(
 
 
 def test_a_turn_goes_on_once_all_who_were_answered_have_asked_again(
-    clients: Intake, rule: ClientPolling
+    clients: FlowControl, rule: ClientPolling
 ) -> None:
     clients.came(3, 0)
     clients.waiting = 0
@@ -68,7 +68,7 @@ def test_a_turn_goes_on_once_all_who_were_answered_have_asked_again(
     [(20, 20, True, polling.NAPS), (20, 9, True, 0), (20, 20, False, 0), (3, 3, True, 0)],
 )
 def test_a_member_pauses_only_for_many_writers_that_came_back_the_last_time(
-    clients: Intake,
+    clients: FlowControl,
     rule: ClientPolling,
     monkeypatch: pytest.MonkeyPatch,
     answered,

@@ -7,7 +7,13 @@ from unittest.mock import Mock
 
 import pytest
 
-from comitia.node.flow_control import LEAST_UNDER_WAY, MAX_COMMANDS, MAX_UNDER_WAY, WORK_S, Intake
+from comitia.node.flow_control import (
+    MAX_COMMANDS,
+    MAX_IN_FLIGHT_BYTES,
+    MIN_IN_FLIGHT_BYTES,
+    WORK_S,
+    FlowControl,
+)
 from comitia.service import input_scheduler
 from comitia.service.client_budget import ClientBudget
 from comitia.service.connection import ClientConnection
@@ -20,7 +26,7 @@ class Member:
     """Two ports, whose clients' bytes are commands until the test answers them."""
 
     def __init__(self):
-        self.intake, budget = Intake(), ClientBudget()
+        self.intake, budget = FlowControl(), ClientBudget()
         self.intake.limit = LIMIT
         self.ports = Listener(self.intake), Listener(self.intake)
         for port in self.ports:
@@ -124,19 +130,19 @@ def test_input_that_needs_no_log_lets_the_loop_run_between_clients(monkeypatch):
 
 
 def test_the_limit_follows_the_cost_of_commands_in_both_directions():
-    intake = Intake()
+    intake = FlowControl()
     intake.worked(100_000, WORK_S)
     assert intake.limit == pytest.approx(100_000, abs=1)
     intake.worked(10, 5.0)
-    assert intake.limit == LEAST_UNDER_WAY
+    assert intake.limit == MIN_IN_FLIGHT_BYTES
     for _ in range(8):
         intake.worked(intake.limit, intake.limit * 1e-10)
-    assert intake.limit == MAX_UNDER_WAY
+    assert intake.limit == MAX_IN_FLIGHT_BYTES
 
 
 def test_very_many_small_commands_fill_a_member_that_does_not_know_their_cost_yet():
     async def scene():
-        intake = Intake()
+        intake = FlowControl()
         intake.came(MAX_COMMANDS + 1, 1000)
         assert intake.full
         intake.answered(1, 0)

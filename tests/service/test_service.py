@@ -11,7 +11,7 @@ from comitia.machines.redis import Redis
 from comitia.machines.redis.command_spec import TOO_NEW
 from comitia.machines.reply import OK
 from comitia.machines.sessions import decode_batch
-from comitia.node.flow_control import MAX_UNDER_WAY, Intake
+from comitia.node.flow_control import MAX_IN_FLIGHT_BYTES, FlowControl
 from comitia.service import key_expiry
 from comitia.service import replicated as service_module
 from comitia.service.backend import NO_MEMBER
@@ -25,7 +25,7 @@ from comitia.service.replicated import NO_ANSWER, NO_LEADER, UNKNOWN
 @pytest.fixture(autouse=True)
 def no_timer(monkeypatch: pytest.MonkeyPatch) -> None:
     """The tests call `tick` themselves, and what a batch waits for is not the machine's speed."""
-    monkeypatch.setattr(Intake, "_tick_later", lambda self: None)
+    monkeypatch.setattr(FlowControl, "_tick_later", lambda self: None)
     monkeypatch.setattr(key_expiry.KeyExpiry, "_look_later", lambda self: None)
     monkeypatch.setattr(coalescing, "SOON_S", 0.0)
 
@@ -624,7 +624,9 @@ def test_memory_in_flight_is_counted_and_room_is_announced() -> None:
     client, room = Client(cluster.hosts[1]), []
     client.service.intake.on_room(lambda: room.append(True))
     for _ in range(3):
-        client.service.write([[b"SET", b"k", b"v"]], MAX_UNDER_WAY // 2, client.replies.extend)
+        client.service.write(
+            [[b"SET", b"k", b"v"]], MAX_IN_FLIGHT_BYTES // 2, client.replies.extend
+        )
     assert client.service.intake.full
     cluster.run()
     assert not client.service.intake.full

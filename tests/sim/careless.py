@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from comitia.kernel import NodeId, replace
-from comitia.kernel.admission import Admission, Introduction, Refusal
+from comitia.kernel.admission import Admission, Introduction, PeerRefusal
 from comitia.sim.events import CHAOS
 from comitia.sim.faults.lost_disks import Losses
 from comitia.sim.mutants import Mutant
@@ -13,14 +13,14 @@ refuses, meets = Admission.refusal, Admission.met
 
 def refuses_copies_only(
     self: Admission, peer: NodeId, intro: Introduction, dialled: bool = False
-) -> Refusal | None:
+) -> PeerRefusal | None:
     refusal = refuses(self, peer, intro, dialled)
     return refusal if refusal is not None and refusal.outdated else None
 
 
 def refuses_other_disks_only(
     self: Admission, peer: NodeId, intro: Introduction, dialled: bool = False
-) -> Refusal | None:
+) -> PeerRefusal | None:
     refusal = refuses(self, peer, intro, dialled)
     return None if refusal is not None and refusal.outdated else refusal
 

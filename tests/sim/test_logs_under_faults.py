@@ -6,7 +6,7 @@ import pytest
 from replicated_logs import LOGS, every_log
 
 from comitia import protocols
-from comitia.kernel.lagging_members import Laggards
+from comitia.kernel.lagging_members import LaggingMembers
 from comitia.sim.host import Host
 from comitia.sim.run import Settings, simulate
 from comitia.sim.simulation import Simulation
@@ -43,7 +43,7 @@ def test_a_log_that_is_cut_whoever_needs_it_is_noticed(
     protocol: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A member that comes back while clients write is then sent one snapshot after the other."""
-    monkeypatch.setattr(Laggards, "heard", lambda *said: None)
+    monkeypatch.setattr(LaggingMembers, "heard", lambda *said: None)
     seed = {"raft": 5, "zab": 21, "viewstamped": 5, "multipaxos": 1}[protocol]
     failure = simulate(protocols.load(protocol), seed).failure
     assert failure is not None

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from comitia.kernel import Broken, Codec, Invariant, Message, Node, NodeId, Protocol, View
-from comitia.kernel.cluster_time import LOOK_MS, Clock
+from comitia.kernel.cluster_time import REPORT_INTERVAL_MS, ClusterClock
 
 BIRTH_MS = 1_700_000_000_000
 """What a right clock shows when the simulation begins."""
@@ -34,7 +34,7 @@ class Timekeeper(Node):
     def __init__(self, id: NodeId, voters: tuple[NodeId, ...]) -> None:
         super().__init__(id)
         self.voters = voters
-        self.clock = Clock(id)
+        self.clock = ClusterClock(id)
         self.kept = (0, 0)  # cluster time, and what the elapsed clock showed then
         self.stamp: tuple[int, int] | None = None
 
@@ -50,7 +50,7 @@ class Timekeeper(Node):
         return self.clock.now(self.elapsed_ms(out))
 
     def on_start(self, out: Any) -> None:
-        self.clock = Clock(self.id, kept=self.kept)
+        self.clock = ClusterClock(self.id, kept=self.kept)
         self.on_timer("look", out)
 
     def on_timer(self, timer: str, out: Any) -> None:
@@ -58,7 +58,7 @@ class Timekeeper(Node):
         self.clock = self.clock.looked(elapsed, wall, self.voters)
         self.consider(out)
         self.tell(out)
-        out.set_timer("look", (LOOK_MS, LOOK_MS))
+        out.set_timer("look", (REPORT_INTERVAL_MS, REPORT_INTERVAL_MS))
 
     def on_message(self, src: NodeId, message: Message, out: Any) -> None:
         assert isinstance(message, Shows)

@@ -13,10 +13,10 @@ from comitia.kernel.stable_state import StableCodec
 from comitia.node.application import Application
 from comitia.node.host import Host
 from comitia.node.storage.durable_state import Storage
-from comitia.node.storage.identity import Gate
+from comitia.node.storage.identity import AdmissionGate
 from comitia.node.storage.wal_segment import Identity
-from comitia.node.transport.address_book import Book, Place
-from comitia.node.transport.links import Links
+from comitia.node.transport.address_book import AddressBook, AddressEntry
+from comitia.node.transport.links import PeerLinks
 from comitia.protocols.raft import PROTOCOL
 from comitia.system.addresses import Address
 from comitia.system.ports import free_ports
@@ -95,9 +95,9 @@ class Cluster:
         node = self.protocol.make(id, self.voters, **self.options)
         identity = Identity(self.name, id, self.protocol.name, self.protocol.codec.version)
         storage = Storage(directory, identity, StableCodec(type(node)), self.segment_bytes)
-        places = [Place(other, address) for other, address in self.addresses.items()]
-        gate = Gate(directory, identity, self.voters) if self.gated else None
-        links = Links(identity, Book(directory / "book", places), gate)
+        places = [AddressEntry(other, address) for other, address in self.addresses.items()]
+        gate = AdmissionGate(directory, identity, self.voters) if self.gated else None
+        links = PeerLinks(identity, AddressBook(directory / "book", places), gate)
         return self.host_type(node, self.protocol, storage, links, Ledger(), directory)
 
     async def start_all(self) -> None:

@@ -7,14 +7,14 @@ import os
 
 import pytest
 
-from comitia.system.fork import computed
+from comitia.system.fork import compute_in_fork
 
 
 def test_a_copy_sees_the_state_of_its_moment() -> None:
     state = [b"now"]
 
     async def life() -> bytes:
-        answer = asyncio.create_task(computed(lambda: state[0] * 100_000))
+        answer = asyncio.create_task(compute_in_fork(lambda: state[0] * 100_000))
         await asyncio.sleep(0)
         state[0] = b"later"
         return await answer
@@ -38,7 +38,7 @@ def test_no_pipe_is_left_where_no_process_can_be_made(monkeypatch: pytest.Monkey
         monkeypatch.setattr(os, "fork", fork)
         try:
             with pytest.raises(BlockingIOError):
-                await computed(lambda: b"")
+                await compute_in_fork(lambda: b"")
         finally:
             monkeypatch.undo()
 
@@ -64,6 +64,6 @@ def test_a_copy_is_quick_however_many_files_a_process_may_open(
         return b"open"
 
     try:
-        assert asyncio.run(computed(left)) == b"closed"
+        assert asyncio.run(compute_in_fork(left)) == b"closed"
     finally:
         os.close(ours)

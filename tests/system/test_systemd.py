@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from net_cluster import Cluster, eventually
 
-from comitia.system.systemd import Telling
+from comitia.system.systemd import StatusNotifier
 
 
 def test_a_node_that_waits_for_others_has_started_and_names_them(
@@ -25,7 +25,7 @@ def test_a_node_that_waits_for_others_has_started_and_names_them(
         cluster.gated = True
         starting = [asyncio.create_task(cluster.start(1))]
         await eventually(lambda: 1 in cluster.hosts)
-        telling = Telling(cluster.hosts[1])
+        telling = StatusNotifier(cluster.hosts[1])
         telling.look()
         assert b"READY=1" not in systemd.recv(4096)
         await eventually(lambda: cluster.hosts[1].listens)

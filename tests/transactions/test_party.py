@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from comitia.node.storage.wal_segment import Corrupt
-from comitia.node.tls.certificate_authority import Authority
-from comitia.node.transport.address_book import BookError
+from comitia.node.storage.wal_segment import CorruptLog
+from comitia.node.tls.certificate_authority import CertificateAuthority
+from comitia.node.transport.address_book import AddressBookError
 from comitia.system.ports import free_ports
 from comitia.transactions import PART_BYTES, NotBegun, NotCommitted, Participant
 
@@ -133,7 +133,7 @@ def test_a_party_that_cannot_be_made_or_started_leaves_neither_port_nor_lock(
     async def main() -> None:
         book = tmp_path / "book"
         book.write_bytes(b"no book at all")
-        with pytest.raises(BookError):
+        with pytest.raises(AddressBookError):
             Participant(1, members, tmp_path, Slow())
         book.unlink()
         with pytest.raises(TypeError):
@@ -141,7 +141,7 @@ def test_a_party_that_cannot_be_made_or_started_leaves_neither_port_nor_lock(
         log = tmp_path / "wal" / f"{1:016x}.wal"
         log.parent.mkdir()
         log.write_bytes(bytes(4096))
-        with pytest.raises(Corrupt):
+        with pytest.raises(CorruptLog):
             await Participant(1, members, tmp_path, Slow()).start()
         log.unlink()
         party = Participant(1, members, tmp_path, Slow())
@@ -197,7 +197,7 @@ def test_participants_with_certificates_commit_together_and_ignore_one_without(
     tmp_path: Path,
 ) -> None:
     members = {id: f"127.0.0.1:{port}" for id, port in enumerate(free_ports(3), 1)}
-    Authority(tmp_path / "tls").certify(dict.fromkeys(members, ()), days=2)
+    CertificateAuthority(tmp_path / "tls").certify(dict.fromkeys(members, ()), days=2)
 
     async def main() -> None:
         owner = Slow()

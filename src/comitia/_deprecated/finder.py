@@ -52,11 +52,16 @@ def _calling_frame() -> tuple[int, FrameType]:
 
 
 def _in_star_import() -> bool:
-    """Return whether the program is executing `from ... import *`."""
+    """Return whether `from ... import *` asks for a name, and not the program itself.
+
+    This is also true while Python checks that a package has the names of any `from` import; it then
+    fetches each named one in a separate step.
+    """
     from opcode import opname
 
     _, frame = _calling_frame()
-    return opname[frame.f_code.co_code[frame.f_lasti]] in ("IMPORT_STAR", "CALL_INTRINSIC_1")
+    instruction = opname[frame.f_code.co_code[frame.f_lasti]]
+    return instruction in ("IMPORT_NAME", "IMPORT_STAR", "CALL_INTRINSIC_1")
 
 
 class AliasFinder:

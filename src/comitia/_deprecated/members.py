@@ -58,7 +58,7 @@ def old_members(*names: str) -> Callable[[C], C]:
     def decorate(base: Any) -> Any:
         own_hook = vars(base).get("__init_subclass__")
 
-        def init_subclass(cls: Any, **options: Any) -> None:
+        def init_subclass(cls: Any, /, **options: Any) -> None:
             if own_hook is None:
                 super(base, cls).__init_subclass__(**options)
             else:

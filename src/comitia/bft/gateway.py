@@ -40,7 +40,7 @@ from comitia.machines.reply import Reply, unpack_replies
 from comitia.machines.sessions import Batch, encode_batch
 from comitia.machines.state_machine import Command
 from comitia.node.config import TIMEOUT_MS
-from comitia.node.flow_control import Intake
+from comitia.node.flow_control import FlowControl
 from comitia.service.batching.linger import PAUSE_S, GatewayLinger
 from comitia.service.batching.pending import PendingBatch
 from comitia.service.batching.polling import ClientPolling
@@ -94,7 +94,7 @@ class Gateway:
         """A command is given up after `timeout_ms` and the time that its size needs."""
         self.client, self._replicas = client, replicas
         self._roster = ReplicaSet(members)
-        self.intake = Intake(timeout_ms)
+        self.intake = FlowControl(timeout_ms)
         self.intake.give_up = self._give_up
         self._waiting: deque[PendingBatch] = deque()
         self._under_way: PendingBatch | None = None

@@ -20,9 +20,9 @@ from comitia.node.storage.wal_segment import Identity
 from comitia.node.tls.certificates import Certificates
 from comitia.node.tls.keyring import Keyring, KeysError, name_of
 from comitia.node.transport import frames
-from comitia.node.transport.address_book import Book, Place
-from comitia.node.transport.links import Links, runs_already
-from comitia.node.transport.peer_status import Report
+from comitia.node.transport.address_book import AddressBook, AddressEntry
+from comitia.node.transport.links import PeerLinks, runs_already
+from comitia.node.transport.peer_status import PeerReport
 from comitia.protocols.pbft import PROTOCOL, Ed25519
 from comitia.protocols.pbft.keys import signed
 from comitia.protocols.pbft.messages import ClientRequest
@@ -63,7 +63,7 @@ class GatewaySettings:
         self.cluster, self.timeout_ms = cluster, timeout_ms
 
 
-class MemoryAddressBook(Book):
+class MemoryAddressBook(AddressBook):
     """The addresses of the replicas, kept in memory: a gateway has no disk."""
 
     def _save(self) -> None:
@@ -79,9 +79,11 @@ class ReplicaLinks:
         self._cluster, self._members = settings.cluster, tuple(settings.members)
         self._keys = Ed25519.of(ring.seed, ring.public)
         identity = Identity(settings.cluster, ring.id, PROTOCOL.name, codec.version)
-        places = [Place(id, at) for id, at in settings.members.items()]
+        places = [AddressEntry(id, at) for id, at in settings.members.items()]
         self._ring = ring
-        self.links = Links(identity, MemoryAddressBook(Path("/dev/null/book"), places), None, ring)
+        self.links = PeerLinks(
+            identity, MemoryAddressBook(Path("/dev/null/book"), places), None, ring
+        )
         self.gateway = Gateway(ring.id, self._members, self, settings.timeout_ms)
 
     def start(self) -> None:
@@ -125,13 +127,13 @@ class ReplicaLinks:
     def follow(self, members: Collection[NodeId], newcomers: Collection[ReplicaInfo]) -> None:
         """Replace the known members."""
         self._ring.learn({each.id: each.certificate for each in newcomers})
-        came = [Place(each.id, Address.parse(each.at)) for each in newcomers]
+        came = [AddressEntry(each.id, Address.parse(each.at)) for each in newcomers]
         left = [place for place in self.links.book.places if place.id not in members]
         self._members = tuple(members)
         log.info("members", of=", ".join(map(name_of, members)))
         self.links.book.note([*came, *(replace(place, gone=True) for place in left)], wall_ms())
 
-    def _on_report(self, src: NodeId, report: Report) -> None:
+    def _on_report(self, src: NodeId, report: PeerReport) -> None:
         self.gateway.on_clock(src, report.now_ms)
 
     @property

@@ -257,7 +257,7 @@ def serve(descriptor: int) -> None:
 
 def _run(task: bytes, patience_s: float, pipe: Connection) -> bytes:
     """Send the items of `task`, and return the message that ends it."""
-    from comitia.kernel.error_origin import RAISED, culprit
+    from comitia.kernel.error_origin import USER_ERRORS, locate_error
 
     signal.setitimer(signal.ITIMER_REAL, STARTING_S + UNATTENDED_S)
     try:
@@ -268,13 +268,15 @@ def _run(task: bytes, patience_s: float, pipe: Connection) -> bytes:
                 _check_modules()
             pipe.send_bytes(_ITEM if item is None else _ITEM + pickle.dumps(item))
     except KeyboardInterrupt as error:
-        return _LOST + culprit(error)[1].replace("raised KeyboardInterrupt", "still ran").encode()
+        return (
+            _LOST + locate_error(error)[1].replace("raised KeyboardInterrupt", "still ran").encode()
+        )
     except MemoryError:
         return _LOST + b"found that memory was short"
-    except RAISED as error:
+    except USER_ERRORS as error:
         if type(error).__module__.startswith("comitia."):
             return _RAISED + pickle.dumps(error)
-        said = f"a task failed on {socket.gethostname()}: {culprit(error)[1]}"
+        said = f"a task failed on {socket.gethostname()}: {locate_error(error)[1]}"
         missing = ModuleNotFoundError | FileNotFoundError
         remote = _setup is not None and not _setup.path
         if remote and (isinstance(error, missing) or isinstance(error.__cause__, missing)):

@@ -116,7 +116,7 @@ def _stages(file: str, options: VerifyOptions, began: float) -> Iterator[FileVer
     from comitia.history import HistoryError, html_report
     from comitia.history.formats.decoding import text_of
     from comitia.history.formats.readers import recorded
-    from comitia.kernel.error_origin import RAISED
+    from comitia.kernel.error_origin import USER_ERRORS
 
     end = began + _VERDICT_SHARE * options.timeout_s
 
@@ -131,7 +131,7 @@ def _stages(file: str, options: VerifyOptions, began: float) -> Iterator[FileVer
     except (HistoryError, OSError) as error:
         yield FileVerdict(file, error=str(error))
         return
-    except RAISED as error:
+    except USER_ERRORS as error:
         why = f"{options.model} cannot judge this history: {type(error).__name__}: {error}"
         yield FileVerdict(file, error=why)
         return
@@ -154,7 +154,7 @@ def _stages(file: str, options: VerifyOptions, began: float) -> Iterator[FileVer
         yield found
         if options.html:
             yield replace(found, page=html_report.page(verdict, Path(file).name))
-    except RAISED as error:
+    except USER_ERRORS as error:
         why = f"{options.model} cannot explain it: {type(error).__name__}: {error}"
         yield replace(found, notes=(*found.notes, why))
 
@@ -235,13 +235,13 @@ def make_model(options: VerifyOptions) -> Model:
 def load_model_class(name: str) -> type[Model]:
     """Return the class named by MODULE:CLASS, which may be in the current folder."""
     from comitia.history import Model
-    from comitia.kernel.error_origin import RAISED
+    from comitia.kernel.error_origin import USER_ERRORS
 
     module, _, attribute = name.partition(":")
     module = importable(module)
     try:
         found = getattr(importlib.import_module(module), attribute)
-    except RAISED as error:
+    except USER_ERRORS as error:
         raise UserModuleError(f"no model {name}: {error}") from error
     if not (isinstance(found, type) and issubclass(found, Model)):
         raise UserModuleError(f"{name} is no subclass of comitia.history.Model")

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Protocol
 
-from comitia.kernel.error_origin import RAISED, culprit
+from comitia.kernel.error_origin import USER_ERRORS, locate_error
 
 State = int
 """A packed state.  It has a meaning only for the space that made it."""
@@ -37,8 +37,8 @@ def ask(name: str, question: Callable[[Any], Any], value: Any) -> bool:
     """Return a model's answer to a question; raise WrongModel when the model fails to give one."""
     try:
         return bool(question(value))
-    except RAISED as error:
-        raise WrongModel(f"`{name}` raises {culprit(error)[1]}") from error
+    except USER_ERRORS as error:
+        raise WrongModel(f"`{name}` raises {locate_error(error)[1]}") from error
 
 
 class Space(Protocol):

@@ -24,8 +24,8 @@ from comitia.check.model_validation import check_forms
 from comitia.check.search.deadlocks import asks_of_runs, is_expected
 from comitia.check.state_encoding import BITS, MASK, Learning, Numbers, Unlearnt
 from comitia.check.state_space import State, Violation, WrongModel, ask
-from comitia.kernel.error_origin import RAISED, culprit
-from comitia.kernel.node_contract import changeable
+from comitia.kernel.error_origin import USER_ERRORS, locate_error
+from comitia.kernel.node_contract import describe_mutable
 
 Predicate = Callable[[Any], bool]
 
@@ -118,7 +118,7 @@ class SystemSpace:
                 found = known.get(part)
                 key |= (number(part) if found is None else found) << shift
         except TypeError as error:
-            if said := changeable(state):
+            if said := describe_mutable(state):
                 raise WrongModel(f"a state must be a value: {state!r} is {said}") from error
             raise
         return key
@@ -152,8 +152,8 @@ class SystemSpace:
         """Return the result of the system's `next`; raise Violation when it fails."""
         try:
             steps = list(self.system.next(state))
-        except RAISED as error:
-            raise Violation("next works", f"{culprit(error)[1]}, in {state!r}") from error
+        except USER_ERRORS as error:
+            raise Violation("next works", f"{locate_error(error)[1]}, in {state!r}") from error
         try:
             for _, _ in steps:
                 pass
@@ -171,8 +171,8 @@ class SystemSpace:
             for name, invariant in self.system.invariants.items():
                 try:
                     holds = invariant(value)
-                except RAISED as error:
-                    raise Violation(name, f"{culprit(error)[1]}, in {value!r}") from error
+                except USER_ERRORS as error:
+                    raise Violation(name, f"{locate_error(error)[1]}, in {value!r}") from error
                 if not holds:
                     raise Violation(name, f"it is false in {value!r}")
 
@@ -247,7 +247,7 @@ def refute(system: System, canonical: Callable[[Any], Any], states: int = 300) -
             known, image = seen(state), seen(twin)
             again = canonical(twin)
             after = [after for _, after in system.next(state) if system.within(after)]
-        except RAISED:
+        except USER_ERRORS:
             return []
         if again != twin or known != image:
             raise WrongModel(

@@ -59,7 +59,7 @@ class SubcommandGroup(click.Group):
     def get_command(self, ctx: click.Context, name: str) -> click.Command | None:
         if name not in _PACKAGES:
             return None
-        with collector.resting():
+        with collector.paused():
             command = importlib.import_module(
                 f"{__name__}.commands.{_PACKAGES[name]}.{name}"
             ).command

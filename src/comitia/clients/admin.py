@@ -12,9 +12,9 @@ from typing import Any
 import msgspec
 
 from comitia.clients.streams import Stream, open_stream
-from comitia.node.admin.status import Status
-from comitia.node.tls.certificates import by_the_clock
-from comitia.node.transport.dialer import reached
+from comitia.node.admin.status import NodeStatus
+from comitia.node.tls.certificates import clock_advice
+from comitia.node.transport.dialer import connect_blocking
 from comitia.system.addresses import Address
 
 TIMEOUT_S = 20.0
@@ -59,7 +59,7 @@ class Credentials:
 
     def connect(self, at: Address, timeout_s: float) -> socket.socket:
         """Like `open`, but return a blocking socket.  Raises OSError."""
-        connection = reached(at.host, at.port, timeout_s)
+        connection = connect_blocking(at.host, at.port, timeout_s)
         try:
             if self.tls is not None:
                 connection = self.tls.wrap_socket(connection, server_hostname=at.host)
@@ -86,7 +86,7 @@ class _HttpConnection(http.client.HTTPConnection):
     """An HTTP connection whose timeout also covers the DNS lookup."""
 
     def connect(self) -> None:
-        self.sock = reached(self.host, self.port, self.timeout)
+        self.sock = connect_blocking(self.host, self.port, self.timeout)
 
 
 class _HttpsConnection(_HttpConnection):
@@ -135,7 +135,7 @@ def _speaks_tls(at: str) -> bool:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE  # no data is sent
     try:
-        with reached(address.host, address.port, STATUS_TIMEOUT_S) as plain:
+        with connect_blocking(address.host, address.port, STATUS_TIMEOUT_S) as plain:
             context.wrap_socket(plain).close()
     except OSError:
         return False
@@ -144,7 +144,7 @@ def _speaks_tls(at: str) -> bool:
 
 def _explain_tls_error(error: ssl.SSLError) -> str:
     if isinstance(error, ssl.SSLCertVerificationError):
-        if doubt := by_the_clock(error):
+        if doubt := clock_advice(error):
             return (
                 f"its certificate is not accepted ({error.verify_message}): {doubt}replace tls.crt "
                 "and tls.key on its machine (comitia tls init makes new ones); no restart is needed"
@@ -158,12 +158,12 @@ def _explain_tls_error(error: ssl.SSLError) -> str:
     return f"no encrypted connection: {error.reason or error}"
 
 
-def status_of(at: str, timeout_s: float = STATUS_TIMEOUT_S) -> Status:
+def status_of(at: str, timeout_s: float = STATUS_TIMEOUT_S) -> NodeStatus:
     """Return the status of the node at `at`.  Raises OSError."""
     code, answer = call("GET", at, "/status", timeout_s=timeout_s)
     if code != 200:
         raise ConnectionError(f"{at}: {answer.get('error', code)}")
     try:
-        return msgspec.convert(answer, Status)
+        return msgspec.convert(answer, NodeStatus)
     except msgspec.ValidationError as error:
         raise ConnectionError(f"{at} is not a node of this version: {error}") from error

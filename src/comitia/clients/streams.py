@@ -6,7 +6,7 @@ import asyncio
 import ssl
 from collections.abc import Callable, Sequence
 
-from comitia.node.transport.dialer import Dialler
+from comitia.node.transport.dialer import Dialer
 from comitia.system.addresses import Address
 
 Stream = tuple[asyncio.StreamReader, asyncio.StreamWriter]
@@ -18,5 +18,5 @@ async def open_stream(at: Address, tls: ssl.SSLContext | None) -> Stream:
     """Connect to `at`, with TLS if `tls` is given.  Raises OSError."""
     reader = asyncio.StreamReader()
     protocol = asyncio.StreamReaderProtocol(reader)
-    transport, _ = await Dialler().open(lambda: protocol, at.host, at.port, tls)
+    transport, _ = await Dialer().open(lambda: protocol, at.host, at.port, tls)
     return reader, asyncio.StreamWriter(transport, protocol, reader, asyncio.get_running_loop())

@@ -17,7 +17,7 @@ from ssl import SSLContext
 from typing import Any, TypeVar
 
 from comitia.coordination.lease import ended
-from comitia.node.transport.dialer import Dialler
+from comitia.node.transport.dialer import Dialer
 
 R = TypeVar("R")
 
@@ -30,7 +30,7 @@ class Loop(asyncio.SelectorEventLoop):
 
     def __init__(self) -> None:
         super().__init__()
-        self._dialler = Dialler()
+        self._dialler = Dialer()
 
     async def create_connection(  # type: ignore[override]
         self,

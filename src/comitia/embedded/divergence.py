@@ -28,7 +28,7 @@ from comitia.machines.state_machine import Command
 from comitia.node.application import HostAPI
 from comitia.service.backend import ignore_replies
 from comitia.service.replicated import ReplicatedService
-from comitia.system.logging import Journal
+from comitia.system.logging import Logger
 
 if TYPE_CHECKING:
     from comitia.embedded.machine import ObjectMachine
@@ -46,7 +46,7 @@ KEPT_BYTES = 64 << 20
 SINCE, SINCE_BYTES = 10_000, 16 << 20
 """With more commands since then, the comparison is abandoned."""
 
-log = Journal("comitia.embedded")
+log = Logger("comitia.embedded")
 
 _encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder(tuple[int, int, bytes]).decode

@@ -9,7 +9,7 @@ import sys
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 
-from comitia.node.storage.io_thread import Beside
+from comitia.node.storage.io_thread import IOThread
 from comitia.system.fork import forked, write
 
 POSSIBLE = sys.platform == "linux"
@@ -63,7 +63,7 @@ def _pieces(child: int, here: int) -> Iterator[bytes]:
             raise OSError(b"".join(told).decode())
     finally:
         os.close(here)  # this ends a copy that still writes
-        Beside("copy").begin(lambda: _buried(child))
+        IOThread("copy").begin(lambda: _buried(child))
 
 
 def _read(here: int, size: int) -> bytes:

@@ -45,9 +45,9 @@ from comitia.machines.reply import Reply
 from comitia.machines.state_machine import Command as Words
 from comitia.machines.state_machine import OnReplies
 from comitia.system import gc as collector
-from comitia.system.logging import Journal
+from comitia.system.logging import Logger
 
-log = Journal("comitia.embedded")
+log = Logger("comitia.embedded")
 
 NOTHING: Words = (b"NOTHING",)
 """Takes the place of a withdrawn command."""
@@ -437,7 +437,7 @@ class ObjectMachine:
             if max(head.level, head.shape) > self.supported_level:
                 raise DecodeError(self._newer(max(head.level, head.shape)))
             self.coordination.restore(islice(rest, head.beside))
-            with collector.resting():  # the collector would examine all objects again and again
+            with collector.paused():  # the collector would examine all objects again and again
                 made = self.values.unpack(b"".join(rest))
         except (msgspec.MsgspecError, *UNREADABLE) as error:
             raise DecodeError(f"no {self.kind.__qualname__}: {error}") from error

@@ -50,7 +50,7 @@ from comitia.service.lease_expiry import LeaseExpiry
 from comitia.service.lease_recovery import LeaseRecovery
 from comitia.service.member import ClusterMember
 from comitia.service.replicated import ReplicatedService
-from comitia.system.logging import Journal
+from comitia.system.logging import Logger
 
 SEGMENT_BYTES = 1 << 20
 """The size of each of the log's files, of which there are at least two: most objects are small."""
@@ -74,7 +74,7 @@ STEP_S = 2.0
 WORD_S = 3.0
 """A program that has to wait this long at its end logs the reason."""
 
-log = Journal("comitia.embedded")
+log = Logger("comitia.embedded")
 
 
 class ObjectService(ReplicatedService):
@@ -123,7 +123,7 @@ class Member:
         With `operated`, operators' commands such as `comitia status` can reach the member.  Raises
         Locked, PortTaken, SnapshotError, Corrupt, BookError, OSError.
         """
-        Journal.to_logging = True
+        Logger.to_logging = True
         self.machine = machine
         machine.copies = fork_snapshot.POSSIBLE
         machine.alone = not config.members

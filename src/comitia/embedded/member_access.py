@@ -24,7 +24,7 @@ from comitia.embedded.machine import ObjectMachine
 from comitia.embedded.member import Member
 from comitia.machines.state_machine import Command
 from comitia.node.config import Config
-from comitia.node.storage.durable_state import Locked
+from comitia.node.storage.durable_state import DirectoryLocked
 
 LOOK_S = 0.02
 PATIENCE_S = 30.0
@@ -220,7 +220,7 @@ class Access:
                 return Attached(directory, self._again)
             try:
                 return Member(self.wanted.machine(), self.wanted.config, self.wanted.operated)
-            except Locked:
+            except DirectoryLocked:
                 if time.monotonic() > until_s:
                     raise
             self._tell_late()

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING
 from comitia.embedded.fork_snapshot import POSSIBLE, copied
 from comitia.embedded.serialization import Large, Unkept
 from comitia.machines.state_machine import Command
-from comitia.system.logging import Journal
+from comitia.system.logging import Logger
 
 if TYPE_CHECKING:
     from comitia.embedded.machine import ObjectMachine
@@ -36,7 +36,7 @@ REMEMBERED, REMEMBERED_BYTES = 256, 1000
 PATIENCE_S = 60
 """A query that hangs in a copy of the process, for another thread's lock, is ended then."""
 
-log = Journal("comitia.embedded")
+log = Logger("comitia.embedded")
 
 
 class Guard:

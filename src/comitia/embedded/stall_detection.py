@@ -13,7 +13,7 @@ from pathlib import Path
 from types import FrameType
 
 from comitia.embedded.machine import ObjectMachine
-from comitia.system.logging import Journal
+from comitia.system.logging import Logger
 
 LOOK_S = 0.25
 NOTE = 8
@@ -21,7 +21,7 @@ NOTE = 8
 STALL_S = 0.5
 """A standstill of this length is reported."""
 
-log = Journal("comitia.embedded")
+log = Logger("comitia.embedded")
 
 
 class Stalls:

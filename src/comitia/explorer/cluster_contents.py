@@ -16,7 +16,15 @@ import msgspec
 from comitia.clients.admin import call
 from comitia.clients.redis import RedisConnection
 from comitia.system.addresses import Address
-from comitia.system.service_reports import LENGTH, MOST, Excerpt, Held, Key, beginning, text_of
+from comitia.system.service_reports import (
+    EXCERPT_ITEMS,
+    LENGTH,
+    Excerpt,
+    HeldLock,
+    KeyExcerpt,
+    beginning,
+    text_of,
+)
 
 TIMEOUT_S: Final = 3.0
 MAX_SCANS: Final = 20
@@ -102,16 +110,16 @@ async def _scan(client: CountingClient, prefix: bytes) -> ClusterContents:
             return ClusterContents(error=str(reply))
         cursor = reply[0]
         names += reply[1]
-        if cursor == b"0" or len(names) >= MOST:
+        if cursor == b"0" or len(names) >= EXCERPT_ITEMS:
             break
-    more = cursor != b"0" or len(names) > MOST
-    names = sorted(set(names))[:MOST]
+    more = cursor != b"0" or len(names) > EXCERPT_ITEMS
+    names = sorted(set(names))[:EXCERPT_ITEMS]
     return ClusterContents(
         keys=await _keys(client, names), more=more, held=await _held_locks(client)
     )
 
 
-async def _keys(client: CountingClient, names: Sequence[bytes]) -> list[Key]:
+async def _keys(client: CountingClient, names: Sequence[bytes]) -> list[KeyExcerpt]:
     """Describe those of `names` that the user may read; raise ValueError if all are denied."""
     types = await _ask_per_key(client, b"TYPE", names)
     if names and all(isinstance(kind, hiredis.ReplyError) for kind in types):
@@ -129,7 +137,7 @@ async def _keys(client: CountingClient, names: Sequence[bytes]) -> list[Key]:
     )
     starts = dict(zip(strings, found, strict=True))
     return [
-        Key(
+        KeyExcerpt(
             name=text_of(name),
             type=kind.decode(),
             size=size if isinstance(size, int) else 0,
@@ -145,12 +153,12 @@ async def _ask_per_key(client: CountingClient, word: bytes, names: Sequence[byte
     return await client.execute(*([word, name] for name in names))
 
 
-async def _held_locks(client: CountingClient) -> list[Held]:
+async def _held_locks(client: CountingClient) -> list[HeldLock]:
     [places] = await client.execute([b"COORDINATION.ASK", b"PLACES"])
     if isinstance(places, hiredis.ReplyError):
         return []  # the protocol has no log, or a member does not support locks yet
     return [
-        Held(
+        HeldLock(
             name=text_of(name),
             size=size,
             waiters=waiters,

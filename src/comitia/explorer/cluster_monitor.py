@@ -11,8 +11,8 @@ from typing import Final
 
 import msgspec
 
-from comitia.node.admin.service_summary import Service
-from comitia.node.admin.status import Status
+from comitia.node.admin.service_summary import ServiceSummary
+from comitia.node.admin.status import NodeStatus
 from comitia.ops.cluster_health import ClusterHealth, assess_health
 from comitia.ops.cluster_status import ClusterStatus, poll_nodes
 
@@ -80,7 +80,7 @@ class ClusterView(msgspec.Struct, kw_only=True):
     """The recent changes, oldest first."""
     rates: list[tuple[int, float]] = []
     """The clients' throughput over time, as (time in ms, commands per second)."""
-    services: list[Service] = []
+    services: list[ServiceSummary] = []
     service_rates: dict[str, dict[str, float]] = {}
     """For each service, the growth per second of each counter since the previous poll."""
 
@@ -172,7 +172,7 @@ class ClusterMonitor:
         )
 
 
-def _answered(before: dict[int, Status], now: dict[int, Status]) -> int:
+def _answered(before: dict[int, NodeStatus], now: dict[int, NodeStatus]) -> int:
     """Return how many commands all nodes have answered since `before`."""
     return sum(
         # A node that has restarted counts from 0 again.
@@ -183,7 +183,7 @@ def _answered(before: dict[int, Status], now: dict[int, Status]) -> int:
 
 
 def _rates(
-    before: dict[int, Status], now: dict[int, Status], span_ms: int
+    before: dict[int, NodeStatus], now: dict[int, NodeStatus], span_ms: int
 ) -> dict[str, dict[str, float]]:
     """Return the growth per second of each service's counters, on nodes present in both polls."""
     grown: dict[str, Counter[str]] = {}
@@ -271,7 +271,7 @@ def _members(polled: ClusterStatus, outlook: ClusterHealth) -> list[MemberView]:
     return members
 
 
-def _broken_links(found: dict[int, Status]) -> list[str]:
+def _broken_links(found: dict[int, NodeStatus]) -> list[str]:
     """Return the links between running nodes that do not reach each other."""
     return [
         f"{id}>{peer.node}"

@@ -29,7 +29,7 @@ from comitia.explorer.cluster_monitor import (
 )
 from comitia.explorer.page import describe_protocol, page
 from comitia.explorer.server import LOOPBACK, body, server
-from comitia.node.admin.json_http import answer, deny
+from comitia.node.admin.json_http import error_response, json_response
 
 FaultInjector = Callable[[int], None]
 """Injects a fault into the node with this id, or undoes one; raises LookupError if it is down."""
@@ -127,7 +127,7 @@ class Dashboard:
                 found.error = ""  # the Redis ports are off
             nodes = http_addresses(view)
             found.services = await run_in_threadpool(excerpts, nodes, others, asked.prefix)
-        return answer(found)
+        return json_response(found)
 
     async def act(self, request: Request) -> Response:
         """Inject a fault into a node, or undo one, if the dashboard was started with `chaos`."""
@@ -136,10 +136,10 @@ class Dashboard:
             return asked
         inject = self._chaos.get(asked.what)
         if inject is None:
-            return deny(403, "this page breaks nothing: comitia up --chaos")
+            return error_response(403, "this page breaks nothing: comitia up --chaos")
         try:
             await run_in_threadpool(inject, asked.node)
         except LookupError:
-            return deny(409, f"n{asked.node} does not run")
+            return error_response(409, f"n{asked.node} does not run")
         self.monitor.poll_now()
-        return answer({"done": True})
+        return json_response({"done": True})

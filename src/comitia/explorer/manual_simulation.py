@@ -17,8 +17,8 @@ from typing import Any, Final, Self
 
 from comitia.history import Register, Verdict, check, operations
 from comitia.history.trace import plain
-from comitia.kernel import Lies, NodeId, Protocol, Request
-from comitia.kernel.error_origin import RAISED
+from comitia.kernel import ByzantineFaults, NodeId, Protocol, Request
+from comitia.kernel.error_origin import USER_ERRORS
 from comitia.sim.client import Client
 from comitia.sim.events import CLIENT, FORWARD, MESSAGE, SNAPSHOT, SYNC, TIMER
 from comitia.sim.host import Host, Received
@@ -162,7 +162,7 @@ class ManualSimulation(Telling, Simulation):
             act()
         except ImpossibleAction:
             raise
-        except RAISED as error:
+        except USER_ERRORS as error:
             node = None
             if self.step is not None and (node := self.told[self.step].node) is not None:
                 started = self.told[self.step].kind == "start"
@@ -362,7 +362,7 @@ class ManualSimulation(Telling, Simulation):
             heapify(self.heap)
             self.begin_sync(host)
 
-    def make_byzantine(self, host: Host, lies: Lies) -> None:
+    def make_byzantine(self, host: Host, lies: ByzantineFaults) -> None:
         """Restart `host` as a Byzantine node, with the same disk."""
         if host.id in self.liars:
             raise ImpossibleAction(f"n{host.id} lies already")

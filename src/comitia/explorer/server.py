@@ -25,7 +25,7 @@ from comitia.explorer.page import page
 from comitia.explorer.recording_replay import follow
 from comitia.explorer.session import MAX_MOMENTS, Action, Scenario, Session
 from comitia.kernel import Protocol
-from comitia.node.admin.json_http import answer, deny, foreign, sent
+from comitia.node.admin.json_http import error_response, json_response, read_body, reject_cross_site
 from comitia.tla.checking.refinement import Refinement
 
 MAX_SESSIONS: Final = 8
@@ -142,9 +142,9 @@ async def handle_json(
     if isinstance(query, Response):
         return query
     try:
-        return answer(await run_in_threadpool(handler, query))
+        return json_response(await run_in_threadpool(handler, query))
     except ValueError as error:
-        return deny(400, str(error))
+        return error_response(400, str(error))
 
 
 def _open_lesson(query: LessonRequest) -> dict[str, Any]:
@@ -193,13 +193,13 @@ def _choices(simulation: ManualSimulation, query: RunRequest) -> dict[str, Any]:
 
 async def body(request: Request, kind: type[T]) -> T | Response:
     """Return the JSON body of `request` decoded as `kind`, or an error response."""
-    text = foreign(request) or await sent(request, BODY_BYTES)
+    text = reject_cross_site(request) or await read_body(request, BODY_BYTES)
     if isinstance(text, Response):
         return text
     try:
         return msgspec.json.decode(text, type=kind)
     except msgspec.MsgspecError as error:
-        return deny(400, str(error))
+        return error_response(400, str(error))
 
 
 def listen_on(port: int | None) -> socket.socket:

@@ -9,7 +9,7 @@ from comitia.kernel.model import Fate, Model, Network, Symmetry
 from comitia.kernel.node import Micros, Node, NodeId, Out, Slot, Timer
 from comitia.kernel.persistent_log import Log
 from comitia.kernel.persistent_map import Table
-from comitia.kernel.protocol import Lies, Protocol
+from comitia.kernel.protocol import ByzantineFaults, Protocol
 from comitia.kernel.replica import (
     BYTES_A_MS,
     MAX_READS,
@@ -21,14 +21,16 @@ from comitia.kernel.replica import (
 )
 from comitia.kernel.request import Clients, Compact, Propose, Read, Reconfigure, Request, Transfer
 from comitia.kernel.sections import Sections, fired, received
-from comitia.kernel.view import Look, View
+from comitia.kernel.view import Appearance, View
 
 __all__ = [
     "BYTES_A_MS",
     "MAX_READS",
     "ZERO",
+    "Appearance",
     "Ballot",
     "Broken",
+    "ByzantineFaults",
     "Clients",
     "Codec",
     "Compact",
@@ -37,9 +39,7 @@ __all__ = [
     "DeliveriesAgree",
     "Fate",
     "Invariant",
-    "Lies",
     "Log",
-    "Look",
     "Map",
     "Message",
     "Micros",

@@ -11,7 +11,7 @@ other members can tell:
   its log has been written (`mark`).  Each remembers what the others said.  A node that returns
   under a known number with another disk, or without a part of its former log, is refused by name.
 - A mark alone is not enough: a node that runs on an older copy writes to its log as well, and would
-  soon pass the mark that the others remember.  So each process draws an id (`Life`), and a
+  soon pass the mark that the others remember.  So each process draws an id (`Incarnation`), and a
   returning node lists the processes that wrote its log: the one that the others know must be among
   them.
 - A cluster is founded by all its founders or not at all: a founder is `ready` when all have met the
@@ -26,7 +26,7 @@ the others then admit the new disk and refuse the lost one.
 One case cannot be detected: members that have heard nothing of a disk since it was copied, neither
 from its owner nor from another member, take the older copy for the disk itself.
 
-Hosts keep `Papers` on disk and carry `Introduction`s; simulated hosts use the same class.
+Hosts keep `DiskIdentity` on disk and carry `Introduction`s; simulated hosts use the same class.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ from hashlib import blake2b
 from comitia.kernel.message import Record, replace
 from comitia.kernel.node import NodeId
 
-Founders = tuple[tuple[NodeId, bytes], ...]
+InitialMembers = tuple[tuple[NodeId, bytes], ...]
 """Members with the ids of their disks, in order."""
 
 
@@ -51,7 +51,7 @@ class Disk(Record):
     """The id of the process that wrote the log last."""
 
 
-class Life(Record):
+class Incarnation(Record):
     """One process that wrote a log."""
 
     id: bytes
@@ -59,7 +59,7 @@ class Life(Record):
     """The length of the log when the process started."""
 
 
-class Origin(Record):
+class SourceCluster(Record):
     """A cluster whose data this cluster was made from."""
 
     id: bytes
@@ -68,11 +68,11 @@ class Origin(Record):
     """Whether that cluster was given up: its members must then not serve beside this cluster."""
 
 
-LIVES = 50
+MAX_INCARNATIONS = 50
 """The number of latest lives that a member remembers and sends to others."""
 
 
-class Papers(Record):
+class DiskIdentity(Record):
     """The identity and the knowledge of others that a member keeps beside its log."""
 
     disk: bytes
@@ -81,11 +81,11 @@ class Papers(Record):
     """The cluster's id; empty before it is founded or joined."""
     settled: bool = True
     """False for data older than cluster ids: members then agree on the smallest id drawn."""
-    founders: Founders = ()
+    founders: InitialMembers = ()
     """The founders with which this founder is ready; it never agrees to others."""
     known: tuple[tuple[NodeId, Disk], ...] = ()
     """The disks of members, in order; this one is among them only when it is an older copy."""
-    lives: tuple[Life, ...] = ()
+    lives: tuple[Incarnation, ...] = ()
     """The processes that wrote this log, the present one last."""
     number: NodeId = 0
     """The number given to this member when its configured number was lost with a disk, ..."""
@@ -93,11 +93,11 @@ class Papers(Record):
     """... and that lost number; 0 where the configuration holds."""
     after: tuple[bytes, ...] = ()
     """The disks that this member had before and has lost, in protocols that let it rejoin."""
-    origins: tuple[Origin, ...] = ()
+    origins: tuple[SourceCluster, ...] = ()
     """The clusters whose data this one was made from, the latest first."""
 
 
-def but_marks(papers: Papers) -> tuple[object, ...]:
+def without_marks(papers: DiskIdentity) -> tuple[object, ...]:
     """Return the part of `papers` that must be on disk before this member sends anything more.
 
     The marks of others' logs are left out, because they change with every record.
@@ -114,17 +114,17 @@ class Introduction(Record):
     settled: bool = True
     founding: bool = False
     """Whether this member waits for its cluster to be founded."""
-    founders: Founders = ()
+    founders: InitialMembers = ()
     """The founders this member has met, itself included; empty until it has met them all."""
     ready: bool = False
     known: tuple[tuple[NodeId, Disk], ...] = ()
-    lives: tuple[Life, ...] = ()
+    lives: tuple[Incarnation, ...] = ()
     after: tuple[bytes, ...] = ()
     asks: bool = False
     """Whether this member waits to learn if it took part before, and takes no part until then."""
 
 
-class Refusal(Record):
+class PeerRefusal(Record):
     """Why two nodes do not talk to each other."""
 
     reason: str
@@ -132,7 +132,7 @@ class Refusal(Record):
     """The member that must stop, because it runs on an older copy of its disk."""
 
 
-def cluster_id(name: str, founders: Founders) -> bytes:
+def cluster_id(name: str, founders: InitialMembers) -> bytes:
     """Return the id of the cluster that these disks found: the same wherever it is computed."""
     digest = blake2b(name.encode(), digest_size=16)
     for id, disk in founders:
@@ -149,7 +149,7 @@ class Admission:
     """One member's view of which nodes may take part."""
 
     def __init__(
-        self, id: NodeId, name: str, papers: Papers, founders: Collection[NodeId] = ()
+        self, id: NodeId, name: str, papers: DiskIdentity, founders: Collection[NodeId] = ()
     ) -> None:
         """`founders` are those named in the configuration if this node is among them.
 
@@ -167,16 +167,16 @@ class Admission:
         self._heard: dict[NodeId, Introduction] = {}
         self._found()
 
-    def start(self, mark: int, life: bytes) -> Refusal | None:
+    def start(self, mark: int, life: bytes) -> PeerRefusal | None:
         """This process, which drew `life`, begins with a log that ends at `mark`.
 
         Return a refusal if another member has already reported this disk as an older copy.
         """
-        refusal = _unlike(self.id, self.introduction(), dict(self.papers.known))
+        refusal = _contradiction(self.id, self.introduction(), dict(self.papers.known))
         if refusal is not None:
             return refusal
         self.mark = mark
-        lives = (*self.papers.lives, Life(life, mark))[-LIVES:]
+        lives = (*self.papers.lives, Incarnation(life, mark))[-MAX_INCARNATIONS:]
         self.papers = replace(self.papers, lives=lives)
         return None
 
@@ -220,7 +220,9 @@ class Admission:
             self.asks,
         )
 
-    def refusal(self, peer: NodeId, intro: Introduction, dialled: bool = False) -> Refusal | None:
+    def refusal(
+        self, peer: NodeId, intro: Introduction, dialled: bool = False
+    ) -> PeerRefusal | None:
         """Return why this member refuses to talk to `peer`, which sent `intro`; None if it accepts
         it.
 
@@ -233,24 +235,24 @@ class Admission:
             and self.founding
             and self._dialled.get(peer, intro.disk.id) != intro.disk.id
         ):
-            return Refusal(
+            return PeerRefusal(
                 f"two nodes say that they are n{peer}: one of them has a wrong number, or wrong "
                 "addresses among its members"
             )
         both = mine.cluster and intro.cluster and mine.settled and intro.settled
         if both and mine.cluster != intro.cluster:
-            return Refusal(
+            return PeerRefusal(
                 f"n{peer} and n{self.id} belong to different clusters, {short(intro.cluster)} and "
                 f"{short(mine.cluster)}: one of them has a wrong address among its members"
             )
         own = self.introduction()
-        here = _unlike(peer, intro, dict(mine.known))
-        there = _unlike(self.id, own, dict(intro.known))
+        here = _contradiction(peer, intro, dict(mine.known))
+        there = _contradiction(self.id, own, dict(intro.known))
         if here or there:
             return here or there
         for one, its, other, others in ((peer, intro, self.id, own), (self.id, own, peer, intro)):
             if its.founding and others.cluster and its.founders != others.founders:
-                return Refusal(
+                return PeerRefusal(
                     f"n{one} has an empty disk and is to found a cluster, and n{other} has the "
                     f"data of one: if n{one} lost its disk, replace it: comitia members replace "
                     f"n{one}; if it is new, start it under a new number that is not among --members"
@@ -275,7 +277,8 @@ class Admission:
     def outdated(self, intro: Introduction) -> None:
         """The sender of `intro` knows more of this disk than it holds: the disk is an older copy.
 
-        This member remembers that, since a copy restarted often enough would outlast `LIVES`.
+        This member remembers that, since a copy restarted often enough would outlast
+        `MAX_INCARNATIONS`.
         """
         newer = dict(intro.known)[self.id]
         known = {**dict(self.papers.known), self.id: newer}
@@ -283,12 +286,12 @@ class Admission:
 
     def lacks(self, known: Disk) -> bool:
         """Does `known`, a record of this member's disk, show another or a newer disk?"""
-        return _unlike(self.id, self.introduction(), {self.id: known}) is not None
+        return _contradiction(self.id, self.introduction(), {self.id: known}) is not None
 
     def _knows(self, peer: NodeId) -> bool:
         return any(id == peer for id, _ in self.papers.known)
 
-    def _met(self) -> Founders:
+    def _met(self) -> InitialMembers:
         """Return the disks of all founders, or nothing until this member has met them all."""
         disks = {**self._dialled, self.id: self.papers.disk}
         return tuple(sorted(disks.items())) if disks.keys() == self._founders else ()
@@ -355,24 +358,26 @@ def _number(item: tuple[NodeId, Disk]) -> NodeId:
     return item[0]
 
 
-def _unlike(id: NodeId, intro: Introduction, known: Mapping[NodeId, Disk]) -> Refusal | None:
+def _contradiction(
+    id: NodeId, intro: Introduction, known: Mapping[NodeId, Disk]
+) -> PeerRefusal | None:
     """Return why n`id`, which sent `intro`, contradicts what is known of it; None if it agrees."""
     old = known.get(id)
     if old is None or (old.id != intro.disk.id and (intro.asks or old.id in intro.after)):
         return None
     if old.id != intro.disk.id and not intro.cluster:
-        return Refusal(
+        return PeerRefusal(
             f"n{id} comes with an empty disk, and what n{id} of this cluster had promised is "
             f"forgotten; if its disk was lost, replace it: comitia members replace n{id}; if it is "
             "of another cluster, one of the two has a wrong address among its members"
         )
     if old.id != intro.disk.id:
-        return Refusal(
+        return PeerRefusal(
             f"n{id} has another disk than the n{id} of this cluster: its number is taken; "
             f"start it under a new one"
         )
     if _forgot(intro, old):
-        return Refusal(
+        return PeerRefusal(
             f"n{id} runs on an older copy of its disk and has forgotten what it promised since; "
             f"while a majority of the others serves, replace it: comitia members replace n{id}; "
             "else stop all, and make a new cluster of their data: comitia rescue",
@@ -390,4 +395,4 @@ def _forgot(intro: Introduction, old: Disk) -> bool:
         if life.id == old.life:
             # That process's writes are still there, as far as the later processes found them.
             return any(later.since < old.mark for later in lives[place + 1 :])
-    return len(lives) < LIVES or lives[0].since < old.mark
+    return len(lives) < MAX_INCARNATIONS or lives[0].since < old.mark

@@ -15,7 +15,8 @@ correct it, and sometimes it is wrong by an hour.  So members keep a time of the
 - While the clocks of a majority agree, cluster time is slowly drawn towards them, so that EXPIREAT
   means what it says and no key is affected noticeably.
 
-Hosts, simulated and real, feed a `Clock` with their own clocks and with what other members send.
+Hosts, simulated and real, feed a `ClusterClock` with their own clocks and with what other members
+send.
 """
 
 from __future__ import annotations
@@ -25,20 +26,21 @@ from collections.abc import Collection, Sequence
 from comitia.kernel.message import Record, replace
 from comitia.kernel.node import NodeId
 
-LOOK_MS = 1000
+REPORT_INTERVAL_MS = 1000
 """The interval at which members send each other their clocks, and compare them."""
-FRESH_MS = 5 * LOOK_MS
+FRESH_MS = 5 * REPORT_INTERVAL_MS
 """A member's clock report that is older than this no longer counts."""
 AGREE_MS = 500
 """Clocks this close to each other agree; one further away from cluster time is wrong."""
 FASTER_MS, SLOWER_MS = 1, 50
-"""The most that cluster time may gain or lose per `LOOK_MS` to approach a majority's clocks.
+"""The most that cluster time may gain or lose per `REPORT_INTERVAL_MS` to approach a majority's
+clocks.
 
 A key that ends early may be a lock that is still held; one that lives 5 % longer harms nobody.
 """
 
 
-class Shown(Record):
+class ClockReport(Record):
     """A member's report on its clocks."""
 
     wall_ms: int
@@ -48,7 +50,7 @@ class Shown(Record):
     """When the report arrived, by the receiver's elapsed clock."""
 
 
-class Clock(Record):
+class ClusterClock(Record):
     """Cluster time as one member has it.
 
     `elapsed_ms` and `wall_ms` are always what this member's clocks show at the moment of the call.
@@ -59,8 +61,8 @@ class Clock(Record):
     """Cluster time when the elapsed clock showed `at_ms`; 0 while it is not known."""
     at_ms: int = 0
     drawn_ms: int = 0
-    """The amount that cluster time gains, or loses, in the `LOOK_MS` after `at_ms`."""
-    others: tuple[tuple[NodeId, Shown], ...] = ()
+    """The amount that cluster time gains, or loses, in the `REPORT_INTERVAL_MS` after `at_ms`."""
+    others: tuple[tuple[NodeId, ClockReport], ...] = ()
     kept: tuple[int, int] = (0, 0)
     """Cluster time and the elapsed clock, as saved before this process started."""
 
@@ -72,12 +74,16 @@ class Clock(Record):
     def now(self, elapsed_ms: int) -> int:
         """Return cluster time, which is `known`."""
         passed_ms = elapsed_ms - self.at_ms
-        return self.time_ms + passed_ms + self.drawn_ms * min(passed_ms, LOOK_MS) // LOOK_MS
+        return (
+            self.time_ms
+            + passed_ms
+            + self.drawn_ms * min(passed_ms, REPORT_INTERVAL_MS) // REPORT_INTERVAL_MS
+        )
 
-    def heard(self, peer: NodeId, elapsed_ms: int, wall_ms: int, time_ms: int) -> Clock:
+    def heard(self, peer: NodeId, elapsed_ms: int, wall_ms: int, time_ms: int) -> ClusterClock:
         """`peer` says that its clock shows `wall_ms` and cluster time is `time_ms`, or 0."""
         others = dict(self.others)
-        others[peer] = Shown(wall_ms, time_ms, elapsed_ms)
+        others[peer] = ClockReport(wall_ms, time_ms, elapsed_ms)
         clock = replace(self, others=tuple(sorted(others.items())))
         counted_ms = self.counted(elapsed_ms)
         if not self.known and time_ms <= counted_ms <= time_ms + FRESH_MS:
@@ -89,7 +95,7 @@ class Clock(Record):
         time_ms, at_ms = self.kept
         return time_ms + elapsed_ms - at_ms if time_ms else 0
 
-    def reached(self, elapsed_ms: int, time_ms: int) -> Clock:
+    def reached(self, elapsed_ms: int, time_ms: int) -> ClusterClock:
         """Cluster time is `time_ms` or later: a member has come so far, or the log has."""
         if time_ms <= (self.now(elapsed_ms) if self.known else 0):
             return self
@@ -118,7 +124,7 @@ class Clock(Record):
         wall_ms: int,
         voters: Collection[NodeId],
         seen_ms: int = 0,
-    ) -> Clock:
+    ) -> ClusterClock:
         """No member knows cluster time: start it.
 
         Only one member calls this, the leader if there is one, and all others take the time over
@@ -137,8 +143,9 @@ class Clock(Record):
             begin_ms = possible[(len(possible) - 1) // 2]
         return self.reached(elapsed_ms, max(begin_ms, seen_ms))
 
-    def looked(self, elapsed_ms: int, wall_ms: int, voters: Collection[NodeId]) -> Clock:
-        """Compare the clocks of `voters`, every `LOOK_MS`: cluster time is drawn towards them."""
+    def looked(self, elapsed_ms: int, wall_ms: int, voters: Collection[NodeId]) -> ClusterClock:
+        """Compare the clocks of `voters`, every `REPORT_INTERVAL_MS`: cluster time is drawn towards
+        them."""
         if not self.known:
             return self
         now_ms = self.now(elapsed_ms)
@@ -158,7 +165,7 @@ class Clock(Record):
             found[id] = shown.wall_ms - (shown.time_ms or now_ms - elapsed_ms + shown.heard_ms)
         return dict(sorted(found.items()))
 
-    def _fresh(self, elapsed_ms: int) -> dict[NodeId, Shown]:
+    def _fresh(self, elapsed_ms: int) -> dict[NodeId, ClockReport]:
         return {id: it for id, it in self.others if elapsed_ms - it.heard_ms <= FRESH_MS}
 
 

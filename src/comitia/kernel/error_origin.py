@@ -9,14 +9,14 @@ from typing import Any, Final
 from comitia.kernel.invariant import Invariant
 from comitia.kernel.node import Node
 
-RAISED: Final = (Exception, SystemExit)
+USER_ERRORS: Final = (Exception, SystemExit)
 """Exceptions from user code.
 
 SystemExit is included: `sys.exit` there must not end this process.
 """
 
 
-def culprit(error: BaseException) -> tuple[Any, str]:
+def locate_error(error: BaseException) -> tuple[Any, str]:
     """Return the node or invariant that raised `error`, or None, and a text that locates the error:
     `Counter.on_message raised KeyError: 3 (counter.py, line 41)`.
     """

@@ -12,11 +12,11 @@ import math
 
 from comitia.kernel.node import NodeId, Slot
 
-LATELY_S = 0.9
+IN_FLIGHT_S = 0.9
 """Entries written within this time may still be on their way to a member."""
 
 
-class Laggards:
+class LaggingMembers:
     """The members that knew less than this one when they were last heard."""
 
     def __init__(self) -> None:
@@ -38,7 +38,7 @@ class Laggards:
             self.behind.add(peer)
         else:
             self.behind.discard(peer)
-        if now_s - since_s >= LATELY_S:
+        if now_s - since_s >= IN_FLIGHT_S:
             self._before[peer] = here, now_s
 
     def give_up(self) -> None:

@@ -46,7 +46,7 @@ class Fate(StrEnum):
     """The node stops for good."""
 
 
-Line = (
+ScriptedStep = (
     tuple[NodeId, Timer | Request | Message | type[Message] | Fate]
     | tuple[NodeId, Message | type[Message], NodeId]
 )
@@ -119,7 +119,7 @@ class Model:
     """Conditions that must be true in some reachable state; otherwise the model shows nothing."""
     eventually: Mapping[str, Callable[[Nodes], bool]] = field(default_factory=dict)
     """Conditions that must become true in every run where no message, timer or request is stuck."""
-    prologue: tuple[Line, ...] = ()
+    prologue: tuple[ScriptedStep, ...] = ()
     """Steps that are taken before the search begins, which then explores what may follow them.
 
     Crashes and stops among these steps do not count against the limits.

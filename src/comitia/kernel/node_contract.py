@@ -1,9 +1,9 @@
 """The laws of a node, checked.  Every runtime reports the same mistake in the same words.
 
-`admit` looks at a node before its first step, in every runtime.  `ValuesLaw` catches a step that
-changes a value in place, or binds one that can change; `glance` is its quick half, for production.
-`crosses` checks that a message survives the codec.  `DiskBeforeWire` catches a runtime that
-releases a message before the state behind it is durable.
+`check_node` looks at a node before its first step, in every runtime.  `ImmutabilityCheck` catches a
+step that changes a value in place, or binds one that can change; `check_attribute_types` is its
+quick half, for production.  `check_message` checks that a message survives the codec.
+`DurabilityCheck` catches a runtime that releases a message before the state behind it is durable.
 """
 
 from __future__ import annotations
@@ -23,10 +23,10 @@ from comitia.kernel.node import LawBroken as LawBroken
 from comitia.kernel.node import Node
 from comitia.kernel.persistent_log import Log
 from comitia.kernel.persistent_map import Table
-from comitia.kernel.purity_check import CHANCE, asks_outside
+from comitia.kernel.purity_check import RANDOMNESS_ADVICE, find_impure_call
 from comitia.kernel.stable_state import StableCodec, Values, stable_names
 
-INSTEAD: Mapping[type, str] = {
+IMMUTABLE_ALTERNATIVES: Mapping[type, str] = {
     list: "a tuple or a Log",
     deque: "a tuple or a Log",
     dict: "a Table",
@@ -40,11 +40,11 @@ INSTEAD: Mapping[type, str] = {
 
 _ATOMS = frozenset({int, bool, str, bytes, type(None)})
 
-MOST_OPTIONS = (1 << 32) - 1
+MAX_OPTIONS = (1 << 32) - 1
 """The simulator draws 32 bits for a choice."""
 
 
-def changeable(value: Any) -> str:
+def describe_mutable(value: Any) -> str:
     """Say which part of `value` can change, and what to use instead; empty if nothing can."""
     try:
         hash(value)
@@ -58,16 +58,23 @@ def changeable(value: Any) -> str:
             parts = tuple(value)
         elif isinstance(value, msgspec.Struct):
             parts = msgspec.structs.astuple(value)
-        inside = next(filter(None, map(changeable, parts)), "")
+        inside = next(filter(None, map(describe_mutable, parts)), "")
         kind = type(value)
         if inside:
             return inside
-        instead = next((INSTEAD[base] for base in kind.__mro__ if base in INSTEAD), "")
+        instead = next(
+            (
+                IMMUTABLE_ALTERNATIVES[base]
+                for base in kind.__mro__
+                if base in IMMUTABLE_ALTERNATIVES
+            ),
+            "",
+        )
         return f"a {kind.__name__}, which can change; use {instead or 'a Record'}"
     return ""
 
 
-def admit(node: Node) -> None:
+def check_node(node: Node) -> None:
     """Raise LawBroken when the contract is broken already before the first step of `node`."""
     cls: Any = type(node)
     kind = cls.__name__
@@ -76,32 +83,34 @@ def admit(node: Node) -> None:
     for name in stable_names(cls):
         if not hasattr(node, name):
             raise LawBroken(f"{kind}.stable names {name}, which __init__ does not set")
-    if said := asks_outside(cls):
+    if said := find_impure_call(cls):
         raise LawBroken(said, "Determinism")
     for name, value in vars(node).items():
         if type(value).__module__ == "random":
-            raise LawBroken(f"{kind}.{name} holds dice, which no node has; {CHANCE}", "Determinism")
-    ValuesLaw(node)
+            raise LawBroken(
+                f"{kind}.{name} holds dice, which no node has; {RANDOMNESS_ADVICE}", "Determinism"
+            )
+    ImmutabilityCheck(node)
 
 
-def glance(node: Node) -> None:
+def check_attribute_types(node: Node) -> None:
     """Raise LawBroken when an attribute of `node` is of a kind that can change.
 
     A production host calls this after every turn.  If a step appended to a stable list, the host
     would see no change and never write it to disk.
     """
-    if not INSTEAD.keys().isdisjoint(map(type, vars(node).values())):
-        ValuesLaw(node)
+    if not IMMUTABLE_ALTERNATIVES.keys().isdisjoint(map(type, vars(node).values())):
+        ImmutabilityCheck(node)
 
 
-def crosses(codec: Codec | None, message: Message) -> None:
+def check_message(codec: Codec | None, message: Message) -> None:
     """Raise LawBroken when `message` would not arrive on a network as it was sent.
 
     Without a codec, which models may lack, only the values in the message are checked.
     """
     name = type(message).__name__
     for field in getattr(message, "__struct_fields__", ()):
-        if said := changeable(getattr(message, field)):
+        if said := describe_mutable(getattr(message, field)):
             raise LawBroken(f"{name}.{field} holds {said}")
     if codec is None:
         return
@@ -116,7 +125,7 @@ def crosses(codec: Codec | None, message: Message) -> None:
 
 
 @lru_cache(maxsize=4096)
-def must_be_a_span(after: Any) -> None:
+def check_timer_range(after: Any) -> None:
     """Raise LawBroken when a timer cannot be set to fire within `after`."""
     match after:
         case (int(low), int(high)) if 0 <= low <= high:
@@ -124,13 +133,13 @@ def must_be_a_span(after: Any) -> None:
     raise LawBroken(f"set_timer takes after=(low, high), whole ms, and not {after!r}", "Timers")
 
 
-def must_be_options(options: Any) -> None:
+def check_options(options: Any) -> None:
     """Raise LawBroken when a node cannot choose among `options` alike in every runtime."""
     if not isinstance(options, Sequence):  # a set has another order in each process
         kind = type(options).__name__
         raise LawBroken(f"choose takes a tuple, a list or a range, and no {kind}", "Determinism")
-    if not options or (isinstance(options, range) and options[MOST_OPTIONS:]):
-        raise LawBroken(f"choose takes 1 to {MOST_OPTIONS:,} options: {options!r}", "Determinism")
+    if not options or (isinstance(options, range) and options[MAX_OPTIONS:]):
+        raise LawBroken(f"choose takes 1 to {MAX_OPTIONS:,} options: {options!r}", "Determinism")
 
 
 def seal(value: Any) -> Any:
@@ -148,7 +157,7 @@ def seal(value: Any) -> Any:
     return hash(value)
 
 
-class ValuesLaw:
+class ImmutabilityCheck:
     """Every attribute holds an immutable, hashable value; a step only rebinds attributes."""
 
     def __init__(self, node: Node) -> None:
@@ -162,7 +171,7 @@ class ValuesLaw:
         try:
             return seal(value)
         except TypeError as error:
-            said = changeable(value) or f"a {type(value).__name__}, which can change"
+            said = describe_mutable(value) or f"a {type(value).__name__}, which can change"
             raise LawBroken(f"{type(self._node).__name__}.{name} holds {said}") from error
 
     def check(self) -> None:
@@ -180,7 +189,7 @@ class ValuesLaw:
                 raise LawBroken(
                     f"{type(self._node).__name__}.{name} is a {kind} of the class, which all nodes "
                     "share and no crash forgets, and it was changed; let __init__ bind "
-                    f"{INSTEAD[type(value)]}"
+                    f"{IMMUTABLE_ALTERNATIVES[type(value)]}"
                 )
         before = self._sealed
         self._sealed = {
@@ -197,7 +206,7 @@ def _shared(kind: type) -> tuple[tuple[str, Any, Any], ...]:
     found = []
     for name in dict.fromkeys(name for owner in kind.__mro__ for name in vars(owner)):
         value = getattr_static(kind, name)
-        if type(value) in INSTEAD and not name.startswith("__"):
+        if type(value) in IMMUTABLE_ALTERNATIVES and not name.startswith("__"):
             begun = deepcopy(value)
             found.append((name, value, begun if begun == value else copy(value)))
     return tuple(found)
@@ -207,7 +216,7 @@ def _state(node: Node) -> list[tuple[str, Any]]:
     return list(vars(node).items())
 
 
-class DiskBeforeWire:
+class DurabilityCheck:
     """No output of a turn leaves before the stable state of that turn is on disk."""
 
     def __init__(self, codec: StableCodec) -> None:

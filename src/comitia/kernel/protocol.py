@@ -13,7 +13,7 @@ from comitia.kernel.model import Model
 from comitia.kernel.node import Node, NodeId, Timer
 from comitia.kernel.request import Request
 from comitia.kernel.specification import Specification
-from comitia.kernel.view import Look, View
+from comitia.kernel.view import Appearance, View
 
 
 def plain_view(node: Node) -> View:
@@ -22,7 +22,7 @@ def plain_view(node: Node) -> View:
 
 
 @dataclass(frozen=True)
-class Lies:
+class ByzantineFaults:
     """Makes lying members, for protocols that tolerate members who break every rule."""
 
     borne: Callable[[int], int]
@@ -76,9 +76,9 @@ class Protocol:
     """The numbers of voters that a simulator chooses from."""
     spared: frozenset[str] = frozenset()
     """Faults that the simulator must not inject, because the protocol does not tolerate them."""
-    look: Look = field(default_factory=Look)
+    look: Appearance = field(default_factory=Appearance)
     """The appearance of the protocol's nodes in pictures."""
-    lies: Lies | None = None
+    lies: ByzantineFaults | None = None
     patient: frozenset[Timer] = frozenset()
     """Timers after which a node gives up on another node: see `comitia.node.timeout_extension`."""
     keys: Callable[[bytes, Mapping[NodeId, bytes]], Any] | None = None

@@ -15,11 +15,13 @@ from functools import cache
 from types import CodeType, FunctionType, ModuleType
 from typing import Any
 
-DICE = re.compile(r"random\.(?!Random$)|secrets\.|uuid\.uuid[14]$|(posix|nt)\.(urandom|getrandom)$")
-CLOCKS = re.compile(
+RANDOM_CALLS = re.compile(
+    r"random\.(?!Random$)|secrets\.|uuid\.uuid[14]$|(posix|nt)\.(urandom|getrandom)$"
+)
+CLOCK_CALLS = re.compile(
     r"time\.(time|monotonic|perf_counter|process_time|clock_gettime|sleep)|datetime\.(now|utcnow|today)$"
 )
-CHANCE = (
+RANDOMNESS_ADVICE = (
     "what is left to chance is when a timer fires: set_timer(name, after=(low, high)), "
     "and out.choose(options)"
 )
@@ -27,7 +29,7 @@ LOADS = ("LOAD_ATTR", "LOAD_METHOD")
 
 
 @cache
-def asks_outside(kind: type) -> str:
+def find_impure_call(kind: type) -> str:
     """Say which method of `kind` calls dice or a clock, and what to write instead; empty: none."""
     for owner in kind.__mro__:
         for name, member in vars(owner).items():
@@ -36,9 +38,9 @@ def asks_outside(kind: type) -> str:
                 continue
             for called, known_as in _calls(function.__code__, function.__globals__):
                 where = f"{kind.__name__}.{name} calls {called}"
-                if DICE.match(known_as):
-                    return f"{where}, but a node has no dice; {CHANCE}"
-                if CLOCKS.match(known_as):
+                if RANDOM_CALLS.match(known_as):
+                    return f"{where}, but a node has no dice; {RANDOMNESS_ADVICE}"
+                if CLOCK_CALLS.match(known_as):
                     return f"{where}, but a node has no clock; set a timer, or ask out.now"
     return ""
 

@@ -33,7 +33,7 @@ class View(Record):
     """The node's progress in the protocol, such as `prepared`."""
 
 
-class Look(Record, kw_only=True):
+class Appearance(Record, kw_only=True):
     """The appearance of a protocol's nodes in pictures; declared in its `view.py`,
     beside `view`.
     """

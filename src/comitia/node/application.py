@@ -15,8 +15,8 @@ from typing import Protocol
 
 from comitia._deprecated.members import old_members
 from comitia.kernel import Node, NodeId, Request, Slot, View
-from comitia.node.flow_control import Intake
-from comitia.node.transport.peer_status import Memory
+from comitia.node.flow_control import FlowControl
+from comitia.node.transport.peer_status import MemoryReport
 from comitia.system.service_reports import Reporter, Usage
 
 
@@ -29,13 +29,13 @@ class Application:
     `restore`.
     """
 
-    memory: Memory | None = None
+    memory: MemoryReport | None = None
     """The facts about its memory that this node reports to its peers."""
     reporters: Mapping[str, Reporter] = MappingProxyType({})
     """The services that operators see, by name, while clients are served."""
 
-    def __init__(self, intake: Intake | None = None) -> None:
-        self.intake = intake or Intake()
+    def __init__(self, intake: FlowControl | None = None) -> None:
+        self.intake = intake or FlowControl()
         """The commands that clients have under way: they tell the host when a turn should wait."""
         self.budget_usage: Callable[[], Mapping[str, Usage]] = dict
         """Returns what clients hold of each resource that they share, for operators."""
@@ -142,7 +142,7 @@ class HostAPI(Protocol):
         """Return the feature level that all members know, according to their latest reports."""
 
     @property
-    def memories(self) -> Sequence[Memory]:
+    def memories(self) -> Sequence[MemoryReport]:
         """Return what the other members have last reported about their memory."""
 
     @property

@@ -11,17 +11,17 @@ from comitia.kernel.stable_state import StableCodec
 from comitia.node.application import Application
 from comitia.node.host import Host
 from comitia.node.storage.durable_state import Storage
-from comitia.node.storage.identity import Gate
+from comitia.node.storage.identity import AdmissionGate
 from comitia.node.storage.node_id_change import forget_old_number
 from comitia.node.storage.wal import SEGMENT_BYTES
 from comitia.node.storage.wal_segment import Identity
-from comitia.node.tls.keyring import Ring
-from comitia.node.transport.address_book import Book, Place
+from comitia.node.tls.keyring import PeerCredentials
+from comitia.node.transport.address_book import AddressBook, AddressEntry
 from comitia.node.transport.frames import slow_checksums
-from comitia.node.transport.links import Links
-from comitia.system.logging import Journal
+from comitia.node.transport.links import PeerLinks
+from comitia.system.logging import Logger
 
-log = Journal("comitia.node")
+log = Logger("comitia.node")
 
 
 def assemble(
@@ -29,10 +29,10 @@ def assemble(
     protocol: Protocol,
     cluster: str,
     directory: Path,
-    places: Collection[Place],
+    places: Collection[AddressEntry],
     application: Application,
     founders: Collection[NodeId] | None = None,
-    ring: Ring | None = None,
+    ring: PeerCredentials | None = None,
     segment_bytes: int = SEGMENT_BYTES,
 ) -> Host:
     """Return the host of `node`, which stores its data in `directory`; members are at `places`.
@@ -49,13 +49,13 @@ def assemble(
         opened.callback(storage.close)
         if founders is not None:
             forget_old_number(directory, node.id)
-        book = Book(directory / "book", places)
+        book = AddressBook(directory / "book", places)
         gate = None
         if founders is not None:
             proved = ring is not None and ring.lies
             liars = protocol.lies.borne(len(founders)) if protocol.lies is not None else 0
-            gate = Gate(directory, identity, founders, proved, liars)
-        links = Links(identity, book, gate, ring)
+            gate = AdmissionGate(directory, identity, founders, proved, liars)
+        links = PeerLinks(identity, book, gate, ring)
         host = Host(node, protocol, storage, links, application, directory)
         opened.pop_all()
     return host

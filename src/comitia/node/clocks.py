@@ -16,31 +16,31 @@ from typing import Protocol
 import msgspec
 
 from comitia.kernel import Node, NodeId, Replica, View, replace
-from comitia.kernel.cluster_time import LOOK_MS, Clock
+from comitia.kernel.cluster_time import REPORT_INTERVAL_MS, ClusterClock
 from comitia.kernel.message import Record
 from comitia.node.application import Application
-from comitia.node.storage.io_thread import Beside
-from comitia.node.transport.links import Links
-from comitia.node.transport.peer_status import Report
-from comitia.system.logging import Journal
-from comitia.system.periodic import Regularly
+from comitia.node.storage.io_thread import IOThread
+from comitia.node.transport.links import PeerLinks
+from comitia.node.transport.peer_status import PeerReport
+from comitia.system.logging import Logger
+from comitia.system.periodic import PeriodicTimer
 
 ELAPSED = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
 """A clock that also counts while the machine is suspended: leases must not outlive a suspension."""
 BOOT = Path("/proc/sys/kernel/random/boot_id")
 NAME = "clock"
-KEPT_MS = 20
+SAVE_THRESHOLD_MS = 20
 """Cluster time is saved again when it differs this much from the last note."""
 
-log = Journal("comitia.host")
+log = Logger("comitia.host")
 
 
-class Running(Protocol):
+class ClockOwner(Protocol):
     """The interface between clocks and the node that they serve."""
 
     id: NodeId
     node: Node
-    links: Links
+    links: PeerLinks
     application: Application
 
     @property
@@ -55,7 +55,7 @@ class Running(Protocol):
         """Run a turn: there is work to do."""
 
 
-class Kept(Record):
+class SavedTime(Record):
     """Cluster time at one moment."""
 
     boot: str
@@ -64,7 +64,7 @@ class Kept(Record):
 
 
 _encode = msgspec.json.Encoder().encode
-_decode = msgspec.json.Decoder(Kept).decode
+_decode = msgspec.json.Decoder(SavedTime).decode
 
 
 def elapsed_ms() -> int:
@@ -78,11 +78,11 @@ def wall_ms() -> int:
 
 
 class Clocks:
-    """Feeds a `Clock` with the times of this machine and of the peers of `host`."""
+    """Feeds a `ClusterClock` with the times of this machine and of the peers of `host`."""
 
-    def __init__(self, host: Running, directory: Path) -> None:
+    def __init__(self, host: ClockOwner, directory: Path) -> None:
         self._host, self._path = host, directory / NAME
-        self.beside = Beside("clock")
+        self.beside = IOThread("clock")
         self.wall_ms = wall_ms
         """This machine's wall clock."""
         self.known = asyncio.Event()
@@ -91,8 +91,8 @@ class Clocks:
             self._boot = BOOT.read_text().strip()
         except OSError:  # a system that does not name its boots
             self._boot = ""
-        self.clock = Clock(host.id, kept=self._read())
-        self._looking = Regularly(lambda: LOOK_MS / 1000, self._look)
+        self.clock = ClusterClock(host.id, kept=self._read())
+        self._looking = PeriodicTimer(lambda: REPORT_INTERVAL_MS / 1000, self._look)
 
     def now_ms(self) -> int:
         """Return cluster time; before it is known, this machine's estimate."""
@@ -123,7 +123,7 @@ class Clocks:
         if self._looking.stop() and self.clock.known:
             self._keep()
 
-    def heard(self, peer: NodeId, report: Report) -> None:
+    def heard(self, peer: NodeId, report: PeerReport) -> None:
         """`peer` has sent its report."""
         time_ms = report.time_ms if self._trusting else 0
         self._become(self.clock.heard(peer, elapsed_ms(), report.now_ms, time_ms))
@@ -168,7 +168,7 @@ class Clocks:
         else:
             self._without_leader()
 
-    def _become(self, clock: Clock) -> None:
+    def _become(self, clock: ClusterClock) -> None:
         self.clock = clock
         if clock.known and not self.known.is_set():
             self.known.set()
@@ -195,9 +195,9 @@ class Clocks:
     def _keep(self) -> None:
         elapsed = elapsed_ms()
         now = self.clock.now(elapsed)
-        if not self._boot or abs(now - self.clock.counted(elapsed)) < KEPT_MS:
+        if not self._boot or abs(now - self.clock.counted(elapsed)) < SAVE_THRESHOLD_MS:
             return
-        kept = _encode(Kept(self._boot, elapsed, now))
+        kept = _encode(SavedTime(self._boot, elapsed, now))
         try:
             self.beside.do(lambda: self._write(kept))
         except OSError as error:  # the disk may be full: the next check tries again

@@ -12,30 +12,30 @@ from comitia.kernel import (
     Request,
     Slot,
 )
-from comitia.node.admin.admin_requests import Operations
-from comitia.node.effect_queue import Backlog
-from comitia.node.node_state import Condition
+from comitia.node.admin.admin_requests import AdminOperations
+from comitia.node.effect_queue import EffectQueue
+from comitia.node.node_state import NodeState
 from comitia.node.storage import snapshots
 from comitia.node.storage.compaction import Compaction
 from comitia.node.timers import Timers
 from comitia.node.transport import frames
-from comitia.node.transport.snapshot_transfer import Transfers
-from comitia.system.logging import Journal
+from comitia.node.transport.snapshot_transfer import SnapshotTransfers
+from comitia.system.logging import Logger
 
 RESTORED_BYTES = 2 << 20
 """The largest snapshot that a serving node restores within its loop."""
 
-log = Journal("comitia.host")
+log = Logger("comitia.host")
 
 
-class Delivery(Condition):
+class Delivery(NodeState):
     """Passes the outputs of a turn to peers, to the application and to operators."""
 
     timers: Timers
-    transfers: Transfers
+    transfers: SnapshotTransfers
     compaction: Compaction
-    operations: Operations
-    backlog: Backlog
+    operations: AdminOperations
+    backlog: EffectQueue
     outgrown: asyncio.Event
     """Set when the node must start again, and so restore its state in a thread: a snapshot is too
     large for the loop, or a tentatively executed value was not decided.

@@ -13,7 +13,7 @@ SLICE_S = 0.01
 Effect = tuple[Callable[..., None], tuple[Any, ...]]
 
 
-class Backlog(deque[Effect]):
+class EffectQueue(deque[Effect]):
     """The outputs of turns that the disk has, and that are still to be carried out: in order, slice
     by slice.
 

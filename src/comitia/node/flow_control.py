@@ -12,16 +12,16 @@ from collections.abc import Callable
 
 from comitia.node.config import TIMEOUT_MS
 
-MAX_UNDER_WAY, MAX_COMMANDS = 16 << 20, 30_000
+MAX_IN_FLIGHT_BYTES, MAX_COMMANDS = 16 << 20, 30_000
 """The most bytes and commands under way, even before the member knows what they cost."""
-LEAST_UNDER_WAY, WORK_S = 4 << 10, 0.1
+MIN_IN_FLIGHT_BYTES, WORK_S = 4 << 10, 0.1
 """The limit is what the member has lately executed in this time, but at least this many bytes."""
-FIRST_UNDER_WAY = 128 << 10
+INITIAL_IN_FLIGHT_BYTES = 128 << 10
 """The limit of a member that measures its work, until it has done some."""
 TICK_S = 0.1
 
 
-class Intake:
+class FlowControl:
     """Counts the commands of clients, from their arrival to their answer."""
 
     def __init__(self, deadline_ms: int = TIMEOUT_MS) -> None:
@@ -32,7 +32,7 @@ class Intake:
         """How many commands will wait once all clients just answered have sent new ones."""
         self.full = False
         """Whether too much is under way."""
-        self.limit = MAX_UNDER_WAY
+        self.limit = MAX_IN_FLIGHT_BYTES
         """The bytes of commands that may be under way, at their recent cost."""
         self._worked, self._worked_s = 0.0, 0.0  # recent bytes, and the time of their execution
         self.commands = self.size = 0
@@ -85,7 +85,7 @@ class Intake:
         if self._worked_s >= WORK_S / 4 or self._worked >= self.limit:
             worked_s = max(self._worked_s, 1e-6)
             limit = int(self._worked * WORK_S / worked_s)
-            self.limit = min(max(limit, LEAST_UNDER_WAY), MAX_UNDER_WAY)
+            self.limit = min(max(limit, MIN_IN_FLIGHT_BYTES), MAX_IN_FLIGHT_BYTES)
             weight = min(1 / 2, WORK_S / 8 / worked_s)  # a single slow command is soon forgotten
             self._worked, self._worked_s = self._worked * weight, worked_s * weight
 

@@ -28,33 +28,33 @@ from comitia.kernel import (
     Request,
     Slot,
 )
-from comitia.kernel.node_contract import admit, glance
+from comitia.kernel.node_contract import check_attribute_types, check_node
 from comitia.kernel.stable_state import StableCodec
 from comitia.node import timeout_extension
-from comitia.node.admin.admin_requests import Operations
+from comitia.node.admin.admin_requests import AdminOperations
 from comitia.node.application import Application
 from comitia.node.clocks import Clocks
 from comitia.node.delivery import Delivery
-from comitia.node.effect_queue import Backlog
-from comitia.node.leader_handover import HandOver
-from comitia.node.step_trace import Recorder
+from comitia.node.effect_queue import EffectQueue
+from comitia.node.leader_handover import LeaderHandover
+from comitia.node.step_trace import StepRecorder
 from comitia.node.storage import snapshots
 from comitia.node.storage.compaction import Compaction
-from comitia.node.storage.disk_skew import Moments, apart
+from comitia.node.storage.disk_skew import DiskSkewDetector, skew_advice
 from comitia.node.storage.durable_state import Storage
-from comitia.node.storage.identity import Outdated
-from comitia.node.storage.io_thread import CLOSING_S, Beside
+from comitia.node.storage.identity import OutdatedDisk
+from comitia.node.storage.io_thread import CLOSING_S, IOThread
 from comitia.node.timers import Timers
 from comitia.node.tls.certificates import Certificates
 from comitia.node.tls.keyring import Keyring
 from comitia.node.transport import frames
 from comitia.node.transport.frames import FrameError
-from comitia.node.transport.links import Links
-from comitia.node.transport.peer_status import Report
-from comitia.node.transport.snapshot_transfer import Transfers
+from comitia.node.transport.links import PeerLinks
+from comitia.node.transport.peer_status import PeerReport
+from comitia.node.transport.snapshot_transfer import SnapshotTransfers
 from comitia.node.turn import Turn
 from comitia.system.addresses import Address
-from comitia.system.logging import Journal
+from comitia.system.logging import Logger
 
 INBOX = 10_000
 """The inputs that may wait for the disk before the host stops reading from peers."""
@@ -64,7 +64,7 @@ BACKLOG = 1000
 
 Input = tuple[Callable[..., None], tuple[Any, ...]]
 
-log = Journal("comitia.host")
+log = Logger("comitia.host")
 
 
 class Host(Delivery):
@@ -75,19 +75,19 @@ class Host(Delivery):
         node: Node,
         protocol: Protocol,
         storage: Storage,
-        links: Links,
+        links: PeerLinks,
         application: Application,
         directory: Path,
     ) -> None:
         """`directory` holds the snapshots.  Raises LawBroken."""
-        admit(node)
+        check_node(node)
         self.node, self.protocol, self.id = node, protocol, node.id
         self.storage, self.links, self.application = storage, links, application
         self._codec = StableCodec(type(node))
         self._loop = asyncio.get_running_loop()  # each look for it costs a system call
         self.timers = Timers(self._on_due)
         self._snapshots = directory / "snapshots"
-        self.transfers = Transfers(
+        self.transfers = SnapshotTransfers(
             links,
             self._snapshots,
             self._on_snapshot,
@@ -98,21 +98,21 @@ class Host(Delivery):
         )
         self.compaction = Compaction(self, self._snapshots)
         self.clocks = Clocks(self, directory)
-        self._restoring = Beside("restoring")
+        self._restoring = IOThread("restoring")
         self._inbox: list[Input] = []
         self._pressing = False  # some of it may not wait for later inputs
         self._scheduled = self._turning = False
         self._resting = False  # another turn would be in vain until the disk has written
         self._closing = False
-        self.backlog = Backlog()
+        self.backlog = EffectQueue()
         self.outgrown = asyncio.Event()
         self.restarts = False
         self.listens = False
         """Whether the node has read its data and is reachable; it may still wait for some peers."""
         self._onlookers = 0  # the number of callers in `settled`
         self._open = False  # the node has taken steps, but its turn has not ended yet
-        self.operations = Operations(self)
-        self.handover = HandOver(self)
+        self.operations = AdminOperations(self)
+        self.handover = LeaderHandover(self)
         self._postponed: dict[str, tuple[float, float]] = {}
         """Timers that wait (`timeout_extension.py`): the end of the wait, and when they were
         due."""
@@ -122,13 +122,13 @@ class Host(Delivery):
         self._refusing: str | None = None
         self._begun = self._caught_up = False
         self._came_to: Slot | None = None  # the end of the log when this process started
-        self._moments: Moments | None = None
+        self._moments: DiskSkewDetector | None = None
         self._ahead_of: tuple[NodeId, ...] = ()  # a majority with older copies of their disks
         self.links.on_keys = self._on_keys
         self.applied: Slot = 0
         self.turns = self.leader_changes = self.shed = 0
         self.certificates: Certificates | None = None
-        self.recorder: Recorder | None = None
+        self.recorder: StepRecorder | None = None
         self.served: dict[str, Address | None] = {}
         self.passwords: Callable[[], tuple[bytes, ...]] = tuple
         self.on_settled: Callable[[], None] = lambda: None
@@ -156,12 +156,12 @@ class Host(Delivery):
             gate.on_outdated = self._on_outdated
             gate.on_succeeded = self._on_succeeded
             if gate.successor and not self.restarts:
-                raise Outdated(gate.waiting)
+                raise OutdatedDisk(gate.waiting)
             if isinstance(self.node, Replica) and self.protocol.lies is None:
                 decided, view = self.node.decided_slot, self.view
                 self._came_to = max(decided, view.last)
                 known = dict(gate.known_before)
-                self._moments = Moments(self.id, decided, view.voters, known)
+                self._moments = DiskSkewDetector(self.id, decided, view.voters, known)
         await self.links.start(listen, self)
         self.listens = True
         if gate is not None:
@@ -192,7 +192,7 @@ class Host(Delivery):
         slot = self.compaction.durable
         return [snapshots.snapshot_path(self._snapshots, slot)] if slot else []
 
-    def _on_report(self, peer: NodeId, report: Report) -> None:
+    def _on_report(self, peer: NodeId, report: PeerReport) -> None:
         self.clocks.heard(peer, report)
         if self._begun:
             self._refuse_writes()
@@ -202,29 +202,29 @@ class Host(Delivery):
             peer, report.committed, self.applied, self._loop.time(), cut=self.snapshot_slot
         )
 
-    def _compare_moments(self, moments: Moments, peer: NodeId, report: Report) -> None:
+    def _compare_moments(self, moments: DiskSkewDetector, peer: NodeId, report: PeerReport) -> None:
         """Stop if the members' disks are copies of different moments, and this node would continue
         from another one than the rest.
         """
         gate = self.links.gate
         if self.id in report.ahead_of and self.view.committed <= (self._came_to or 0):
-            self.fail(Outdated(apart(peer, report.ahead_of)))
+            self.fail(OutdatedDisk(skew_advice(peer, report.ahead_of)))
         elif lost := moments.heard(peer, report):
             assert gate is not None
             gate.forget_lives()
             self._ahead_of = lost
             self.links.tell()
-            self.fail(Outdated(apart(self.id, lost)))
+            self.fail(OutdatedDisk(skew_advice(self.id, lost)))
 
     def _on_outdated(self, reason: str) -> None:
-        self.fail(Outdated(reason))
+        self.fail(OutdatedDisk(reason))
 
     def _on_succeeded(self) -> None:
         """Another cluster continues with these data: stop serving, and report the reason."""
         gate = self.links.gate
         assert gate is not None
         if not self.restarts:
-            self.fail(Outdated(gate.waiting))
+            self.fail(OutdatedDisk(gate.waiting))
         elif self._begun:
             self.outgrown.set()
         else:
@@ -351,7 +351,7 @@ class Host(Delivery):
         if timeout_extension.waits(self, timer, due_s - first_s):
             again_ms = timeout_extension.AGAIN_MS
         elif timer in self.protocol.patient and again_s != due_s and self._may_have_missed(due_s):
-            again_ms = timeout_extension.LAST_LOOK_MS
+            again_ms = timeout_extension.FINAL_READ_MS
         else:
             self.node.on_timer(timer, turn)
             return
@@ -472,7 +472,7 @@ class Host(Delivery):
         if (slot := self.snapshot_slot) != self._snapshot_slot:
             self._snapshot_slot = slot
             turn.hold(self.compaction.done, slot)
-        glance(self.node)
+        check_attribute_types(self.node)
         self._note_leader()
         self.links.flush()  # early messages overtake the disk
         self._commit(turn)

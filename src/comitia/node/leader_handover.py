@@ -17,18 +17,18 @@ from collections import deque
 from typing import TYPE_CHECKING
 
 from comitia.kernel import NodeId, Replica
-from comitia.node.admin.admin_requests import Refused
-from comitia.node.transport.peer_status import Report
-from comitia.system.logging import Journal
-from comitia.system.periodic import pause
+from comitia.node.admin.admin_requests import OperationRefused
+from comitia.node.transport.peer_status import PeerReport
+from comitia.system.logging import Logger
+from comitia.system.periodic import aligned_delay
 
 if TYPE_CHECKING:
     from comitia.node.delivery import Delivery
 
-LOOK_S = 1.0
-FULL_LOOKS = 3
+CHECK_S = 1.0
+FULL_CHECKS = 3
 """A disk counts as full after this many checks: others then had time to report theirs."""
-SLOW_LOOKS = 20
+SLOW_CHECKS = 20
 """A disk counts as slow after this many checks, with writes before each."""
 SLOWER, SLOWER_MS = 4.0, 5.0
 """Another disk must be this many times as fast, and faster by at least this much."""
@@ -36,10 +36,10 @@ TRY_S = 15.0
 LEAVE_S = 1.0
 """How long a stopping leader may take: the other members may be stopping, too."""
 
-log = Journal("comitia.host")
+log = Logger("comitia.host")
 
 
-class HandOver:
+class LeaderHandover:
     """The part of one member: it watches its disk while it leads."""
 
     def __init__(self, host: Delivery) -> None:
@@ -74,7 +74,7 @@ class HandOver:
         if not (disks := self._better_disks()):
             return
         to = min(disks, key=lambda id: (disks[id], id))
-        with contextlib.suppress(Refused, TimeoutError):
+        with contextlib.suppress(OperationRefused, TimeoutError):
             async with asyncio.timeout(LEAVE_S):
                 await host.operations.transfer(to)
                 while host.view.leader in (None, host.id) and to in host.links.connected:
@@ -83,7 +83,7 @@ class HandOver:
     async def _watch(self) -> None:
         behind = True
         while True:
-            await asyncio.sleep(pause(LOOK_S))
+            await asyncio.sleep(aligned_delay(CHECK_S))
             if behind and self._host.caught_up:
                 behind = False
                 log.info("caught up", node=self._host.id, applied=self._host.applied)
@@ -96,7 +96,7 @@ class HandOver:
         try:
             async with asyncio.timeout(TRY_S):
                 await self._host.operations.transfer(to)
-        except (Refused, TimeoutError) as error:
+        except (OperationRefused, TimeoutError) as error:
             log.warning("not handed over", to=to, reason=str(error) or "no answer in time")
         else:
             self.count += 1
@@ -112,7 +112,7 @@ class HandOver:
             return None
         disks = self._better_disks()
         self._full = self._full + 1 if storage.low is not None else 0
-        if storage.low is not None and self._full >= FULL_LOOKS and disks:
+        if storage.low is not None and self._full >= FULL_CHECKS and disks:
             return min(disks, key=lambda id: (disks[id], id)), storage.low
         disks = {id: sync_ms for id, sync_ms in disks.items() if sync_ms}
         own_ms = host.sync_ms
@@ -123,7 +123,7 @@ class HandOver:
             self._slow = 0
             return None
         self._slow += 1
-        if self._slow < SLOW_LOOKS:
+        if self._slow < SLOW_CHECKS:
             return None
         return to, f"syncs take {own_ms:.1f} ms here and {fastest_ms:.1f} ms there"
 
@@ -139,6 +139,6 @@ class HandOver:
             and self.kept_up(report)
         }
 
-    def kept_up(self, report: Report) -> bool:
+    def kept_up(self, report: PeerReport) -> bool:
         """Return whether the member with this `report` knows the decisions of some checks ago."""
         return report.committed >= self._committed[0]

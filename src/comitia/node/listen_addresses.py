@@ -8,11 +8,11 @@ from ipaddress import ip_address
 from comitia.errors import Error
 from comitia.kernel import NodeId, replace
 from comitia.node.config import Config
-from comitia.node.transport.address_book import Book, Place
+from comitia.node.transport.address_book import AddressBook, AddressEntry
 from comitia.system.addresses import Address
-from comitia.system.logging import Journal
+from comitia.system.logging import Logger
 
-log = Journal("comitia.listening")
+log = Logger("comitia.listening")
 
 
 class PortTaken(Error, OSError):
@@ -60,17 +60,20 @@ def _here_only(host: str | int) -> bool:
     return ip_address(str(host).partition("%")[0]).is_loopback
 
 
-def places(config: Config, listed: NodeId = 0) -> list[Place]:
+def places(config: Config, listed: NodeId = 0) -> list[AddressEntry]:
     """Return the members' addresses from the configuration, including this node.
 
     If `listed` is given, the configuration has this node under that other number.
     """
-    own = Place(config.node, config.reached_at(), config.asked_at(), listed=listed)
+    own = AddressEntry(config.node, config.reached_at(), config.asked_at(), listed=listed)
     founders = config.founders().items()  # at this node's address, its old number is gone
-    return [*(Place(id, at) for id, at in founders if config.node != id and at != own.peer), own]
+    return [
+        *(AddressEntry(id, at) for id, at in founders if config.node != id and at != own.peer),
+        own,
+    ]
 
 
-def announce(book: Book, own: Place, now_ms: int) -> None:
+def announce(book: AddressBook, own: AddressEntry, now_ms: int) -> None:
     """Announce this node's address to all, if it has changed or was never announced."""
     known = book.place(own.id)
     if known is not None and (known.stamp == 0 or known != replace(own, stamp=known.stamp)):

@@ -21,28 +21,29 @@ from comitia.node.clocks import Clocks
 from comitia.node.storage.durable_state import Storage
 from comitia.node.tls.certificates import Certificates
 from comitia.node.tls.keyring import Keyring
-from comitia.node.transport.links import Links
-from comitia.node.transport.peer_status import Memory, Report
+from comitia.node.transport.links import PeerLinks
+from comitia.node.transport.peer_status import MemoryReport, PeerReport
 from comitia.system.addresses import Address
 
 SYNCS = 20
 """The speed of a disk is measured over this many syncs."""
-SETTLED_S, LOOK_S = 5.0, 0.002
-"""How long tentatively executed values may take to be decided, and how often to check."""
+SETTLED_S = 5.0
+"""How long `settled` waits for tentatively executed values to be decided."""
+POLL_S = 0.002
 ELECTION_BYTES = 512 << 10
 """The last room of a log on a full disk, which only the protocol itself may use."""
 AT_WORK_S = 0.05
 """How often a node whose application holds up the loop gives its peers a sign of life."""
 
 
-class Condition:
+class NodeState:
     """The facts about a running node, and the requests that it accepts."""
 
     id: NodeId
     node: Node
     protocol: Protocol
     storage: Storage
-    links: Links
+    links: PeerLinks
     application: Application
     clocks: Clocks
     applied: Slot
@@ -103,7 +104,7 @@ class Condition:
             self._caught_up = self.applied >= (slots[liars] if len(slots) > liars else 0)
         return self._caught_up
 
-    def report(self) -> Report:
+    def report(self) -> PeerReport:
         """Return this node's report for its peers."""
         introduction = None
         if self.links.gate is not None:
@@ -112,7 +113,7 @@ class Condition:
             if self._begun:
                 admission.members = frozenset((*view.voters, *view.learners))
             introduction = admission.introduction()
-        return Report(
+        return PeerReport(
             introduction,
             self.clocks.wall_ms(),
             self.sync_ms,
@@ -164,7 +165,7 @@ class Condition:
         return min([self.application.supported_level, *told])
 
     @property
-    def memories(self) -> list[Memory]:
+    def memories(self) -> list[MemoryReport]:
         """Return what the other members have last reported about their memory."""
         view, reports = self.view, self.links.reports
         told = [reports[id].memory for id in (*view.voters, *view.learners) if id in reports]
@@ -259,7 +260,7 @@ class Condition:
         try:
             async with asyncio.timeout(SETTLED_S):
                 while self.application.ahead:
-                    await asyncio.sleep(LOOK_S)
+                    await asyncio.sleep(POLL_S)
         except TimeoutError:
             raise TimeoutError(
                 "the last commands that this node has executed are not decided yet; try again"

@@ -70,7 +70,7 @@ class TableChange(Record):
     new: tuple[tuple[Any, Any], ...]
 
 
-class Recorder:
+class StepRecorder:
     """Writes down the steps of one node; its host calls the methods."""
 
     def __init__(self, folder: Path, protocol: Protocol, founders: tuple[NodeId, ...]) -> None:
@@ -140,7 +140,7 @@ def _after(attributes: Attributes, step: Attributes) -> Attributes:
     return attributes | {name: _changed(attributes.get(name), new) for name, new in step.items()}
 
 
-class Step(NamedTuple):
+class TracedStep(NamedTuple):
     """A step of a node that has reached its disk."""
 
     at_ns: int
@@ -149,7 +149,7 @@ class Step(NamedTuple):
     """It has only the attributes that were recorded."""
 
 
-class Recording:
+class TraceReader:
     """The files of all nodes in a folder."""
 
     def __init__(self, folder: Path) -> None:
@@ -187,18 +187,18 @@ class Recording:
         kind = type(protocol.make(founders[0], founders))
         return {id: _node(kind, id, _after({}, starts[id].attributes)) for id in founders}
 
-    def steps(self, first: Node) -> Iterator[Step]:
+    def steps(self, first: Node) -> Iterator[TracedStep]:
         """Yield the steps that follow `first`, one of `nodes`.  Raises TraceError."""
         kind, id = type(first), first.id
         durable: Attributes = {}
         waiting: deque[tuple[Path, Taken]] = deque()
 
-        def release(at_ns: int) -> Iterator[Step]:
+        def release(at_ns: int) -> Iterator[TracedStep]:
             nonlocal durable
             path, turn = waiting.popleft()
             for step in turn.steps:
                 durable = _after(durable, step)
-                yield Step(at_ns, path, _node(kind, id, durable))
+                yield TracedStep(at_ns, path, _node(kind, id, durable))
 
         for number, path in enumerate(_files(self._folder, id), 1):
             if path.name != _name(id, number):
@@ -263,14 +263,14 @@ def _records(path: Path) -> Iterator[Any]:
     with path.open("rb") as file:
         while file.peek(1):
             try:
-                yield _Values(file).load()
+                yield _SafeUnpickler(file).load()
             except Exception as error:  # pickle names no classes for what damaged data raise
                 if file.peek(1) or isinstance(error, TraceError):
                     raise TraceError(f"{path} cannot be read: {error}") from error
                 # The process was killed while it wrote its last record.
 
 
-class _Values(pickle.Unpickler):
+class _SafeUnpickler(pickle.Unpickler):
     """Builds only the values that nodes hold, so that a file cannot run code."""
 
     def find_class(self, module: str, name: str) -> Any:

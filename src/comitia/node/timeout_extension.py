@@ -6,7 +6,7 @@ the timers with which a node gives up on others, which its protocol calls `patie
 message of these peers is arriving, or their disk is busy; and for a present or possible leader,
 also while others are still receiving its messages.
 
-An application that holds up the loop says so in the same way: see `Condition.at_work`.
+An application that holds up the loop says so in the same way: see `NodeState.at_work`.
 
 A question is repeated after a while even if a message is arriving: while clients write this never
 ends, and the question or its answer may have been lost.
@@ -28,23 +28,23 @@ from typing import TYPE_CHECKING, Final
 from comitia.kernel import Replica
 
 if TYPE_CHECKING:
-    from comitia.node.node_state import Condition
+    from comitia.node.node_state import NodeState
 
 AGAIN_MS: Final = 50, 150
 """When such a timer is due again; random, so that two members rarely give up at the same time."""
 
-LAST_LOOK_MS: Final = 20, 20
+FINAL_READ_MS: Final = 20, 20
 """How long a process reads before it gives up on any peer."""
-ASKED_S: Final = 3.0
+MAX_RETRY_DELAY_S: Final = 3.0
 """How long the timer of a question waits for an arriving message."""
 
 
-def waits(host: Condition, timer: str, late_s: float = 0.0) -> bool:
+def waits(host: NodeState, timer: str, late_s: float = 0.0) -> bool:
     """Return whether `timer`, which was due `late_s` ago, must wait."""
     node, links = host.node, host.links
     if timer not in host.protocol.patient or not isinstance(node, Replica):
         return False
-    if timer in host.protocol.asks and late_s > ASKED_S:
+    if timer in host.protocol.asks and late_s > MAX_RETRY_DELAY_S:
         return False
     if host.storage.works:
         return True  # messages of others wait as well

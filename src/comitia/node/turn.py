@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 from comitia.kernel import Message, Micros, NodeId, Out, Request, Slot
 from comitia.kernel.node import T
-from comitia.kernel.node_contract import must_be_options
+from comitia.kernel.node_contract import check_options
 from comitia.node.clocks import ELAPSED
 from comitia.node.effect_queue import Effect
 
@@ -68,7 +68,7 @@ class Turn(Out):
         self._host.timers.cancel(timer)
 
     def choose(self, options: Sequence[T]) -> T:
-        must_be_options(options)
+        check_options(options)
         return secrets.choice(options)  # other nodes must not foresee it
 
     def keep(self, slot: Slot) -> None:

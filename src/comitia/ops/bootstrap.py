@@ -16,7 +16,7 @@ from pathlib import Path
 
 from comitia.errors import Error
 from comitia.kernel import Compact, Node, NodeId, Propose, Protocol, Request, Slot, Table
-from comitia.kernel.admission import Disk, Origin, Papers, cluster_id
+from comitia.kernel.admission import Disk, DiskIdentity, SourceCluster, cluster_id
 from comitia.kernel.stable_state import StableCodec, Values
 from comitia.node import clocks
 from comitia.node.application import Application
@@ -26,7 +26,7 @@ from comitia.node.storage import identity as papers
 from comitia.node.storage.durable_state import Storage
 from comitia.node.storage.snapshots import SnapshotWriter
 from comitia.node.storage.wal_segment import Identity
-from comitia.node.transport.address_book import Place
+from comitia.node.transport.address_book import AddressEntry
 from comitia.system.addresses import Address
 
 TIMEOUT_S = 120.0
@@ -76,7 +76,7 @@ class Bootstrap:
         self,
         state: Callable[[], Iterator[bytes]],
         mark: bytes,
-        origins: tuple[Origin, ...] = (),
+        origins: tuple[SourceCluster, ...] = (),
     ) -> None:
         """Make the data; every call of `state` yields the chunks of the initial state, which is
         that of the clusters `origins`.
@@ -114,7 +114,7 @@ class Bootstrap:
             for id in self._ids:
                 sockets[id] = socket.create_server(("127.0.0.1", 0))
             places = [
-                Place(id, Address("127.0.0.1", sock.getsockname()[1]))
+                AddressEntry(id, Address("127.0.0.1", sock.getsockname()[1]))
                 for id, sock in sockets.items()
             ]
             for id in self._ids:
@@ -125,11 +125,11 @@ class Bootstrap:
             for sock in sockets.values():
                 sock.close()
 
-    def _host(self, id: NodeId, places: list[Place], mark: bytes) -> Host:
+    def _host(self, id: NodeId, places: list[AddressEntry], mark: bytes) -> Host:
         node = self._protocol.make(id, self._ids)
         return self._carry(node, places, BootstrapApplication(mark))
 
-    def _carry(self, node: Node, places: list[Place], application: Application) -> Host:
+    def _carry(self, node: Node, places: list[AddressEntry], application: Application) -> Host:
         directory = self._directory / f"n{node.id}"
         return assemble(node, self._protocol, self._cluster, directory, places, application)
 
@@ -195,14 +195,14 @@ class Bootstrap:
 
 
 def write_identities(
-    directory: Path, cluster: str, ids: Collection[NodeId], origins: tuple[Origin, ...] = ()
+    directory: Path, cluster: str, ids: Collection[NodeId], origins: tuple[SourceCluster, ...] = ()
 ) -> None:
     """Introduce the members' disks to each other: founders have met.  Raises OSError."""
     disks = tuple((id, os.urandom(16)) for id in ids)
     for id, disk in disks:
         others = tuple((other, Disk(its)) for other, its in disks if other != id)
         id_of_cluster = cluster_id(cluster, disks)
-        founded = Papers(disk, id_of_cluster, founders=disks, known=others, origins=origins)
+        founded = DiskIdentity(disk, id_of_cluster, founders=disks, known=others, origins=origins)
         papers.write(directory / f"n{id}", founded)
 
 
@@ -211,7 +211,7 @@ async def bootstrap_registers(
     protocol: Protocol,
     cluster: str,
     directory: Path,
-    origins: tuple[Origin, ...] = (),
+    origins: tuple[SourceCluster, ...] = (),
 ) -> None:
     """Make the data of a cluster without a log, whose members begin as `nodes`.
 

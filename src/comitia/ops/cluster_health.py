@@ -8,8 +8,8 @@ from dataclasses import dataclass, field
 
 from comitia.kernel.cluster_time import AGREE_MS, agreement
 from comitia.node.admin.fault_tolerance import silent, spare
-from comitia.node.admin.service_summary import Service, services
-from comitia.node.admin.status import Status
+from comitia.node.admin.service_summary import ServiceSummary, services
+from comitia.node.admin.status import NodeStatus
 
 SLOW_SYNC_MS = 50.0
 """A disk is slow if at least one in ten syncs takes longer."""
@@ -21,7 +21,7 @@ WARNING_RATIO = 0.8
 class ClusterHealth:
     """The condition of a cluster, as seen by its leader or, without one, by a member."""
 
-    reference: Status
+    reference: NodeStatus
     """The status of the node by which the cluster is judged."""
     members: list[int]
     troubles: dict[int, str]
@@ -33,7 +33,7 @@ class ClusterHealth:
     """Advice about nodes that run beside this cluster on the data from which it was made."""
     notes: list[str]
     """One line for each node that needs attention."""
-    services: list[Service] = field(default_factory=list)
+    services: list[ServiceSummary] = field(default_factory=list)
 
     @property
     def alarms(self) -> set[str]:
@@ -57,7 +57,7 @@ class ClusterHealth:
         return self.serves and not self.troubles and not self.stale_nodes
 
 
-def assess_health(found: Mapping[int, Status], failed: Mapping[int, str]) -> ClusterHealth:
+def assess_health(found: Mapping[int, NodeStatus], failed: Mapping[int, str]) -> ClusterHealth:
     """Return the condition of the cluster whose nodes `found`, at least one, have answered;
     `failed` has the reasons of the others.
     """
@@ -88,7 +88,7 @@ def assess_health(found: Mapping[int, Status], failed: Mapping[int, str]) -> Clu
     )
 
 
-def _alarms(served: Iterable[Service]) -> Iterator[str]:
+def _alarms(served: Iterable[ServiceSummary]) -> Iterator[str]:
     """Yield the alarms of the services, and the quotas that will soon raise one."""
     for service in served:
         for name, advice in service.alarms.items():
@@ -103,7 +103,7 @@ def _alarms(served: Iterable[Service]) -> Iterator[str]:
             )
 
 
-def _serves(reference: Status, found: Mapping[int, Status]) -> bool:
+def _serves(reference: NodeStatus, found: Mapping[int, NodeStatus]) -> bool:
     """Return whether enough voters are up, including the leader."""
     up = {
         *(id for id, status in found.items() if status.outside is None),
@@ -122,7 +122,7 @@ def _unreached(
             yield f"n{id}: is in the cluster, but cannot be reached from this machine: {reason}"
 
 
-def _reference_node(found: Mapping[int, Status]) -> Status:
+def _reference_node(found: Mapping[int, NodeStatus]) -> NodeStatus:
     """Return the node by which the cluster is judged: the leader that most nodes follow.
 
     A node that is cut off from it knows no leader, or an earlier one.
@@ -136,7 +136,7 @@ def _reference_node(found: Mapping[int, Status]) -> Status:
     return found.get(newest.leader or 0, newest)  # no node has number 0
 
 
-def _byzantine_evidence(id: int, found: Mapping[int, Status], members: int) -> str | None:
+def _byzantine_evidence(id: int, found: Mapping[int, NodeStatus], members: int) -> str | None:
     """Return the lie in which f + 1 members have caught this one, so that one is correct."""
     told = Counter(status.troubles.get(f"n{id}") for status in found.values())
     lies = (reason for reason in told if reason and reason.startswith(f"n{id} lies: "))
@@ -144,9 +144,9 @@ def _byzantine_evidence(id: int, found: Mapping[int, Status], members: int) -> s
 
 
 def _troubles(
-    reference: Status,
+    reference: NodeStatus,
     members: Iterable[int],
-    found: Mapping[int, Status],
+    found: Mapping[int, NodeStatus],
     failed: Mapping[int, str],
 ) -> dict[int, str]:
     troubles: dict[int, str] = {}
@@ -174,7 +174,7 @@ def _troubles(
 
 
 def _non_members(
-    members: Collection[int], troubles: Collection[int], found: Mapping[int, Status]
+    members: Collection[int], troubles: Collection[int], found: Mapping[int, NodeStatus]
 ) -> Iterator[str]:
     """Yield the nodes that take no part."""
     for id, status in sorted(found.items()):
@@ -185,7 +185,7 @@ def _non_members(
 
 
 def _warnings(
-    reference: Status, troubles: Collection[int], found: Mapping[int, Status]
+    reference: NodeStatus, troubles: Collection[int], found: Mapping[int, NodeStatus]
 ) -> Iterator[str]:
     """Yield problems with certificates and passwords of members that are otherwise fine."""
     certificates = {peer.node: peer.certificate for peer in reference.peers}
@@ -198,7 +198,7 @@ def _warnings(
             yield peer.passwords
 
 
-def _budgets(found: Mapping[int, Status]) -> Iterator[str]:
+def _budgets(found: Mapping[int, NodeStatus]) -> Iterator[str]:
     """Yield the resources of which clients hold nearly as much as they may."""
     for id, status in sorted(found.items()):
         for name, usage in status.budget.items():
@@ -207,7 +207,7 @@ def _budgets(found: Mapping[int, Status]) -> Iterator[str]:
                 yield f"n{id}: clients use {usage.used / usage.limit:.0%} of its budget for {what}"
 
 
-def extension_usage(found: Mapping[int, Status]) -> list[str]:
+def extension_usage(found: Mapping[int, NodeStatus]) -> list[str]:
     """Return which nodes use the extension in C, and why the others do not."""
     nodes: dict[str, list[str]] = {}
     for id, status in sorted(found.items()):
@@ -216,7 +216,7 @@ def extension_usage(found: Mapping[int, Status]) -> list[str]:
     return [f"on {', '.join(names)} the extension in C is {how}" for how, names in nodes.items()]
 
 
-def different_versions(found: Mapping[int, Status]) -> list[str]:
+def different_versions(found: Mapping[int, NodeStatus]) -> list[str]:
     """Report the nodes' versions if they differ: during an upgrade, or after half of one."""
     running: dict[str, list[str]] = {}
     for id, status in sorted(found.items()):
@@ -227,7 +227,7 @@ def different_versions(found: Mapping[int, Status]) -> list[str]:
     return [f"versions differ ({who}): upgrade all to the newest, one after the other"]
 
 
-def different_levels(found: Mapping[int, Status], members: Collection[int]) -> list[str]:
+def different_levels(found: Mapping[int, NodeStatus], members: Collection[int]) -> list[str]:
     """Report the members with a lower feature level: their versions may have the same name."""
     # A member of an earlier version tells only its peers.
     levels = {p.node: p.level for s in found.values() for p in s.peers if p.level is not None}

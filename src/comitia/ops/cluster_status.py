@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import NamedTuple
 
 from comitia.clients.admin import STATUS_TIMEOUT_S, status_of
-from comitia.node.admin.status import Peer, Status
+from comitia.node.admin.status import NodeStatus, PeerStatus
 from comitia.ops.errors import OperationError
 
 DEFAULT_NODES = ("127.0.0.1:7201", "127.0.0.1:7202", "127.0.0.1:7203")
@@ -26,7 +26,7 @@ class ClusterUnreachable(OperationError):
 class ClusterStatus(NamedTuple):
     """The nodes by their numbers."""
 
-    found: dict[int, Status]
+    found: dict[int, NodeStatus]
     """The status of each node that answered."""
     failed: dict[int, str]
     """The reasons why others did not answer."""
@@ -55,7 +55,7 @@ def poll_nodes(nodes: Iterable[str], patience_s: float = STATUS_TIMEOUT_S) -> Cl
 
     Raises ConnectionError, with the reasons, if none of `nodes` answers.
     """
-    found: dict[int, Status] = {}
+    found: dict[int, NodeStatus] = {}
     failed: dict[int, str] = {}
     where: dict[int, str] = {}
     errors = []
@@ -94,11 +94,11 @@ def poll_nodes(nodes: Iterable[str], patience_s: float = STATUS_TIMEOUT_S) -> Cl
     if time.monotonic() - asked_s > STALE_S:
         with ThreadPoolExecutor(min(MAX_IN_FLIGHT, len(where))) as threads:
             newer = list(threads.map(lambda at: _status_or_error(at, patience_s), where.values()))
-        found |= {status.node: status for status in newer if isinstance(status, Status)}
+        found |= {status.node: status for status in newer if isinstance(status, NodeStatus)}
     return ClusterStatus(found, failed, where)
 
 
-def _peer_status(peer: Peer, patience_s: float) -> Status | str:
+def _peer_status(peer: PeerStatus, patience_s: float) -> NodeStatus | str:
     """Return the status of `peer`, or the reason why it does not answer."""
     if peer.http is None:
         return (
@@ -108,7 +108,7 @@ def _peer_status(peer: Peer, patience_s: float) -> Status | str:
     return _status_or_error(peer.http, patience_s)
 
 
-def _status_or_error(at: str, patience_s: float) -> Status | str:
+def _status_or_error(at: str, patience_s: float) -> NodeStatus | str:
     try:
         return status_of(at, patience_s)
     except (OSError, ValueError) as error:

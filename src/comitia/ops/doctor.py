@@ -10,7 +10,7 @@ from pathlib import Path
 
 from comitia import extension
 from comitia.kernel.cluster_time import AGREE_MS
-from comitia.node.admin.status import Status
+from comitia.node.admin.status import NodeStatus
 from comitia.node.transport.frames import slow_checksums
 from comitia.ops.cluster_health import assess_health, different_versions, extension_usage
 from comitia.ops.cluster_status import ClusterUnreachable, cluster_status
@@ -68,7 +68,7 @@ def sync_ms(where: Path) -> tuple[float, float]:
     return took[SYNCS // 2], took[SYNCS * 99 // 100]
 
 
-def describe_voters(status: Status) -> str:
+def describe_voters(status: NodeStatus) -> str:
     """Describe how many voters may be faulty, and whether fewer voters would tolerate as many."""
     voters = len(status.voters)
     tolerated = tolerated_faults(status, voters)

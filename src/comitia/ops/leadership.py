@@ -6,7 +6,7 @@ import time
 from collections.abc import Mapping
 from contextlib import suppress
 
-from comitia.node.admin.status import Status
+from comitia.node.admin.status import NodeStatus
 from comitia.ops.cluster_status import ClusterUnreachable, cluster_status, node_names
 from comitia.ops.errors import OperationError
 from comitia.ops.node_requests import ChangeRejected, request_change
@@ -21,7 +21,7 @@ ATTEMPTS = 4
 """How often a transfer is requested: the target may lose the election if its disk is slow."""
 
 
-def find_leader(nodes: tuple[str, ...]) -> tuple[Status, str]:
+def find_leader(nodes: tuple[str, ...]) -> tuple[NodeStatus, str]:
     """Return the leader's status and HTTP address.
 
     Raises ClusterUnreachable, or OperationError if the protocol is leaderless.
@@ -32,7 +32,7 @@ def find_leader(nodes: tuple[str, ...]) -> tuple[Status, str]:
     return leader, at
 
 
-def find_coordinator(nodes: tuple[str, ...], leaving: int = 0) -> tuple[Status, str]:
+def find_coordinator(nodes: tuple[str, ...], leaving: int = 0) -> tuple[NodeStatus, str]:
     """Return the status and HTTP address of the node that accepts membership changes.
 
     That is the leader; in a leaderless or Byzantine protocol it may be any voter but `leaving`.
@@ -64,7 +64,7 @@ def find_coordinator(nodes: tuple[str, ...], leaving: int = 0) -> tuple[Status, 
     )
 
 
-def _may_elect(found: Mapping[int, Status]) -> bool:
+def _may_elect(found: Mapping[int, NodeStatus]) -> bool:
     """Return whether enough voters answer to elect a leader."""
     return any(
         status.led and Electorate(status.voters).is_quorum(found.keys())

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import BinaryIO, NamedTuple
 
 from comitia.clients.admin import credentials, status_of
-from comitia.node.admin.status import Status
+from comitia.node.admin.status import NodeStatus
 from comitia.node.config import OFF
 from comitia.ops.errors import OperationError
 from comitia.system.addresses import Address
@@ -126,14 +126,14 @@ class LocalCluster:
         """Return the address of the HTTP port of node `id`."""
         return f"127.0.0.1:{self.ports[id].http}"
 
-    def status(self, id: int) -> Status | None:
+    def status(self, id: int) -> NodeStatus | None:
         """Return the status of node `id`; None if it does not answer."""
         try:
             return status_of(self.http(id))
         except OSError:
             return None
 
-    def serving(self, id: int) -> Status | None:
+    def serving(self, id: int) -> NodeStatus | None:
         """Return the status of node `id` once it serves clients.  Raises NodeFailed."""
         if (code := self.processes[id].poll()) is not None:
             raise self._failed(f"n{id} ended with code {code}", id)
@@ -148,7 +148,7 @@ class LocalCluster:
         """Return whether node `id` answers clients: its ports open before its state is restored."""
         return _answers(self.ports[id].redis)
 
-    def wait_until_served(self, within_s: float = START_S) -> Iterator[Status]:
+    def wait_until_served(self, within_s: float = START_S) -> Iterator[NodeStatus]:
         """Yield the status of each started node, as soon as it serves.
 
         Raises NodeFailed.

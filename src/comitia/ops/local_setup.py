@@ -14,8 +14,8 @@ from comitia.node.config import OFF, ConfigError, pairs
 from comitia.node.storage import identity as papers
 from comitia.node.storage.snapshots import SnapshotError
 from comitia.node.storage.wal import identity_in
-from comitia.node.storage.wal_segment import Corrupt, Identity
-from comitia.node.tls.certificates import CertificateError, trusting
+from comitia.node.storage.wal_segment import CorruptLog, Identity
+from comitia.node.tls.certificates import CertificateError, client_context
 from comitia.ops.errors import OperationError
 from comitia.ops.local_cluster import LocalCluster, LocalGateway, Ports
 from comitia.ops.temporary_cluster import protocol_options
@@ -129,7 +129,7 @@ def trust_certificates(directory: Path, names: Sequence[str]) -> None:
             f"{directory} {' '.join(lacking)}"
         )
     try:
-        credentials.tls = trusting(directory)
+        credentials.tls = client_context(directory)
     except CertificateError as error:
         raise SetupError(str(error)) from error
 
@@ -145,7 +145,7 @@ def stored_identities(data: Path) -> dict[int, Identity]:
             for path in data.glob("n*")
             if path.name[1:].isdecimal()
         }
-    except (Corrupt, OSError) as error:
+    except (CorruptLog, OSError) as error:
         raise SetupError(f"{error}; see docs/operations.md, After a crash") from error
     return {id: identity for id, identity in sorted(found.items()) if identity is not None}
 

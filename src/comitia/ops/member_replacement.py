@@ -10,7 +10,7 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from comitia.clients.admin import status_of
-from comitia.node.admin.status import Status
+from comitia.node.admin.status import NodeStatus
 from comitia.ops.cluster_status import cluster_status
 from comitia.ops.leadership import find_coordinator
 from comitia.ops.membership import POLL_S, MembershipError, OnProgress, add_voter, check_changeable
@@ -25,7 +25,7 @@ REFUSED_S = 3.0
 class Successor(NamedTuple):
     """The node that replaces a lost member: its status and its HTTP address."""
 
-    status: Status
+    status: NodeStatus
     at: str
 
 
@@ -118,7 +118,7 @@ def plan_replacement(
 
 
 def _find_successor(
-    nodes: tuple[str, ...], coordinator: Status, member: int, successor_id: int | None
+    nodes: tuple[str, ...], coordinator: NodeStatus, member: int, successor_id: int | None
 ) -> Successor:
     """Look for the successor of `member` among the nodes that the cluster knows."""
     found, failed, where = cluster_status(nodes)

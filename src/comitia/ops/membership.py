@@ -16,7 +16,7 @@ from functools import partial
 from typing import NamedTuple
 
 from comitia.node.admin.fault_tolerance import spare
-from comitia.node.admin.status import Status
+from comitia.node.admin.status import NodeStatus
 from comitia.ops.errors import OperationError
 from comitia.ops.leadership import find_coordinator
 from comitia.ops.node_requests import ChangeOutcomeUnknown, ChangeRejected, request_change
@@ -100,7 +100,7 @@ def plan_promotion(nodes: tuple[str, ...], id: int, on_progress: OnProgress) -> 
     )
 
 
-def _with_one_more_voter(status: Status) -> str:
+def _with_one_more_voter(status: NodeStatus) -> str:
     voters = len(status.voters) + 1
     return f"there will be {voters} voters, {tolerated_faults(status, voters)} of them may fail"
 
@@ -174,7 +174,7 @@ def change_members(
         raise
 
 
-def _request_from_all(status: Status, at: str, body: object, leaving: int) -> None:
+def _request_from_all(status: NodeStatus, at: str, body: object, leaving: int) -> None:
     """Send a membership change to every voter of a Byzantine cluster.
 
     There, no member trusts another one to relay an operator's request.  Raises ChangeRejected or
@@ -197,7 +197,7 @@ def _request_from_all(status: Status, at: str, body: object, leaving: int) -> No
         raise next((error for error in errors if isinstance(error, ChangeRejected)), errors[0])
 
 
-def tolerated_faults(status: Status, voters: int) -> int:
+def tolerated_faults(status: NodeStatus, voters: int) -> int:
     """Return how many of `voters` voters may be faulty under the protocol that `status` reports."""
     return (voters - 1) // (3 if status.quorum else 2)
 
@@ -265,6 +265,6 @@ def await_catch_up(
         status, _ = find_coordinator(nodes, leaving)
 
 
-def _commit_index(status: Status, id: int) -> int | None:
+def _commit_index(status: NodeStatus, id: int) -> int | None:
     """Return the commit index of the peer `id`; None if its version does not report one."""
     return next((peer.committed for peer in status.peers if peer.node == id), 0)

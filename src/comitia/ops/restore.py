@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 
 from comitia.frontends.registry import frontends_of, secondary_frontends
 from comitia.kernel import Protocol
-from comitia.kernel.admission import Origin
+from comitia.kernel.admission import SourceCluster
 from comitia.machines.multiplexer import Multiplexer
 from comitia.machines.sessions import RESTORED
 from comitia.machines.state_machine import Restorable
@@ -89,16 +89,18 @@ def check_empty(data: Path) -> None:
         )
 
 
-def origins_of(backup: Backup, lost: bool) -> tuple[Origin, ...]:
+def origins_of(backup: Backup, lost: bool) -> tuple[SourceCluster, ...]:
     """Return the cluster that `backup` was taken from; nothing if the backup lacks its ID.
 
     If that cluster is declared `lost`, its nodes stop serving when they reach the new one.
     """
     header = backup.header
-    return (Origin(header.cluster_id, header.cluster, lost),) if header.cluster_id else ()
+    return (SourceCluster(header.cluster_id, header.cluster, lost),) if header.cluster_id else ()
 
 
-def restore_backup(backup: Backup, cluster: NewCluster, origins: tuple[Origin, ...] = ()) -> None:
+def restore_backup(
+    backup: Backup, cluster: NewCluster, origins: tuple[SourceCluster, ...] = ()
+) -> None:
     """Create the data directories of `cluster` with the state in `backup`, all of them or none.
 
     `verify_restorable` must have accepted the backup.  Raises OperationError.

@@ -6,7 +6,7 @@ import signal
 import time
 from collections.abc import Callable, Iterator
 
-from comitia.node.admin.status import Status
+from comitia.node.admin.status import NodeStatus
 from comitia.ops.local_cluster import OUTDATED, START_S, LocalCluster, NodeFailed
 
 MIN_BACKOFF_S, MAX_BACKOFF_S = 1.0, 60.0
@@ -16,7 +16,7 @@ STABLE_S = 60.0
 POLL_S = 0.2
 
 
-def await_nodes(cluster: LocalCluster) -> Iterator[Status]:
+def await_nodes(cluster: LocalCluster) -> Iterator[NodeStatus]:
     """Yield the status of each started node as soon as it serves, or its peers refuse it.
 
     Raises NodeFailed if a node exits or times out.
@@ -36,7 +36,7 @@ def await_nodes(cluster: LocalCluster) -> Iterator[Status]:
         time.sleep(0.05)
 
 
-def _refused(cluster: LocalCluster, id: int) -> Status | None:
+def _refused(cluster: LocalCluster, id: int) -> NodeStatus | None:
     """Return the status of node `id` if its peers refuse it, otherwise None."""
     status = cluster.status(id)
     if status is None or status.outside is None:

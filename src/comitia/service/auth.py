@@ -15,16 +15,16 @@ from hmac import compare_digest
 from typing import Final, Protocol
 
 from comitia.node.config import DOORS, ConfigError, invisible_in, passwords_in
-from comitia.system.logging import Journal
+from comitia.system.logging import Logger
 from comitia.system.login_throttle import LoginThrottle
-from comitia.system.periodic import pause
+from comitia.system.periodic import aligned_delay
 
 SERVICES: Final = DOORS
 """The names of the built-in services, to which a user can be given access."""
 RELOAD_S: Final = 5.0
 """How often the password file is read again."""
 
-log = Journal("comitia.passwords")
+log = Logger("comitia.passwords")
 
 
 class AccessLevel(IntEnum):
@@ -178,5 +178,5 @@ class PasswordFile:
     async def keep_renewed(self) -> None:
         """Call `renew` regularly, until cancelled."""
         while self._path:
-            await asyncio.sleep(pause(RELOAD_S))
+            await asyncio.sleep(aligned_delay(RELOAD_S))
             self.renew()

@@ -14,7 +14,7 @@ from comitia.machines.reply import Reply
 from comitia.machines.state_machine import Command
 from comitia.node.application import Application, HostAPI
 from comitia.node.config import TIMEOUT_MS, Config
-from comitia.node.flow_control import Intake
+from comitia.node.flow_control import FlowControl
 from comitia.service.batching.polling import ClientPolling
 from comitia.service.command_stats import CommandStats
 from comitia.service.outcome import FailedOutcomes, NotExecuted, Reason, ReplyCallback
@@ -60,7 +60,7 @@ class Backend(Protocol):
         """Return the feature levels that writes may use, and the commands behind the next write."""
 
     @property
-    def intake(self) -> Intake:
+    def intake(self) -> FlowControl:
         """Return the clients' commands under way: while it is `full`, no more are read."""
 
     def facts(self) -> Mapping[str, str | int]:
@@ -74,7 +74,7 @@ class RefusingBackend:
     """A `Backend` that executes nothing, and answers every command with the same refusal."""
 
     level = usable = 0
-    intake = Intake()  # stays empty
+    intake = FlowControl()  # stays empty
 
     def __init__(self, outcome: NotExecuted) -> None:
         self.outcome = outcome
@@ -100,7 +100,7 @@ class BaseService(Application):
 
     def __init__(self, deadline_ms: int = TIMEOUT_MS) -> None:
         """A command that cannot be served in `deadline_ms` is given up."""
-        super().__init__(Intake(deadline_ms))
+        super().__init__(FlowControl(deadline_ms))
         self.intake.give_up = lambda: self.tick(self.host.now_ms())
         self.polling = ClientPolling(self.intake)
         self.settings = Config()

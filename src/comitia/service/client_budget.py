@@ -22,7 +22,7 @@ from typing import Protocol
 from comitia.service.file_descriptors import DescriptorBudget
 from comitia.service.input_scheduler import InputScheduler
 from comitia.service.sliced_reads import SlicedReads
-from comitia.system.logging import Journal
+from comitia.system.logging import Logger
 from comitia.system.memory import memory_limit
 
 SHARE, LEAST, MOST = 16, 32 << 20, 1 << 30
@@ -34,7 +34,7 @@ CHECK_S = 0.25
 STALLED_S = 2.0
 """A client that has made no progress for this long has stopped."""
 
-log = Journal("comitia")
+log = Logger("comitia")
 
 
 class BufferHolder(Protocol):

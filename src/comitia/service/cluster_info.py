@@ -90,9 +90,11 @@ class ClusterInfo:
         while (view := self.view).leader != target:
             if view.leader == self.id and view.epoch != asked_in:
                 asked_in = view.epoch
-                with contextlib.suppress(admin_requests.Refused):  # it lags, or another was asked
+                with contextlib.suppress(
+                    admin_requests.OperationRefused
+                ):  # it lags, or another was asked
                     await self._host.operations.transfer(target)
-            await asyncio.sleep(admin_requests.LOOK_S)
+            await asyncio.sleep(admin_requests.POLL_S)
 
     # -- health --
 

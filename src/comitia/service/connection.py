@@ -16,7 +16,7 @@ import time
 from collections.abc import Mapping
 from typing import Any, Protocol, cast
 
-from comitia.node.flow_control import Intake
+from comitia.node.flow_control import FlowControl
 from comitia.service.client_budget import ClientBudget
 from comitia.service.input_scheduler import BULK
 
@@ -36,7 +36,7 @@ class ListenerAPI(Protocol):
     """The interface of a port for its connections: see `comitia.service.listener`."""
 
     @property
-    def intake(self) -> Intake:
+    def intake(self) -> FlowControl:
         """Return the commands that clients have under way."""
 
     @property
@@ -71,7 +71,7 @@ class ClientConnection(asyncio.Protocol):
     def __init__(self, port: ListenerAPI) -> None:
         self.port = port
         self.id = 0
-        self.intake: Intake = port.intake
+        self.intake: FlowControl = port.intake
         """While it is `full`, the client waits for its turn: see
         `comitia.service.input_scheduler`."""
         self.address = self.local_address = ""

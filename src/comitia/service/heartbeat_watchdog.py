@@ -2,7 +2,7 @@
 
 Some commands must be atomic however much data they touch, such as a deletion of a million keys.
 None of them needs code of its own for that: a timer of the processor time interrupts the process
-with a signal, and the handler tells the peers to wait (`Condition.at_work`).  An idle process gets
+with a signal, and the handler tells the peers to wait (`NodeState.at_work`).  An idle process gets
 no signal.
 
 Python runs the handler between two bytecodes.  So the handler acts only if it has interrupted a

@@ -18,7 +18,7 @@ from collections.abc import Callable
 from time import perf_counter
 from typing import Protocol
 
-from comitia.node.flow_control import MAX_UNDER_WAY, Intake
+from comitia.node.flow_control import MAX_IN_FLIGHT_BYTES, FlowControl
 
 SHORT = 512
 """Input of at most this many bytes goes first."""
@@ -38,7 +38,7 @@ class QueuedConnection(Protocol):
         """Return its port."""
 
     @property
-    def intake(self) -> Intake:
+    def intake(self) -> FlowControl:
         """Return the member's commands in flight."""
 
     def proceed(self) -> None:
@@ -60,7 +60,7 @@ class InputScheduler:
     def allowance(self, connection: QueuedConnection, size: int) -> int:
         """Return how many of its `size` bytes a connection may take now, which may be 0."""
         intake = connection.intake
-        if size <= SHORT and intake.size < 2 * MAX_UNDER_WAY:
+        if size <= SHORT and intake.size < 2 * MAX_IN_FLIGHT_BYTES:
             return size
         if not intake.full and self._spent_s < SLICE_S:
             if connection is not self._turn:

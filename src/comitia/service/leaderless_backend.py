@@ -28,7 +28,7 @@ from comitia.service.outcome import (
     ReplyCallback,
     Unknown,
 )
-from comitia.system.periodic import Regularly
+from comitia.system.periodic import PeriodicTimer
 
 MAX_REQUESTS = 200
 """The most requests under way at a time: few enough for a slow machine to answer in time, and fewer
@@ -114,7 +114,7 @@ class LeaderlessBackend(BaseService):
         self._answered: list[PendingCall] = []  # calls whose next reply has arrived
         self._token = 0
         self._answer_ms = 0  # the time of the protocol's last answer
-        self._looking = Regularly(lambda: CHECK_S, self.look)
+        self._looking = PeriodicTimer(lambda: CHECK_S, self.look)
 
     def attach(self, host: HostAPI) -> None:
         super().attach(host)

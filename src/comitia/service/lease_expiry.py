@@ -21,7 +21,7 @@ from comitia.machines.state_machine import LeaseOwner
 from comitia.node.clocks import elapsed_ms
 from comitia.service.lease_deadlines import LeaseDeadlines
 from comitia.service.replicated import ReplicatedService
-from comitia.system.periodic import pause
+from comitia.system.periodic import aligned_delay
 
 CHECK_S = 0.25
 """How often a member with leases notes whether it runs, and whether its clients are served."""
@@ -96,7 +96,7 @@ class LeaseExpiry:
                 self._ending += 1
                 service.write([command], sum(map(len, command)), self._ended)
         if deadlines:
-            wait_ms = max(deadlines.rest_ms(math.ceil(1000 * pause(CHECK_S))), GAP_MS)
+            wait_ms = max(deadlines.rest_ms(math.ceil(1000 * aligned_delay(CHECK_S))), GAP_MS)
             self._timer = asyncio.get_running_loop().call_later(wait_ms / 1000, self._look)
 
     def _ended(self, outcome: object) -> None:

@@ -10,12 +10,12 @@ import time
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Generic, TypeVar
 
-from comitia.node.flow_control import Intake
-from comitia.node.tls.listener import Entrance
+from comitia.node.flow_control import FlowControl
+from comitia.node.tls.listener import TlsListener
 from comitia.service.client_budget import ClientBudget
 from comitia.service.cluster_info import ClusterInfo
 from comitia.service.connection import LINGER_S, ClientConnection
-from comitia.system.logging import Journal
+from comitia.system.logging import Logger
 from comitia.system.service_reports import Reporter, Summary
 
 if TYPE_CHECKING:
@@ -35,7 +35,7 @@ KEEP_ALIVE_S = 300
 DRAIN_S = 5.0
 """How long a clean stop waits for the answers to commands under way."""
 
-log = Journal("comitia")
+log = Logger("comitia")
 
 
 class Listener(Reporter, Generic[C]):
@@ -44,7 +44,7 @@ class Listener(Reporter, Generic[C]):
     full = b""
     """The error for clients when there are too many."""
 
-    def __init__(self, intake: Intake, max_clients: int = 10_000) -> None:
+    def __init__(self, intake: FlowControl, max_clients: int = 10_000) -> None:
         """Clients are read while `intake` is not full."""
         self.intake = intake
         self.max_clients: int = max_clients
@@ -62,7 +62,7 @@ class Listener(Reporter, Generic[C]):
         """The number of requests that the cluster could not serve; each front door counts them."""
         self.port = 0
         self.since_s = time.monotonic()
-        self._server: asyncio.Server | Entrance | None = None
+        self._server: asyncio.Server | TlsListener | None = None
         self._cluster: ClusterInfo | None = None
         self._closed = False
         self._last_id = 0
@@ -131,14 +131,14 @@ class Listener(Reporter, Generic[C]):
             await server.start_serving()
             listen.listen(QUEUED)  # asyncio takes `backlog` for both numbers
         else:
-            self._server = Entrance(
+            self._server = TlsListener(
                 listen, self.connection, self.tls, self.tls_optional,
                 lambda: self._room() + self._handshakes,
             )  # fmt: skip
 
     @property
     def _handshakes(self) -> int:
-        return self._server.waiting if isinstance(self._server, Entrance) else 0
+        return self._server.waiting if isinstance(self._server, TlsListener) else 0
 
     @property
     def open_files(self) -> int:

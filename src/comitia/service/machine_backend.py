@@ -10,7 +10,7 @@ from comitia.extension import USED, native
 from comitia.machines.reply import Reply
 from comitia.machines.state_machine import Command
 from comitia.node.config import Config
-from comitia.node.flow_control import Intake
+from comitia.node.flow_control import FlowControl
 from comitia.service.auth import Authenticator
 from comitia.service.outcome import FailedOutcomes, NotExecuted, Reason, ReplyCallback
 from comitia.service.quota import Quota, QuotaManager
@@ -149,7 +149,7 @@ class MachineBackend:
         return self.service.usable
 
     @property
-    def intake(self) -> Intake:
+    def intake(self) -> FlowControl:
         """Return the commands under way of clients at all front doors."""
         return self.service.intake
 

@@ -15,7 +15,7 @@ from comitia.node.clocks import wall_ms
 from comitia.node.config import Config, ConfigError
 from comitia.node.host import Host
 from comitia.node.listen_addresses import announce, places
-from comitia.node.step_trace import Recorder
+from comitia.node.step_trace import StepRecorder
 from comitia.node.storage.file_ownership import check_owners
 from comitia.node.storage.node_id_change import renumbered
 from comitia.node.storage.wal import SEGMENT_BYTES
@@ -23,7 +23,7 @@ from comitia.node.tls.certificates import Certificates
 from comitia.node.tls.keyring import keyring
 
 if TYPE_CHECKING:
-    from comitia.node.admin.event_log import Events
+    from comitia.node.admin.event_log import EventLog
     from comitia.node.admin.http_server import HttpServer
 
 
@@ -61,17 +61,24 @@ class ClusterMember:
         listen: socket.socket,
         frontends: Mapping[str, str] | None = None,
         admits: Callable[[str, str, str], bool] | None = None,
-        events: Events | None = None,
+        events: EventLog | None = None,
     ) -> None:
         """Serve status, metrics and operators' commands on `listen`; call this before `start`.
 
         `frontends` are the addresses for clients, by name.  `admits` checks an operator's name,
         password and address; without it, everybody is an operator.
         """
-        from comitia.node.admin.http_server import Api, HttpServer  # its libraries import slowly
+        from comitia.node.admin.http_server import (  # its libraries import slowly
+            AdminApi,
+            HttpServer,
+        )
 
         addresses = dict(frontends or {})
-        api = Api(self.host, addresses) if admits is None else Api(self.host, addresses, admits)
+        api = (
+            AdminApi(self.host, addresses)
+            if admits is None
+            else AdminApi(self.host, addresses, admits)
+        )
         api.events = events
         certificates = self.host.certificates
         tls = None if certificates is None else certificates.clients
@@ -140,7 +147,7 @@ def _build_host(
     )
     host.certificates = certificates
     if config.trace:
-        host.recorder = Recorder(Path(config.trace), protocol, tuple(config.founders()))
+        host.recorder = StepRecorder(Path(config.trace), protocol, tuple(config.founders()))
     if not fixed_members:
         announce(host.links.book, known[-1], wall_ms())
     return host

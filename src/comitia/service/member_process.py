@@ -13,8 +13,8 @@ import structlog
 
 from comitia import extension
 from comitia.kernel import Protocol as KernelProtocol
-from comitia.node.admin.event_log import Events
-from comitia.node.admin.passwords import marks
+from comitia.node.admin.event_log import EventLog
+from comitia.node.admin.passwords import fingerprints
 from comitia.node.config import Config
 from comitia.node.listen_addresses import listening
 from comitia.service.auth import PasswordFile
@@ -22,8 +22,8 @@ from comitia.service.heartbeat_watchdog import HeartbeatWatchdog
 from comitia.service.member import ClusterMember
 from comitia.service.server import Server
 from comitia.system import gc as collector
-from comitia.system.memory import give_back, share_heap
-from comitia.system.systemd import Telling, notify
+from comitia.system.memory import share_heap, trim_heap
+from comitia.system.systemd import StatusNotifier, notify
 
 TIME_S = 2.0
 """How long clients wait for a member to learn the time from the first other member it meets."""
@@ -51,9 +51,9 @@ class ServerMember:
             self.server.encrypt(self.host.certificates.clients, config.tls_optional)
         self.host.restarts = True
         self.host.served = {name: config.served_at(name) for name in self.doors}
-        self.host.passwords = lambda: marks(self._passwords.found)
+        self.host.passwords = lambda: fingerprints(self._passwords.found)
         self._reloading: asyncio.Task[None] | None = None
-        self._events = Events(self.host, Path(config.data) / "events")
+        self._events = EventLog(self.host, Path(config.data) / "events")
 
     async def open(self) -> None:
         """Restore, join and serve.  Raises the exceptions of `Host.start`."""
@@ -94,17 +94,17 @@ def stop_signal_event() -> asyncio.Event:
 async def run(config: Config, protocol: KernelProtocol, front: Callable[[], Server]) -> None:
     """Serve until a signal says to stop.  Raises the exception that stopped the node otherwise."""
     stopped = stop_signal_event()
-    collector.begin()
+    collector.disable_full_collections()
     share_heap()
     while not stopped.is_set():
         member = ServerMember(config, protocol, front)
-        member.host.on_settled = collector.put_aside
+        member.host.on_settled = collector.freeze
         with HeartbeatWatchdog(member.host.at_work).running():
             await _run(member, stopped)
         del member
         if not stopped.is_set():
-            collector.let_go()
-            give_back()
+            collector.unfreeze()
+            trim_heap()
 
 
 async def _run(member: ServerMember, stopped: asyncio.Event) -> None:
@@ -117,7 +117,7 @@ async def _run(member: ServerMember, stopped: asyncio.Event) -> None:
     ]
     opening: asyncio.Future[Any] = asyncio.ensure_future(member.open())
     ends = {waiting, *again, member.host.failure}
-    telling = Telling(member.host)
+    telling = StatusNotifier(member.host)
     telling.start()
     try:
         await asyncio.wait({opening, *ends}, return_when=asyncio.FIRST_COMPLETED)

@@ -21,12 +21,12 @@ from comitia.machines.multiplexer import Multiplexer, find_machine
 from comitia.machines.quota_baseline import QuotaBaseline
 from comitia.machines.reply import Reply
 from comitia.machines.state_machine import MemoryReporter
-from comitia.node.transport.peer_status import Memory
+from comitia.node.transport.peer_status import MemoryReport
 from comitia.service.outcome import FailedOutcomes
 from comitia.service.replicated import ReplicatedService
-from comitia.system.logging import Journal
+from comitia.system.logging import Logger
 from comitia.system.memory import capacity, memory_left, memory_limit
-from comitia.system.periodic import Regularly
+from comitia.system.periodic import PeriodicTimer
 
 GROWTH: Final = 2
 CHECK_S: Final = 1.0
@@ -35,7 +35,7 @@ MARGIN, MARGIN_PART = 96 << 20, 16
 MAX_RESERVED: Final = 256 << 20
 """... and up to this much of the quotas that services with data have not used up."""
 
-log = Journal("comitia")
+log = Logger("comitia")
 
 
 class Quota:
@@ -111,19 +111,21 @@ class QuotaManager:
         self._record = find_machine(machine, QuotaBaseline) or QuotaBaseline()
         self._seen = (0, 0)  # the numbers of used machines and of records, at the last look
         self._recording = False
-        self._looking = Regularly(lambda: CHECK_S, self.look)
+        self._looking = PeriodicTimer(lambda: CHECK_S, self.look)
 
     @property
     def _used(self) -> Set[bytes]:
         """The names of the secondary state machines that have executed a command."""
         return self._multiplexer.used if self._multiplexer else frozenset()
 
-    def announce(self) -> Memory:
+    def announce(self) -> MemoryReport:
         """Tell the other members, with each report, about this one's memory and settings."""
         settings = self._service.settings
         given = {name: getattr(settings, f"{name}_quota_bytes", 0) for name in self.by_name}
         served = tuple(name for name in settings.listens() if name in self.by_name)
-        own = Memory(memory_limit(), {name: most for name, most in given.items() if most}, served)
+        own = MemoryReport(
+            memory_limit(), {name: most for name, most in given.items() if most}, served
+        )
         self._service.memory = own
         return own
 

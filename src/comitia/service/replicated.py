@@ -26,7 +26,7 @@ from comitia.machines.sessions import Batch, BatchStatus, SessionTable, decode_b
 from comitia.machines.state_machine import Command, OnReplies, RenewalClassifier, StateMachine
 from comitia.node.application import HostAPI
 from comitia.node.config import TIMEOUT_MS
-from comitia.node.flow_control import FIRST_UNDER_WAY
+from comitia.node.flow_control import INITIAL_IN_FLIGHT_BYTES
 from comitia.service.backend import NO_MEMBER, BaseService, ignore_replies, is_member
 from comitia.service.batching.coalescing import Coalescing
 from comitia.service.batching.leader import LeaderPacing
@@ -83,7 +83,7 @@ class ReplicatedService(BaseService):
         """
         super().__init__(deadline_ms)
         adapt(machine, StateMachine, "knows")
-        self.intake.limit = FIRST_UNDER_WAY
+        self.intake.limit = INITIAL_IN_FLIGHT_BYTES
         self.sessions = SessionTable(machine)
         self.machine, self._stale = machine, reads == "stale"
         self._writes: deque[PendingBatch] = deque()  # not yet in a batch

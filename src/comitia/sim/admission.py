@@ -15,7 +15,7 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final
 
 from comitia.kernel import NodeId
-from comitia.kernel.admission import Admission, Disk, Introduction, Papers, but_marks
+from comitia.kernel.admission import Admission, Disk, DiskIdentity, Introduction, without_marks
 from comitia.sim.host import Host
 from comitia.sim.rng import Dice
 
@@ -43,10 +43,10 @@ class Meetings:
         self.strange = {(src, to) for src in sim.hosts for to in sim.hosts if src != to}
         """Pairs of hosts of which the second has not accepted the first, in their present lives."""
 
-    def blank(self, id: NodeId) -> Papers:
+    def blank(self, id: NodeId) -> DiskIdentity:
         """Return the papers of an empty disk."""
         self.drawn += 1
-        return Papers(b"disk %d of n%d" % (self.drawn, id))
+        return DiskIdentity(b"disk %d of n%d" % (self.drawn, id))
 
     def found(self) -> None:
         """Found a cluster: all members meet before anything else happens."""
@@ -157,9 +157,9 @@ class Meetings:
             return False  # it has learned from this greeting that it must stop
         refusal = admission.refusal(peer, intro, dialled)
         if refusal is None:
-            before = but_marks(admission.papers)
+            before = without_marks(admission.papers)
             admission.met(peer, intro, dialled)
-            if but_marks(admission.papers) != before:
+            if without_marks(admission.papers) != before:
                 self.save(id)
             return True
         if refusal.outdated == id:

@@ -26,8 +26,8 @@ from comitia.kernel import (
     Slot,
     Timer,
 )
-from comitia.kernel.error_origin import culprit
-from comitia.kernel.node_contract import LawBroken, ValuesLaw, crosses
+from comitia.kernel.error_origin import locate_error
+from comitia.kernel.node_contract import ImmutabilityCheck, LawBroken, check_message
 from comitia.kernel.stable_state import Values
 from comitia.sim.host import (
     ANSWER,
@@ -296,7 +296,7 @@ class Cluster:
             host.said.append((STEP, node.clone(), None))
         if self.laws:
             if host.law is None:
-                host.law = ValuesLaw(node)
+                host.law = ImmutabilityCheck(node)
             else:
                 host.law.check()
 
@@ -372,7 +372,7 @@ class Cluster:
             who = " ".join(f"n{id}" for id in self.hosts)
             raise LawBroken(f"{message} is sent to {to!r}, but there are only {who}", "Codec")
         if self.codec is not None and type(message) not in self.met:
-            crosses(self.codec, message)
+            check_message(self.codec, message)
             if not self.laws:
                 self.met.add(type(message))
 
@@ -511,5 +511,5 @@ class Cluster:
             return Violation(type(self.watch.asking).__name__, str(error))
         if isinstance(error, LawBroken):
             return Violation(error.law, str(error))
-        who, said = culprit(error)
+        who, said = locate_error(error)
         return Violation(type(who).__name__ if isinstance(who, Invariant) else "NoError", said)

@@ -8,7 +8,12 @@ from typing import TYPE_CHECKING, Any
 
 from comitia.kernel import Message, Micros, Node, NodeId, Out, Replica, Request, Slot, Timer
 from comitia.kernel.node import T
-from comitia.kernel.node_contract import ValuesLaw, admit, must_be_a_span, must_be_options
+from comitia.kernel.node_contract import (
+    ImmutabilityCheck,
+    check_node,
+    check_options,
+    check_timer_range,
+)
 from comitia.kernel.stable_state import StableCodec, Values
 from comitia.sim.invariants import tuple_of
 from comitia.sim.workload import Machine, Op
@@ -104,13 +109,13 @@ class Host(Out):
 
         # The last values of the attributes that invariants watch.
         self.watched: tuple[Any, ...] | None = None
-        self.law: ValuesLaw | None = None
+        self.law: ImmutabilityCheck | None = None
         self.values: Any = None
         self.restore: StableCodec | None = None
 
     def boot(self, node: Node) -> None:
         """Give `node`, fresh from its factory, the state on disk and the machine's snapshot."""
-        admit(node)
+        check_node(node)
         if self.restore is None:
             kind: Any = type(node)
             self.restore = _codec(kind)
@@ -177,14 +182,14 @@ class Host(Out):
         self.said.append((KEEP, slot, None))
 
     def set_timer(self, timer: Timer, after: tuple[int, int]) -> None:
-        must_be_a_span(after)
+        check_timer_range(after)
         self.world.arm(self, timer, after)
 
     def cancel_timer(self, timer: Timer) -> None:
         self.world.disarm(self, timer)
 
     def choose(self, options: Sequence[T]) -> T:
-        must_be_options(options)
+        check_options(options)
         return options[self.world.draw(self, options)]
 
     def deliver(self, slot: Slot, value: bytes) -> None:

@@ -7,9 +7,9 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
 
-from comitia.kernel import Lies, Node, NodeId, Protocol, View
-from comitia.kernel.error_origin import RAISED
-from comitia.kernel.node_contract import glance
+from comitia.kernel import ByzantineFaults, Node, NodeId, Protocol, View
+from comitia.kernel.error_origin import USER_ERRORS
+from comitia.kernel.node_contract import check_attribute_types
 from comitia.sim.faults.byzantine import Adversary, draw_liars
 from comitia.sim.faults.kinds import ALL, CHANGES, OPERATOR, draw_plan
 from comitia.sim.liveness_check import recover
@@ -191,7 +191,7 @@ def _make(
     return makers.get(id, make)(id, voters, **{**drawn, **own, **given})
 
 
-def corrupt(sim: Simulation, lies: Lies, id: NodeId) -> None:
+def corrupt(sim: Simulation, lies: ByzantineFaults, id: NodeId) -> None:
     """Let member `id` lie after its next start, with its present disk."""
     assert isinstance(sim.make, partial) and sim.make.func is _make
     make, makers, *rest = sim.make.args
@@ -218,10 +218,10 @@ def conduct(protocol: Protocol, sim: Simulation, settings: Settings) -> Violatio
         if settings.liveness:
             recover(sim, partial(latest_leader, protocol, sim))
         for node in sim.nodes.values():
-            glance(node)
+            check_attribute_types(node)
         sim.ledger.judge()
     # Any exception of a node is a finding, an assertion most of all.
-    except RAISED as error:
+    except USER_ERRORS as error:
         return sim.name(error)
     return None
 

@@ -17,7 +17,7 @@ from dataclasses import replace
 from heapq import heapify, heappop, heappush
 from typing import Any, Final
 
-from comitia.kernel import Invariant, Lies, NodeId, Propose, Request, Slot, Timer, View
+from comitia.kernel import ByzantineFaults, Invariant, NodeId, Propose, Request, Slot, Timer, View
 from comitia.kernel.stable_state import Values
 from comitia.sim.admission import Meetings
 from comitia.sim.client import Client
@@ -107,7 +107,7 @@ class Simulation(Cluster):
         self.by_process = {client.process: client for client in self.clients}
         self.members: Sequence[NodeId] = ()
         """The members that clients ask after healing: a removed member hears of no decisions."""
-        self.lies: Lies | None = None
+        self.lies: ByzantineFaults | None = None
         """The attacks of a protocol that tolerates lying members."""
         self.borne = 0
         """This many members may lie, or have forgotten their state, at the same time; if it is not

@@ -12,16 +12,16 @@ import warnings
 from collections.abc import Callable
 from typing import NoReturn
 
-from comitia.node.storage.io_thread import Beside
+from comitia.node.storage.io_thread import IOThread
 
 
-async def computed(work: Callable[[], bytes]) -> bytes:
+async def compute_in_fork(work: Callable[[], bytes]) -> bytes:
     """Return the result of `work`, which reads the present state and blocks nobody.
 
     Raises OSError if no process can be made, or it fails.
     """
     child, here = forked(lambda there: write(there, work()))
-    return await Beside("answer of a copy").finished(lambda: _answer_of(child, here))
+    return await IOThread("answer of a copy").finished(lambda: _answer_of(child, here))
 
 
 def forked(work: Callable[[int], None]) -> tuple[int, int]:

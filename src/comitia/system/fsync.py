@@ -9,14 +9,14 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from comitia.system.logging import Journal
+from comitia.system.logging import Logger
 
 FULL: Final[int | None] = getattr(fcntl, "F_FULLFSYNC", None)
 """On macOS `fsync` leaves data in the cache of the disk, which is lost in a power failure."""
 UNABLE: Final = (errno.EINVAL, errno.ENOTSUP, errno.EOPNOTSUPP)
 """The errors of file systems that cannot do it, such as shared folders of virtual machines."""
 
-log = Journal("comitia.disk")
+log = Logger("comitia.disk")
 _told: set[Path] = set()
 
 

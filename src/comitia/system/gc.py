@@ -22,7 +22,7 @@ NEVER = 1 << 30
 
 
 @contextmanager
-def resting() -> Iterator[None]:
+def paused() -> Iterator[None]:
     """Pause Python's garbage collector while many lasting objects are made, as by imports."""
     enabled = gc.isenabled()
     gc.disable()
@@ -33,19 +33,19 @@ def resting() -> Iterator[None]:
             gc.enable()
 
 
-def begin() -> None:
+def disable_full_collections() -> None:
     """Collect only young objects from this moment."""
     young, middle, _ = gc.get_threshold()
     gc.set_threshold(young, middle, NEVER)
 
 
-def put_aside() -> None:
+def freeze() -> None:
     """The present objects will stay: exclude them from all collections."""
     gc.collect(1)
     gc.freeze()
 
 
-def let_go() -> None:
+def unfreeze() -> None:
     """The node has ended, and another one begins in this process: free all objects of the first."""
     gc.unfreeze()
     gc.collect()

@@ -12,7 +12,7 @@ from functools import cached_property
 from typing import Any, ClassVar
 
 
-class Journal:
+class Logger:
     """The logger of one part of a node."""
 
     to_logging: ClassVar[bool] = False
@@ -44,7 +44,7 @@ class Journal:
         self._say("error", event, facts)
 
     def _say(self, level: str, event: str, facts: dict[str, Any]) -> None:
-        if not Journal.to_logging:
+        if not Logger.to_logging:
             getattr(self._structured, level)(event, **facts)
             return
         told = ", ".join(f"{name}={value}" for name, value in facts.items())

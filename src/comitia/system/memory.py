@@ -111,7 +111,7 @@ def share_heap() -> None:
         configure(_M_ARENA_MAX, 1)
 
 
-def give_back() -> None:
+def trim_heap() -> None:
     """Return unused memory, where the C library can: 20 ms for 100 MB, so call it in a thread.
 
     The entries of a cut log were scattered over the heap of the C library, which keeps the memory

@@ -15,11 +15,11 @@ from typing import TextIO, cast
 
 WAITING_BYTES = 4 << 20
 """The most bytes that may wait to be written; further text is dropped."""
-LEAVING_S = 1.0
+FLUSH_TIMEOUT_S = 1.0
 """How long the process waits at its end for the last text to be written."""
 
 
-class Unawaited(io.TextIOBase):
+class NonBlockingStream(io.TextIOBase):
     """A text stream into a file descriptor; writing neither waits nor raises."""
 
     encoding, errors = "utf-8", "backslashreplace"
@@ -83,11 +83,11 @@ class Unawaited(io.TextIOBase):
         return True
 
 
-def unawaited(stream: TextIO) -> TextIO:
+def nonblocking(stream: TextIO) -> TextIO:
     """Return a non-blocking stream to the target of `stream`; it gets a moment to finish."""
     try:
-        found = Unawaited(stream.fileno())
+        found = NonBlockingStream(stream.fileno())
     except io.UnsupportedOperation:  # the stream is in memory and never blocks
         return stream
-    atexit.register(found.drain, LEAVING_S)
+    atexit.register(found.drain, FLUSH_TIMEOUT_S)
     return cast(TextIO, found)

@@ -10,20 +10,20 @@ import random
 from collections.abc import Callable
 from typing import Final
 
-OWN_S: Final = random.random()
+PHASE_S: Final = random.random()
 """A random part, so that not all processes of a machine wake up at once."""
 
 
-def pause(every_s: float) -> float:
+def aligned_delay(every_s: float) -> float:
     """Return how long to wait for a check that is made every `every_s`.
 
     The pause is at least half of it: a timer that fires a little early does not lead to two checks.
     """
-    now_s = asyncio.get_running_loop().time() - OWN_S
+    now_s = asyncio.get_running_loop().time() - PHASE_S
     return (round(now_s / every_s) + 1) * every_s - now_s
 
 
-class Regularly:
+class PeriodicTimer:
     """Calls `look` again and again, from `start` to `stop`."""
 
     def __init__(self, every_s: Callable[[], float], look: Callable[[], None]) -> None:
@@ -33,7 +33,7 @@ class Regularly:
 
     def start(self) -> None:
         """Begin, with a pause."""
-        wait_s = pause(self._every_s())
+        wait_s = aligned_delay(self._every_s())
         self._timer = asyncio.get_running_loop().call_later(wait_s, self._on_time)
 
     def _on_time(self) -> None:

@@ -16,7 +16,7 @@ import msgspec
 if TYPE_CHECKING:
     from prometheus_client.core import Metric
 
-MOST: Final = 50
+EXCERPT_ITEMS: Final = 50
 """The number of keys, and of locks, in an excerpt."""
 LENGTH: Final = 200
 """The number of bytes shown of a value."""
@@ -56,7 +56,7 @@ class Usage(msgspec.Struct, kw_only=True):
     """How many clients were refused or disconnected at the limit, since the member started."""
 
 
-class Key(msgspec.Struct, kw_only=True):
+class KeyExcerpt(msgspec.Struct, kw_only=True):
     """A key in the form that the dashboard shows."""
 
     name: str
@@ -69,7 +69,7 @@ class Key(msgspec.Struct, kw_only=True):
     """The beginning of a string."""
 
 
-class Held(msgspec.Struct, kw_only=True):
+class HeldLock(msgspec.Struct, kw_only=True):
     """A lock, a leadership or a semaphore."""
 
     name: str
@@ -82,10 +82,10 @@ class Held(msgspec.Struct, kw_only=True):
 class Excerpt(msgspec.Struct, kw_only=True):
     """Some of the data of a service."""
 
-    keys: list[Key] = []
+    keys: list[KeyExcerpt] = []
     more: bool = False
     """Whether there are more keys than these, or may be."""
-    held: list[Held] = []
+    held: list[HeldLock] = []
     error: str = ""
     """Why nothing is shown."""
 
@@ -110,9 +110,9 @@ class Reporter:
         return None
 
 
-def string_key(name: bytes, value: bytes, ttl_ms: int = -1) -> Key:
+def string_key(name: bytes, value: bytes, ttl_ms: int = -1) -> KeyExcerpt:
     """Return a key whose value is a string."""
-    return Key(
+    return KeyExcerpt(
         name=text_of(name), type="string", size=len(value), ttl_ms=ttl_ms, text=beginning(value)
     )
 

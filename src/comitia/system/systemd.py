@@ -8,12 +8,12 @@ from typing import Final
 
 from comitia.node.admin.status import unready
 from comitia.node.host import Host
-from comitia.system.logging import Journal
-from comitia.system.periodic import Regularly
+from comitia.system.logging import Logger
+from comitia.system.periodic import PeriodicTimer
 
-LOOK_S: Final = 1.0
+POLL_S: Final = 1.0
 
-log = Journal("comitia.systemd")
+log = Logger("comitia.systemd")
 
 
 def notify(state: str) -> None:
@@ -28,7 +28,7 @@ def notify(state: str) -> None:
             log.warning("systemd not notified", error=str(error))
 
 
-class Telling:
+class StatusNotifier:
     """Keeps the output of `systemctl status` up to date while a node runs.
 
     A node counts as started when it has read its data and listens.  It may then wait for the others
@@ -38,7 +38,7 @@ class Telling:
 
     def __init__(self, host: Host) -> None:
         self._host, self._said = host, ""
-        self._looks = Regularly(lambda: LOOK_S, self.look)
+        self._looks = PeriodicTimer(lambda: POLL_S, self.look)
 
     def start(self) -> None:
         """Begin, if systemd listens."""

@@ -12,14 +12,14 @@ from typing import Any, Generic, Protocol, TypeVar
 from comitia.clients.errors import IndeterminateOutcome, RequestRefused, UnexpectedReply
 from comitia.clients.redis import RedisClient
 from comitia.history import Recorder
-from comitia.kernel.cluster_time import FASTER_MS, LOOK_MS
+from comitia.kernel.cluster_time import FASTER_MS, REPORT_INTERVAL_MS
 from comitia.torture.lock_history import HoldInterval
 
 KEYS = 4
 GENERATION_S = 20.0
 """Registers get new names this often: short histories of a key are judged quickly."""
 LOCK_MS = 3000
-MIN_HELD_MS = LOCK_MS - LOCK_MS * FASTER_MS // LOOK_MS - 1
+MIN_HELD_MS = LOCK_MS - LOCK_MS * FASTER_MS // REPORT_INTERVAL_MS - 1
 """A lock is held for at least this long: cluster time may gain a little, and is in whole ms."""
 BULK_KEYS, BULK_BYTES = 200, 48 << 10
 """Enough that snapshots are taken: the log grows by 64 MiB in some 1,400 writes."""

@@ -93,7 +93,7 @@ class PartitionProxy:
             await asyncio.gather(
                 self._pump(reader, onward, (known, node)), self._pump(back, writer, (node, known))
             )
-        except (asyncio.CancelledError, OSError, frames.FrameError, handshake.GreetingError):
+        except (asyncio.CancelledError, OSError, frames.FrameError, handshake.HandshakeError):
             return  # closed; or one end is gone or is no node, and the other end learns of it below
         finally:
             self._tasks.discard(task)

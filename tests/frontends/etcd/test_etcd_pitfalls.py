@@ -411,16 +411,16 @@ def test_a_new_leader_knows_how_much_of_a_lease_is_left(trio):
 def test_a_successor_is_asked_again_if_it_was_not_ready_or_has_not_heard(trio, monkeypatch):
     monkeypatch.setattr("comitia.frontends.etcd.maintenance.ATTEMPTS", 100)
     monkeypatch.setattr("comitia.frontends.etcd.maintenance.ATTEMPT_S", 0.05)
-    transfer, asked = admin_requests.Operations.transfer, []
+    transfer, asked = admin_requests.AdminOperations.transfer, []
 
     async def reluctant(self, to):
         asked.append(to)
         if len(asked) == 1:
-            raise admin_requests.Refused("the target did not catch up in time")
+            raise admin_requests.OperationRefused("the target did not catch up in time")
         if len(asked) > 2:
             await transfer(self, to)
 
-    monkeypatch.setattr(admin_requests.Operations, "transfer", reluctant)
+    monkeypatch.setattr(admin_requests.AdminOperations, "transfer", reluctant)
 
     def moved():
         asked.clear()

@@ -18,7 +18,7 @@ from comitia.node.admin.metrics import Metrics
 from comitia.node.host import Host
 from comitia.service.machine_backend import MachineBackend
 from comitia.system.ports import free_ports
-from comitia.system.service_reports import MOST, Reporter, Summary
+from comitia.system.service_reports import EXCERPT_ITEMS, Reporter, Summary
 
 
 def staged(folder, **settings):
@@ -174,14 +174,14 @@ def test_an_excerpt_of_etcd_has_the_keys_with_a_prefix_and_the_holders_of_locks(
     for lease in (0x2A, 0x1B):
         client.call("LeaseGrant", ID=lease, TTL=600)
         client.put(b"jobs/%x" % lease, lease=lease)
-    for number in range(MOST + 1):
+    for number in range(EXCERPT_ITEMS + 1):
         client.put(b"many/%d" % number, b"\xff" + "长".encode() * 100)
     found = shown(stage, "etcd", "jobs/")
     assert ([key.name for key in found.keys], found.more) == (["jobs/1b", "jobs/2a"], False)
     [lock] = found.held
     assert (lock.name, lock.holders, lock.tokens, lock.waiters) == ("jobs", ["2a"], [2], 1)
     found = shown(stage, "etcd", "many")
-    assert (len(found.keys), found.more) == (MOST, True)
+    assert (len(found.keys), found.more) == (EXCERPT_ITEMS, True)
     assert (found.keys[0].size, found.keys[0].text) == (301, "\\xff" + "长" * 66)
 
 

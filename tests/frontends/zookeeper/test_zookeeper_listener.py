@@ -43,7 +43,7 @@ from zookeeper_raw import (
 import comitia
 from comitia.frontends.zookeeper.connection import FLUSH_BYTES, ZooKeeperConnection
 from comitia.node.config import ConfigError, load
-from comitia.node.tls.certificate_authority import Authority
+from comitia.node.tls.certificate_authority import CertificateAuthority
 from comitia.service.backend import ignore_replies
 from comitia.service.outcome import FailedOutcomes
 from comitia.service.replicated import BEHIND, NO_LEADER, UNKNOWN
@@ -373,7 +373,7 @@ def test_nobody_is_super_without_a_password(client: Raw, top: str) -> None:
 
 
 def test_clients_connect_by_tls(tmp_path: Path) -> None:
-    Authority(tmp_path).certify({1: ()}, 30)
+    CertificateAuthority(tmp_path).certify({1: ()}, 30)
     with Alone(tmp_path / "data", tls=str(tmp_path / "n1")) as alone:
         context = ssl.create_default_context(cafile=tmp_path / "ca.crt")
         plain = socket.create_connection(("127.0.0.1", alone.port), 60)

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from net_cluster import Cluster, eventually
 
-from comitia.node.admin.event_log import KEPT, Events, Happening, read
+from comitia.node.admin.event_log import MAX_EVENTS, EventLog, NodeEvent, read
 from comitia.ops.events import merge_duplicates
 
 
@@ -23,7 +23,7 @@ def test_elections_members_and_disks_are_told_after_a_restart_too(
         await cluster.start_all()
         await cluster.leader()
         host = cluster.hosts[1]
-        events = Events(host, path)
+        events = EventLog(host, path)
         events.start()
         await eventually(lambda: "voters n1, n2, n3" in texts(events))
         await eventually(lambda: any("leads" in text for text in texts(events)))
@@ -33,7 +33,7 @@ def test_elections_members_and_disks_are_told_after_a_restart_too(
         monkeypatch.undo()
         await eventually(lambda: texts(events)[-1].startswith("no more: the disk"))
         events.close()
-        found = texts(Events(host, path))
+        found = texts(EventLog(host, path))
         await cluster.stop_all()
         return found
 
@@ -42,7 +42,7 @@ def test_elections_members_and_disks_are_told_after_a_restart_too(
     assert found[-1] == "stopped"
 
 
-def texts(events: Events) -> list[str]:
+def texts(events: EventLog) -> list[str]:
     return [event.text for event in events.kept]
 
 
@@ -50,16 +50,16 @@ def texts(events: Events) -> list[str]:
 def test_damaged_lines_are_left_out(tmp_path: Path, damage: bytes) -> None:
     good = b'{"at_ms":1,"node":2,"kind":"disk","text":"x"}\n'
     (tmp_path / "events").write_bytes(good + damage + b"\n" + good)
-    assert read(tmp_path / "events") == 2 * [Happening(1, 2, "disk", "x")]
+    assert read(tmp_path / "events") == 2 * [NodeEvent(1, 2, "disk", "x")]
 
 
 def test_only_the_newest_are_kept(tmp_path: Path) -> None:
     async def life() -> None:
         cluster = Cluster(tmp_path)
         await cluster.start_all()
-        events = Events(cluster.hosts[1], tmp_path / "events")
+        events = EventLog(cluster.hosts[1], tmp_path / "events")
         events.start()
-        for number in range(2 * KEPT + 2):
+        for number in range(2 * MAX_EVENTS + 2):
             events.compare({"disk": str(number)})
         events._writes.put(None)
         events._writer.join()
@@ -67,17 +67,17 @@ def test_only_the_newest_are_kept(tmp_path: Path) -> None:
 
     asyncio.run(life())
     found = read(tmp_path / "events")
-    assert KEPT <= len(found) <= 2 * KEPT
-    assert str(2 * KEPT + 1) in [event.text for event in found[-10:]]
+    assert MAX_EVENTS <= len(found) <= 2 * MAX_EVENTS
+    assert str(2 * MAX_EVENTS + 1) in [event.text for event in found[-10:]]
 
 
 def test_what_several_nodes_tell_is_shown_once() -> None:
     events = [
-        Happening(1000, 1, "leader", "n1 leads, term 1"),
-        Happening(1100, 2, "leader", "n1 leads, term 1"),
-        Happening(1200, 2, "disk", "full"),
-        Happening(1300, 3, "leader", "n1 leads, term 1"),
-        Happening(9000, 1, "leader", "n1 leads, term 1"),
+        NodeEvent(1000, 1, "leader", "n1 leads, term 1"),
+        NodeEvent(1100, 2, "leader", "n1 leads, term 1"),
+        NodeEvent(1200, 2, "disk", "full"),
+        NodeEvent(1300, 3, "leader", "n1 leads, term 1"),
+        NodeEvent(9000, 1, "leader", "n1 leads, term 1"),
     ]
     assert merge_duplicates(events) == [
         (1000, [1, 2, 3], "n1 leads, term 1"),

@@ -14,7 +14,7 @@ import pytest
 from net_cluster import Cluster, bound, eventually
 
 from comitia.clients.admin import call
-from comitia.node.admin.http_server import Api, HttpServer
+from comitia.node.admin.http_server import AdminApi, HttpServer
 from comitia.system.login_throttle import TooManyAttempts
 
 
@@ -35,7 +35,7 @@ def answers(tmp_path: Path) -> Callable[[str], int]:
             host = await cluster.start(1)
             await cluster.leader()
             listen = bound()
-            server = HttpServer(Api(host, {}), listen)
+            server = HttpServer(AdminApi(host, {}), listen)
             await eventually(lambda: server._server.started)
             code = await asyncio.to_thread(ask, listen.getsockname()[1], request)
             await server.close()
@@ -55,7 +55,7 @@ def test_who_opens_connections_and_says_nothing_keeps_no_operator_out(
     async def life() -> None:
         cluster = Cluster(tmp_path, size=1)
         listen = bound()
-        server = HttpServer(Api(await cluster.start(1), {}), listen)
+        server = HttpServer(AdminApi(await cluster.start(1), {}), listen)
         await eventually(lambda: server._server.started)
         silent = [socket.create_connection(listen.getsockname()) for _ in range(20)]
         request = "GET /livez HTTP/1.1\nHost: localhost\n\n"
@@ -103,7 +103,7 @@ def test_who_guesses_the_password_of_operators_is_told_to_wait(tmp_path: Path) -
     async def life() -> None:
         cluster = Cluster(tmp_path, size=1)
         listen = bound()
-        server = HttpServer(Api(await cluster.start(1), {}, admits), listen)
+        server = HttpServer(AdminApi(await cluster.start(1), {}, admits), listen)
         await eventually(lambda: server._server.started)
         at = f"127.0.0.1:{listen.getsockname()[1]}"
         asked = await asyncio.to_thread(call, "POST", at, "/leader", {"to": 1})
@@ -129,7 +129,7 @@ def test_a_node_serves_while_its_digest_is_computed(tmp_path: Path) -> None:
 
         cluster.ledger(1).digest = long  # type: ignore[method-assign]
         listen = bound()
-        server = HttpServer(Api(host, {}), listen)
+        server = HttpServer(AdminApi(host, {}), listen)
         await eventually(lambda: server._server.started)
         at = f"127.0.0.1:{listen.getsockname()[1]}"
         digest = asyncio.create_task(asyncio.to_thread(call, "GET", at, "/digest"))
@@ -158,7 +158,7 @@ def test_an_answer_has_the_date_of_its_request(
 
     async def life() -> None:
         cluster, listen = Cluster(tmp_path, size=1), bound()
-        server = HttpServer(Api(await cluster.start(1), {}), listen)
+        server = HttpServer(AdminApi(await cluster.start(1), {}), listen)
         await eventually(lambda: server._server.started)
         for day in ("Monday", "Tuesday"):
             monkeypatch.setattr(

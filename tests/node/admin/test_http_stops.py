@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from net_cluster import Cluster, bound, eventually
 
-from comitia.node.admin.http_server import Api, HttpServer
+from comitia.node.admin.http_server import AdminApi, HttpServer
 
 BACKUP = (
     b"POST /backup HTTP/1.1\r\nHost: localhost\r\n"
@@ -25,7 +25,7 @@ def soon(monkeypatch: pytest.MonkeyPatch) -> None:
 async def asked(cluster: Cluster) -> tuple[HttpServer, socket.socket]:
     """Ask node 1 for a backup and read nothing yet."""
     listen = bound()
-    server = HttpServer(Api(cluster.hosts[1], {}), listen)
+    server = HttpServer(AdminApi(cluster.hosts[1], {}), listen)
     await eventually(lambda: server._server.started)
     client = socket.socket()
     client.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)

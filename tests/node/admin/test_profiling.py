@@ -7,7 +7,7 @@ import threading
 import pytest
 import structlog
 
-from comitia.node.admin.profiling import profiled, say
+from comitia.node.admin.profiling import sample_stacks, set_log_level
 
 
 def test_a_profile_names_what_each_thread_was_busy_with() -> None:
@@ -19,7 +19,7 @@ def test_a_profile_names_what_each_thread_was_busy_with() -> None:
     thread = threading.Thread(target=busy, name="worker")
     thread.start()
     try:
-        lines = profiled(0.1).splitlines()
+        lines = sample_stacks(0.1).splitlines()
     finally:
         end.set()
     [stack] = [line for line in lines if line.startswith("worker;")]
@@ -31,9 +31,9 @@ def test_a_node_says_more_and_less_while_it_runs(capsys: pytest.CaptureFixture[s
     structlog.reset_defaults()  # whatever tests before this one have set
     log = structlog.get_logger("before")
     try:
-        say("error")
+        set_log_level("error")
         log.warning("unheard")
-        say("debug")
+        set_log_level("debug")
         log.debug("heard")
     finally:
         structlog.reset_defaults()

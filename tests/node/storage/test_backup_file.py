@@ -19,7 +19,7 @@ from comitia.machines.redis import Redis
 from comitia.machines.sessions import Batch, encode_batch
 from comitia.node.storage import compaction
 from comitia.node.storage.backup_file import Backup, BackupError, stream
-from comitia.node.storage.compaction import Busy, Compaction
+from comitia.node.storage.compaction import Compaction, SnapshotBusy
 from comitia.node.storage.wal_segment import Identity
 from comitia.ops import backup
 from comitia.ops.backup import BackupFailed, BackupSummary, verify_backup
@@ -197,14 +197,14 @@ def test_a_node_shows_its_state_to_one_at_a_time_and_not_for_ever(
     async def scene() -> None:
         async with aclosing(host.stream()) as slow:
             await anext(slow)
-            with pytest.raises(Busy, match="another copy"):
+            with pytest.raises(SnapshotBusy, match="another copy"):
                 await host.all()
         assert await host.all()  # whoever went away is not waited for
         async with aclosing(host.stream()) as slow:
             await anext(slow)
             monkeypatch.setattr(compaction, "STALLED_S", 0.0)
             assert await host.all()
-            with pytest.raises(Busy, match="not read in time"):
+            with pytest.raises(SnapshotBusy, match="not read in time"):
                 [piece async for piece in slow]
 
     asyncio.run(scene())

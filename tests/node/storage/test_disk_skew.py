@@ -13,7 +13,7 @@ from replicated_logs import every_log
 from slowness import copy_in_use
 
 from comitia.kernel import Request
-from comitia.node.storage.identity import Outdated
+from comitia.node.storage.identity import OutdatedDisk
 from comitia.protocols import load
 from comitia.protocols.abd.messages import ReadRegister, WriteRegister
 from comitia.protocols.caspaxos.messages import Change
@@ -93,7 +93,7 @@ def test_the_later_copy_of_a_disk_decides_nothing_with_a_majority_of_earlier_one
         await cluster.propose([b"other"])
         for _ in range(2):  # also when it is started again
             late = await cluster.start(3)
-            with pytest.raises(Outdated, match=r"copies of different moments.* comitia rescue"):
+            with pytest.raises(OutdatedDisk, match=r"copies of different moments.* comitia rescue"):
                 await asyncio.wait_for(late.failure, 20)
             assert b"other" not in cluster.ledger(3).values
             await cluster.stop(3)
@@ -110,7 +110,7 @@ def test_copies_of_different_moments_that_start_together_all_stop(tmp_path: Path
         await copy_one_after_another(cluster)
         await asyncio.gather(*map(cluster.start, cluster.voters))
         for host in cluster.hosts.values():
-            with pytest.raises(Outdated, match="n3 knows to be decided what n1, n2 lack"):
+            with pytest.raises(OutdatedDisk, match="n3 knows to be decided what n1, n2 lack"):
                 await asyncio.wait_for(host.failure, 20)
 
     run(tmp_path, "raft", scene)

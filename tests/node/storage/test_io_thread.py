@@ -6,7 +6,7 @@ import threading
 
 import pytest
 
-from comitia.node.storage.io_thread import Beside
+from comitia.node.storage.io_thread import IOThread
 
 
 def test_what_is_begun_while_the_program_ends_is_done(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -16,7 +16,7 @@ def test_what_is_begun_while_the_program_ends_is_done(monkeypatch: pytest.Monkey
         raise RuntimeError("can't create new thread at interpreter shutdown")
 
     monkeypatch.setattr(threading.Thread, "start", refuse)
-    beside = Beside("disk")
+    beside = IOThread("disk")
     assert [beside.begin(lambda n=n: 2 * n).result() for n in (1, 2)] == [2, 4]
     monkeypatch.undo()
     assert beside.do(threading.current_thread) is not threading.current_thread()

@@ -17,7 +17,7 @@ import pytest
 
 from comitia.node.storage.snapshots import SYNC_BYTES, SnapshotWriter, identify, snapshot_path
 from comitia.node.transport import frames
-from comitia.node.transport.snapshot_transfer import Chunk, Offer, Transfers, _encode
+from comitia.node.transport.snapshot_transfer import Chunk, Offer, SnapshotTransfers, _encode
 from comitia.ops import backup
 
 PIECES = [bytes([number]) * (1 << 20) for number in range(14)]
@@ -63,7 +63,7 @@ def test_backups(syncs: list[int], tmp_path: Path, monkeypatch: pytest.MonkeyPat
     assert never_much(syncs)
 
 
-def receive(directory: Path, done: Callable[[Transfers, list[int]], bool]) -> list[int]:
+def receive(directory: Path, done: Callable[[SnapshotTransfers, list[int]], bool]) -> list[int]:
     """Receive the snapshot that is in `directory`, until `done`; return the slots that arrived."""
     path = written(directory)
     data, which, arrived = path.read_bytes(), identify(path, 7), list[int]()
@@ -71,7 +71,7 @@ def receive(directory: Path, done: Callable[[Transfers, list[int]], bool]) -> li
 
     async def play() -> None:
         links: Any = SimpleNamespace(lies=False, send=lambda *_: True, flush=lambda: None)
-        transfers = Transfers(links, directory, lambda *said: arrived.append(said[2]))
+        transfers = SnapshotTransfers(links, directory, lambda *said: arrived.append(said[2]))
         transfers.on_frame(2, frames.OFFER, _encode(Offer(which, b"")))
         for offset in range(0, len(data), 1 << 20):
             chunk = Chunk(which, offset, data[offset : offset + (1 << 20)])

@@ -12,8 +12,8 @@ import pytest
 from net_cluster import Cluster, eventually
 
 from comitia.node.host import Host
-from comitia.node.storage.durable_state import Locked
-from comitia.node.storage.io_thread import Beside
+from comitia.node.storage.durable_state import DirectoryLocked
+from comitia.node.storage.io_thread import IOThread
 from comitia.node.storage.snapshots import SnapshotWriter, identify, snapshot_path
 from comitia.node.transport import frames
 from comitia.node.transport.snapshot_transfer import Chunk, Offer, _encode
@@ -35,7 +35,7 @@ def offer(host: Host, directory: Path, slot: int) -> Chunk:
 def test_a_log_never_starts_with_a_received_snapshot_that_a_later_offer_has_removed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("comitia.node.storage.io_thread.PATIENCE_S", 60)
+    monkeypatch.setattr("comitia.node.storage.io_thread.WAIT_TIMEOUT_S", 60)
 
     async def scene() -> None:
         cluster = Cluster(tmp_path)
@@ -80,7 +80,7 @@ def test_a_snapshot_that_is_offered_under_another_slot_is_not_received(tmp_path:
             for sock in cluster.sockets.values():
                 sock.close()
 
-    with patch("comitia.node.storage.io_thread.PATIENCE_S", 60):
+    with patch("comitia.node.storage.io_thread.WAIT_TIMEOUT_S", 60):
         asyncio.run(scene())
 
 
@@ -113,7 +113,7 @@ def test_a_folder_stays_locked_while_a_thread_of_its_stopped_node_may_write_ther
         cluster.gated = True
         host = await cluster.start(1)
         await cluster.propose([b"a"])
-        beside: Beside = {
+        beside: IOThread = {
             "papers": host.links.gate.beside,
             "own snapshots": host.compaction.beside,
             "received snapshots": host.transfers.files,
@@ -122,9 +122,9 @@ def test_a_folder_stays_locked_while_a_thread_of_its_stopped_node_may_write_ther
             "clock": host.clocks.beside,
         }[writer]
         beside.begin(answers.wait)
-        monkeypatch.setattr(beside, "end", lambda within_s=0: Beside.end(beside, 0))
+        monkeypatch.setattr(beside, "end", lambda within_s=0: IOThread.end(beside, 0))
         await cluster.stop(1)
-        with pytest.raises(Locked):
+        with pytest.raises(DirectoryLocked):
             cluster.build(1)
         host.storage.wal.close()
         os.close(host.storage.lock)
@@ -139,9 +139,9 @@ def test_a_folder_stays_locked_while_a_cancelled_start_still_reads_and_repairs_i
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     reading, answers = threading.Event(), threading.Event()
-    end = Beside.end
+    end = IOThread.end
     monkeypatch.setattr("comitia.node.storage.io_thread.CLOSING_S", 0)
-    monkeypatch.setattr(Beside, "end", lambda beside, within_s=0: end(beside, 0))
+    monkeypatch.setattr(IOThread, "end", lambda beside, within_s=0: end(beside, 0))
     monkeypatch.setattr(Host, "_load", lambda host: (reading.set(), answers.wait()))
 
     async def scene() -> None:
@@ -153,7 +153,7 @@ def test_a_folder_stays_locked_while_a_cancelled_start_still_reads_and_repairs_i
         starting.cancel()
         await asyncio.wait([starting])
         await host.close()
-        with pytest.raises(Locked):
+        with pytest.raises(DirectoryLocked):
             cluster.build(1)
         os.close(host.storage.lock)
 

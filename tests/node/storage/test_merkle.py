@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from comitia.node.storage import merkle
-from comitia.node.storage.merkle import Tree, belongs
+from comitia.node.storage.merkle import MerkleTree, verify_piece
 
 
 @pytest.mark.parametrize("size", [1, 4, 5, 8, 9, 12, 17, 28, 32, 33, 100])
@@ -14,13 +14,13 @@ def test_every_piece_of_a_file_belongs_to_it_and_nothing_else_does(
 ) -> None:
     monkeypatch.setattr(merkle, "PIECE_BYTES", 4)
     whole = bytes(range(size))
-    tree = Tree()
+    tree = MerkleTree()
     for at in range(0, size, 7):  # however it is cut while it is written
         tree.add(whole[at : at + 7])
     root = tree.finish()
     for offset in range(0, size, 4):
         piece, path = whole[offset : offset + 4], tree.path(offset)
-        assert belongs(piece, offset, size, path, root)
+        assert verify_piece(piece, offset, size, path, root)
         false = (
             (b"?" + piece[1:], offset, size, path),
             (piece[:-1], offset, size, path),
@@ -31,4 +31,4 @@ def test_every_piece_of_a_file_belongs_to_it_and_nothing_else_does(
             (piece, offset, size, (*path[:-1], b"?" * 32)) if path else (b"", offset, size, ()),
             (piece, offset, size, path[:-1]) if path else (b"", 0, size, ()),
         )
-        assert not any(belongs(*each, root) for each in false)
+        assert not any(verify_piece(*each, root) for each in false)

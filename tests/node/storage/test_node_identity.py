@@ -12,7 +12,7 @@ from net_cluster import Cluster, eventually
 from slowness import copy_in_use
 
 from comitia.kernel.admission import Disk, Introduction
-from comitia.node.storage.identity import NAME, Gate, Outdated, read
+from comitia.node.storage.identity import NAME, AdmissionGate, OutdatedDisk, read
 from comitia.node.storage.snapshots import SnapshotError
 from comitia.node.storage.wal_segment import Identity
 
@@ -92,10 +92,10 @@ def test_a_node_stops_that_runs_on_an_older_copy_of_its_disk(tmp_path: Path) -> 
         shutil.rmtree(tmp_path / "n2")
         (tmp_path / "copy").rename(tmp_path / "n2")
         host = await cluster.start(2)
-        with pytest.raises(Outdated, match="older copy"):
+        with pytest.raises(OutdatedDisk, match="older copy"):
             await asyncio.wait_for(host.failure, 20)
         await cluster.stop(2)
-        with pytest.raises(Outdated, match="older copy"):  # it remembers, also alone
+        with pytest.raises(OutdatedDisk, match="older copy"):  # it remembers, also alone
             await cluster.start(2)
 
     run(tmp_path, scene)
@@ -200,7 +200,7 @@ def test_more_than_may_lie_say_that_a_member_had_another_disk(
 ) -> None:
     async def play() -> None:
         identity = Identity("one", 4, "pbft", 1)
-        gate = Gate(tmp_path, identity, (1, 2, 3, 4), proved=True, liars=1)
+        gate = AdmissionGate(tmp_path, identity, (1, 2, 3, 4), proved=True, liars=1)
         gate.start(0, new=True)
         for peer, disk in enumerate(told, 1):
             assert not gate.admitted.is_set()
@@ -216,7 +216,9 @@ def test_more_than_may_lie_say_that_a_member_had_another_disk(
 
 def test_a_member_ends_when_more_than_may_lie_know_it_with_another_disk(tmp_path: Path) -> None:
     async def play() -> None:
-        gate = Gate(tmp_path, Identity("one", 4, "pbft", 1), (1, 2, 3, 4), proved=True, liars=1)
+        gate = AdmissionGate(
+            tmp_path, Identity("one", 4, "pbft", 1), (1, 2, 3, 4), proved=True, liars=1
+        )
         gate.start(5)
         told: list[str] = []
         gate.on_outdated = told.append

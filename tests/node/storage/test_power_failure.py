@@ -15,13 +15,13 @@ from comitia.campaigns.directory import write_json
 from comitia.kernel import Propose, admission
 from comitia.node.assembly import assemble
 from comitia.node.host import Host
-from comitia.node.storage.identity import Gate
-from comitia.node.storage.io_thread import Beside, Piece
+from comitia.node.storage.identity import AdmissionGate
+from comitia.node.storage.io_thread import IOJob, IOThread
 from comitia.node.storage.snapshots import SnapshotWriter, identify, snapshot_path
 from comitia.node.storage.wal_segment import FIRST, Identity
 from comitia.node.tls import keyring
 from comitia.node.transport import frames
-from comitia.node.transport.address_book import Address, Book, Place
+from comitia.node.transport.address_book import Address, AddressBook, AddressEntry
 from comitia.node.transport.snapshot_transfer import Chunk, Offer, _encode
 from comitia.protocols.raft import PROTOCOL
 from comitia.protocols.raft.messages import InstallSnapshot
@@ -34,11 +34,11 @@ WHO = Identity("test", 1, "raft", 1)
 def disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Disk:
     """The disk around the data folder, whose own name must become durable too."""
 
-    def at_once(self: Beside, work: Callable[[], object]) -> Piece[object]:
-        (piece := Piece(work)).run()
+    def at_once(self: IOThread, work: Callable[[], object]) -> IOJob[object]:
+        (piece := IOJob(work)).run()
         return piece
 
-    monkeypatch.setattr(Beside, "begin", at_once)
+    monkeypatch.setattr(IOThread, "begin", at_once)
     monkeypatch.setattr("comitia.node.storage.durable_state.SLOW_SYNC_S", 600)
     monkeypatch.setattr("comitia.node.storage.durable_state.PART_PAUSE_S", 0)
     (tmp_path / "disk").mkdir()
@@ -178,9 +178,9 @@ def restarted(disk: Disk) -> Path:
     return disk.directory
 
 
-def meeting(disk: Disk) -> tuple[Gate, admission.Introduction]:
+def meeting(disk: Disk) -> tuple[AdmissionGate, admission.Introduction]:
     """Return the gate of n1, and what n2 of its cluster says when they first meet."""
-    gate = Gate(disk.directory, WHO, (1, 2), proved=True)
+    gate = AdmissionGate(disk.directory, WHO, (1, 2), proved=True)
     gate.admission.members = frozenset({1, 2})
     return gate, admission.Introduction(admission.Disk(b"2"), gate.admission.papers.cluster)
 
@@ -189,7 +189,7 @@ def test_a_node_remembers_the_disk_of_a_peer_that_it_has_admitted(disk: Disk) ->
     async def play() -> None:
         gate, introduction = meeting(disk)
         assert gate.heard(2, introduction) is None
-        assert 2 in dict(Gate(restarted(disk), WHO, (1, 2), proved=True).known_before)
+        assert 2 in dict(AdmissionGate(restarted(disk), WHO, (1, 2), proved=True).known_before)
 
     asyncio.run(play())
 
@@ -204,14 +204,14 @@ def test_a_node_refuses_a_peer_whose_disk_it_cannot_write_down(disk: Disk) -> No
 
 
 def test_a_node_remembers_that_its_cluster_was_given_up(disk: Disk) -> None:
-    Gate(disk.directory, WHO, (1, 2)).heard_of_successor(2, "rescued")
-    assert Gate(restarted(disk), WHO, (1, 2)).successor == "rescued"
+    AdmissionGate(disk.directory, WHO, (1, 2)).heard_of_successor(2, "rescued")
+    assert AdmissionGate(restarted(disk), WHO, (1, 2)).successor == "rescued"
 
 
 def test_a_node_remembers_the_addresses_of_its_peers(disk: Disk) -> None:
-    book = Book(disk.directory / "book", ())
-    book.note([Place(2, Address("127.0.0.1", 7002))], now_ms=5)
-    assert Book(restarted(disk) / "book", ()).places == book.places != ()
+    book = AddressBook(disk.directory / "book", ())
+    book.note([AddressEntry(2, Address("127.0.0.1", 7002))], now_ms=5)
+    assert AddressBook(restarted(disk) / "book", ()).places == book.places != ()
 
 
 def test_the_keys_that_a_cluster_made_for_itself_stay_the_same(disk: Disk) -> None:

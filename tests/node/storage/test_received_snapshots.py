@@ -13,12 +13,12 @@ from net_cluster import eventually
 
 from comitia.node.storage.snapshots import SnapshotWriter, identify, snapshot_path
 from comitia.node.transport import frames
-from comitia.node.transport.snapshot_transfer import Chunk, Offer, Transfers, _encode
+from comitia.node.transport.snapshot_transfer import Chunk, Offer, SnapshotTransfers, _encode
 
 
 @pytest.fixture(autouse=True)
 def patient(monkeypatch: pytest.MonkeyPatch, quick_disk: None) -> None:
-    monkeypatch.setattr("comitia.node.storage.io_thread.PATIENCE_S", 60)
+    monkeypatch.setattr("comitia.node.storage.io_thread.WAIT_TIMEOUT_S", 60)
 
 
 def received(directory: Path, pieces: Callable[[bytes], list[bytes]]) -> list[int]:
@@ -32,7 +32,7 @@ def received(directory: Path, pieces: Callable[[bytes], list[bytes]]) -> list[in
 
     async def play() -> None:
         links: Any = SimpleNamespace(lies=False, send=lambda *_: True, flush=lambda: None)
-        transfers = Transfers(links, directory, lambda *said: arrived.append(said[2]))
+        transfers = SnapshotTransfers(links, directory, lambda *said: arrived.append(said[2]))
         transfers.on_frame(2, frames.OFFER, _encode(Offer(which, b"")))
         for piece in pieces(data):
             transfers.on_frame(2, frames.CHUNK, _encode(Chunk(which, 0, piece)))

@@ -172,7 +172,7 @@ def test_wherever_the_node_or_the_machine_stops_the_last_durable_state_is_found(
     monkeypatch.setattr("comitia.node.storage.wal_rewrite.PART_BYTES", 150)
     monkeypatch.setattr("comitia.node.storage.durable_state.PART_PAUSE_S", 0)
     monkeypatch.setattr("comitia.node.storage.durable_state.SLOW_SYNC_S", 10)  # all inline
-    monkeypatch.setattr("comitia.node.storage.durable_state.PATIENCE_S", 60)
+    monkeypatch.setattr("comitia.node.storage.durable_state.SYNC_WAIT_S", 60)
     machine = Machine(tmp_path, seed, monkeypatch)
     for _ in range(8):
         asyncio.run(machine.life())

@@ -17,8 +17,8 @@ from net_cluster import eventually
 
 from comitia.kernel import Log, Node
 from comitia.kernel.stable_state import StableCodec, Values
-from comitia.node.storage.durable_state import WINDOW, Locked, Storage
-from comitia.node.storage.wal_segment import Corrupt, Identity
+from comitia.node.storage.durable_state import WINDOW, DirectoryLocked, Storage
+from comitia.node.storage.wal_segment import CorruptLog, Identity
 
 
 class Keeper(Node):
@@ -155,7 +155,7 @@ def test_rewriting_the_state_frees_segments_and_survives_a_crash_at_any_moment(
     monkeypatch.setattr("comitia.node.storage.wal_rewrite.PART_BYTES", 300)
     monkeypatch.setattr("comitia.node.storage.durable_state.PART_PAUSE_S", 0)
     monkeypatch.setattr("comitia.node.storage.durable_state.SLOW_SYNC_S", 10)  # all inline
-    monkeypatch.setattr("comitia.node.storage.durable_state.PATIENCE_S", 60)
+    monkeypatch.setattr("comitia.node.storage.durable_state.SYNC_WAIT_S", 60)
     values: Values = (1, Log([b"x" * 100] * 60))
 
     async def life() -> None:
@@ -191,7 +191,7 @@ def test_a_write_is_not_repeated_because_an_older_segment_could_not_be_removed(
     """As Btrfs may say that it has no room to remove a file."""
     monkeypatch.setattr("comitia.node.storage.durable_state.PART_PAUSE_S", 0)
     monkeypatch.setattr("comitia.node.storage.durable_state.SLOW_SYNC_S", 10)
-    monkeypatch.setattr("comitia.node.storage.durable_state.PATIENCE_S", 60)
+    monkeypatch.setattr("comitia.node.storage.durable_state.SYNC_WAIT_S", 60)
     values: Values = (1, Log([b"x"] * 5))
 
     async def life() -> None:
@@ -218,7 +218,7 @@ def test_a_write_is_not_repeated_because_an_older_segment_could_not_be_removed(
 
 def test_a_missing_segment_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("comitia.node.storage.durable_state.SLOW_SYNC_S", 10)
-    monkeypatch.setattr("comitia.node.storage.durable_state.PATIENCE_S", 60)
+    monkeypatch.setattr("comitia.node.storage.durable_state.SYNC_WAIT_S", 60)
 
     async def life() -> None:
         storage = opened(tmp_path)
@@ -229,7 +229,7 @@ def test_a_missing_segment_is_refused(tmp_path: Path, monkeypatch: pytest.Monkey
 
     asyncio.run(life())
     (tmp_path / "wal" / f"{2:016x}.wal").unlink()
-    with pytest.raises(Corrupt, match="missing"):
+    with pytest.raises(CorruptLog, match="missing"):
         recovered(tmp_path)
 
 
@@ -263,7 +263,7 @@ def test_two_processes_cannot_share_a_data_directory(tmp_path: Path) -> None:
     async def life() -> None:
         first = opened(tmp_path)
         first.recover()
-        with pytest.raises(Locked, match="in use by process"):
+        with pytest.raises(DirectoryLocked, match="in use by process"):
             opened(tmp_path)
         first.close()
         opened(tmp_path).close()
@@ -400,7 +400,7 @@ def test_a_failing_disk_stops_the_node_instead_of_being_tried_again(
 ) -> None:
     """After a failed sync the kernel may have dropped the pages: what they held is unknown."""
     monkeypatch.setattr(
-        "comitia.node.storage.durable_state.PATIENCE_S", 60
+        "comitia.node.storage.durable_state.SYNC_WAIT_S", 60
     )  # the commit waits for the disk
 
     async def life() -> None:

@@ -10,7 +10,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from comitia.node.storage.wal import Wal, identity_in
-from comitia.node.storage.wal_segment import CHANGE, FIRST, STOP, Corrupt, Identity, Item
+from comitia.node.storage.wal_segment import CHANGE, FIRST, STOP, CorruptLog, Identity, Item
 
 WHO = Identity("demo", 1, "raft", 1)
 SMALL = FIRST + 512
@@ -73,7 +73,7 @@ def test_a_bit_flip_at_every_offset_is_refused_or_drops_only_the_last_frame(
             wal.close()
             assert found == frames[:2]
             continue
-        with pytest.raises(Corrupt) as refused:
+        with pytest.raises(CorruptLog) as refused:
             opened(tmp_path, size=FIRST + 128)
         starts = [0, FIRST, *ends]
         assert refused.value.offset == max(start for start in starts if start <= offset)
@@ -89,7 +89,7 @@ def test_a_file_cut_at_any_offset_is_refused_since_its_end_may_have_been_acknowl
     # Every length, but of the header's 4 KiB of zeros only some.
     for length in [*range(100), *range(100, FIRST, 61), *range(FIRST, len(whole))]:
         path.write_bytes(whole[:length])
-        with pytest.raises(Corrupt, match="end"):
+        with pytest.raises(CorruptLog, match="end"):
             opened(tmp_path, size=FIRST + 128)
 
 
@@ -118,7 +118,7 @@ def test_damage_in_an_older_segment_is_refused_even_at_its_end(tmp_path: Path) -
     data = bytearray(path.read_bytes())
     data[FIRST:] = bytes(len(data) - FIRST)
     path.write_bytes(data)
-    with pytest.raises(Corrupt, match="damaged") as refused:
+    with pytest.raises(CorruptLog, match="damaged") as refused:
         opened(tmp_path)
     assert (refused.value.path, refused.value.offset) == (path, FIRST)
 
@@ -130,7 +130,7 @@ def test_a_frame_that_the_disk_put_in_the_place_of_another_is_refused(tmp_path: 
     assert second - first == third - second
     data[first:second] = data[second:third]
     path.write_bytes(data)
-    with pytest.raises(Corrupt, match="a sound one follows"):
+    with pytest.raises(CorruptLog, match="a sound one follows"):
         opened(tmp_path)
 
 
@@ -242,5 +242,5 @@ def test_files_of_other_programs_are_no_segments(tmp_path: Path, name: str) -> N
 def test_a_segment_under_another_name_is_refused(tmp_path: Path) -> None:
     written(tmp_path, [change(1)])
     (tmp_path / f"{1:016x}.wal").rename(tmp_path / f"{7:016x}.wal")
-    with pytest.raises(Corrupt, match="segment 1 under another name"):
+    with pytest.raises(CorruptLog, match="segment 1 under another name"):
         opened(tmp_path)

@@ -18,10 +18,10 @@ from comitia.clients.admin import call, credentials
 from comitia.node.storage.wal_segment import Identity
 from comitia.node.tls import certificate_authority as authority
 from comitia.node.tls import certificates
-from comitia.node.tls.certificate_authority import Authority
+from comitia.node.tls.certificate_authority import CertificateAuthority
 from comitia.node.tls.certificates import CertificateError, Certificates
-from comitia.node.transport.address_book import Book, Place
-from comitia.node.transport.links import Links
+from comitia.node.transport.address_book import AddressBook, AddressEntry
+from comitia.node.transport.links import PeerLinks
 from comitia.system.addresses import Address
 
 DAY_S = 86400
@@ -31,14 +31,14 @@ HOSTS = "subjectAltName = IP:127.0.0.1"
 
 
 def certified(folder: Path, ids: Sequence[int], days: int = 30) -> Path:
-    Authority(folder).certify(dict.fromkeys(ids, ("db.example", "10.0.0.1")), days)
+    CertificateAuthority(folder).certify(dict.fromkeys(ids, ("db.example", "10.0.0.1")), days)
     return folder
 
 
 def test_an_authority_is_made_once_and_remembers_the_hosts_of_its_nodes(tmp_path: Path) -> None:
     certified(tmp_path, [1, 2])
     before = (tmp_path / "ca.crt").read_text()
-    authority = Authority(tmp_path)
+    authority = CertificateAuthority(tmp_path)
     assert authority.known == dict.fromkeys(
         (1, 2), ("localhost", "127.0.0.1", "::1", "db.example", "10.0.0.1")
     )
@@ -100,11 +100,14 @@ def links(
     ring: Certificates | None,
     port: int = 0,
     listed: int = 0,
-) -> Links:
-    own = Place(id, Address("127.0.0.1", 9), listed=listed)
-    places = [own, *([Place(1, Address("127.0.0.1", port))] if port else [Place(2, own.peer)])]
-    book = Book(directory / f"{id}-{listed}", places)
-    return Links(Identity("one", id, "raft", 1), book, None, ring)
+) -> PeerLinks:
+    own = AddressEntry(id, Address("127.0.0.1", 9), listed=listed)
+    places = [
+        own,
+        *([AddressEntry(1, Address("127.0.0.1", port))] if port else [AddressEntry(2, own.peer)]),
+    ]
+    book = AddressBook(directory / f"{id}-{listed}", places)
+    return PeerLinks(Identity("one", id, "raft", 1), book, None, ring)
 
 
 async def until(condition: object) -> None:
@@ -163,7 +166,7 @@ def test_a_clock_is_doubted_before_a_certificate_is_replaced(
         peer.dial(Deaf())
         await until(lambda: 1 in peer.refusals)
         assert f"the clock shows {date.today()}" in peer.refusals[1]
-        credentials.tls = certificates.trusting(certs)
+        credentials.tls = certificates.client_context(certs)
         with pytest.raises(OSError, match="the clock shows"):
             await asyncio.to_thread(call, "GET", f"127.0.0.1:{port}", "/status")
         for each in (peer, member):
@@ -183,7 +186,7 @@ def test_clients_know_a_node_by_the_authority_and_its_host(tmp_path: Path) -> No
             lambda reader, writer: writer.close(), "127.0.0.1", 0, ssl=own.clients
         )
         port = server.sockets[0].getsockname()[1]
-        trusting = certificates.trusting(tmp_path)
+        trusting = certificates.client_context(tmp_path)
         for host in ("127.0.0.1", "db.example"):
             _, writer = await asyncio.open_connection(
                 "127.0.0.1", port, ssl=trusting, server_hostname=host

@@ -21,8 +21,8 @@ from comitia.node.tls.keyring import (
     keyring,
 )
 from comitia.node.transport import frames
-from comitia.node.transport.address_book import Book, Place
-from comitia.node.transport.links import Links
+from comitia.node.transport.address_book import AddressBook, AddressEntry
+from comitia.node.transport.links import PeerLinks
 from comitia.system.addresses import Address
 
 
@@ -109,9 +109,11 @@ class Hearing:
         self.linked.append(peer)
 
 
-def links(directory: Path, id: int, keys: Keyring | None, port: int = 0) -> Links:
-    places = [Place(1, Address("127.0.0.1", port))] if port else []
-    return Links(Identity("one", id, "pbft", 1), Book(directory / f"{id}", places), None, keys)
+def links(directory: Path, id: int, keys: Keyring | None, port: int = 0) -> PeerLinks:
+    places = [AddressEntry(1, Address("127.0.0.1", port))] if port else []
+    return PeerLinks(
+        Identity("one", id, "pbft", 1), AddressBook(directory / f"{id}", places), None, keys
+    )
 
 
 async def until(condition: object) -> None:
@@ -184,8 +186,15 @@ def test_what_a_proved_peer_says_of_others_is_not_believed(tmp_path: Path) -> No
     generate(tmp_path / "keys", [1, 2])
     member = links(tmp_path, 1, Keyring(tmp_path / "keys", 1), 7101)
     here, there = Address("127.0.0.1", 7102), Address("127.0.0.1", 9)
-    member.book.learn([Place(3, there, stamp=1)])
-    member._learn(2, [Place(2, here, stamp=9), Place(3, here, stamp=9), Place(1, here, stamp=9)])
+    member.book.learn([AddressEntry(3, there, stamp=1)])
+    member._learn(
+        2,
+        [
+            AddressEntry(2, here, stamp=9),
+            AddressEntry(3, here, stamp=9),
+            AddressEntry(1, here, stamp=9),
+        ],
+    )
     assert {place.id: place.peer.port for place in member.book.places} == {1: 7101, 2: 7102, 3: 9}
 
 

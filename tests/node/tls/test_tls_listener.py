@@ -15,9 +15,9 @@ import pytest
 from net_cluster import Cluster, bound, eventually
 from test_certificates import Deaf, certified, links
 
-from comitia.node.admin.http_server import Api, HttpServer
-from comitia.node.tls.certificates import Certificates, trusting
-from comitia.node.tls.listener import Entrance
+from comitia.node.admin.http_server import AdminApi, HttpServer
+from comitia.node.tls.certificates import Certificates, client_context
+from comitia.node.tls.listener import TlsListener
 from comitia.system.addresses import Address
 
 
@@ -48,12 +48,12 @@ def test_who_does_not_encrypt_comes_in_only_where_that_is_optional(
     async def life() -> None:
         listen = bound()
         port = listen.getsockname()[1]
-        opened = Entrance(listen, Echo, own.clients, optional)
-        assert await echoed(port, trusting(tmp_path)) == b"hello"
+        opened = TlsListener(listen, Echo, own.clients, optional)
+        assert await echoed(port, client_context(tmp_path)) == b"hello"
         assert (await echoed(port, None) == b"hello") is optional
         opened.close()
         await opened.wait_closed()
-        assert await echoed(port, trusting(tmp_path)) == b""
+        assert await echoed(port, client_context(tmp_path)) == b""
 
     asyncio.run(life())
 
@@ -63,9 +63,9 @@ def test_who_opens_connections_and_says_nothing_keeps_nobody_out(tmp_path: Path)
 
     async def life() -> None:
         listen = bound()
-        opened = Entrance(listen, Echo, own.clients, most=lambda: 3)
+        opened = TlsListener(listen, Echo, own.clients, most=lambda: 3)
         silent = [socket.create_connection(listen.getsockname()) for _ in range(20)]
-        assert await echoed(listen.getsockname()[1], trusting(tmp_path)) == b"hello"
+        assert await echoed(listen.getsockname()[1], client_context(tmp_path)) == b"hello"
         assert len(opened._waiting) <= 3
         for each in silent[:17]:
             each.settimeout(20)
@@ -96,7 +96,7 @@ def test_many_who_come_at_once_take_one_turn_each_and_the_last_goes_first(
 
     async def life() -> None:
         listen = bound()
-        opened = Entrance(listen, Echo, own.clients, optional, most=lambda: 100)
+        opened = TlsListener(listen, Echo, own.clients, optional, most=lambda: 100)
         clients = [hello(listen.getsockname()) for _ in range(50)]
         answered: list[list[int]] = []  # of each turn: who was
         waiting = dict(enumerate(clients))
@@ -147,7 +147,7 @@ def test_nodes_go_over_to_encryption_one_by_one(tmp_path: Path, serving: str) ->
 
 def test_operators_come_in_with_and_without_tls_where_it_is_optional(tmp_path: Path) -> None:
     own = Certificates(certified(tmp_path / "certs", [1]) / "n1", {1})
-    trusted = trusting(tmp_path / "certs")
+    trusted = client_context(tmp_path / "certs")
 
     def codes(port: int) -> list[int]:
         found = []
@@ -165,7 +165,7 @@ def test_operators_come_in_with_and_without_tls_where_it_is_optional(tmp_path: P
         host = await cluster.start(1)
         listen = bound()
         port = listen.getsockname()[1]
-        server = HttpServer(Api(host, {}), listen, own.clients, optional=True)
+        server = HttpServer(AdminApi(host, {}), listen, own.clients, optional=True)
         await eventually(lambda: server._server.started)
         assert await asyncio.to_thread(codes, port) == [200, 200]
         await server.close()

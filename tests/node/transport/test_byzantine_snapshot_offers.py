@@ -14,15 +14,16 @@ import pytest
 
 from comitia.kernel import replace
 from comitia.node.storage.merkle import PIECE_BYTES
-from comitia.node.storage.snapshots import (
-    Identification,
-    SnapshotWriter,
-    read_chunks,
-    snapshot_path,
-)
+from comitia.node.storage.snapshots import SnapshotId, SnapshotWriter, read_chunks, snapshot_path
 from comitia.node.transport import frames
-from comitia.node.transport.links import Links
-from comitia.node.transport.snapshot_transfer import Chunk, Offer, Transfers, _chunk, _encode
+from comitia.node.transport.links import PeerLinks
+from comitia.node.transport.snapshot_transfer import (
+    Chunk,
+    Offer,
+    SnapshotTransfers,
+    _chunk,
+    _encode,
+)
 
 
 class Wire:
@@ -52,15 +53,15 @@ def test_a_snapshot_is_received_when_it_is_wanted_and_leaves_room_for_another(
     async def play() -> None:
         (tmp_path / "snapshots").mkdir()
         wire: Any = Wire(lies)
-        transfers = Transfers(
-            cast(Links, wire),
+        transfers = SnapshotTransfers(
+            cast(PeerLinks, wire),
             tmp_path / "snapshots",
             lambda *_: None,
             lambda src, message: b"" if message == b"wanted" else None,
         )
         free = shutil.disk_usage(tmp_path).free
         for src, message, part in offers:
-            which = Identification(7, int(free * part), src)
+            which = SnapshotId(7, int(free * part), src)
             transfers.on_frame(src, frames.OFFER, _encode(Offer(which, message)))
             transfers.on_frame(src, frames.CHUNK, _encode(Chunk(which, 0, b"x" * 1000)))
         files = [path.stat().st_size for path in (tmp_path / "snapshots").iterdir()]
@@ -77,7 +78,7 @@ class Network:
     lies = True
 
     def __init__(self) -> None:
-        self.members: dict[int, Transfers] = {}
+        self.members: dict[int, SnapshotTransfers] = {}
         self.lie: Any = lambda chunk: chunk
         self.sent: dict[int, list[int]] = {2: [], 3: []}
 
@@ -110,7 +111,7 @@ def network_in(directory: Path, arrived: list[Any]) -> Network:
     network, digests = Network(), list[bytes]()
     for id in (1, 2, 3):
         (directory / f"{id}").mkdir()
-        network.members[id] = Transfers(
+        network.members[id] = SnapshotTransfers(
             network.links_of(id),
             directory / f"{id}",
             lambda src, message, slot, digest: arrived.append((src, digest == digests[0])),
@@ -213,9 +214,9 @@ def test_who_needed_no_snapshot_is_sent_the_next_that_it_needs(tmp_path: Path) -
 def test_who_goes_on_with_the_snapshot_of_another_leaves_nothing_of_its_own(tmp_path: Path) -> None:
     async def play() -> None:
         wire: Any = Wire(lies=True)
-        transfers = Transfers(wire, tmp_path, lambda *_: None, lambda src, message: message)
+        transfers = SnapshotTransfers(wire, tmp_path, lambda *_: None, lambda src, message: message)
         for src, slot in ((2, 7), (3, 9), (2, 9)):
-            offer = Offer(Identification(slot, 1000, slot), b"%d" % slot)
+            offer = Offer(SnapshotId(slot, 1000, slot), b"%d" % slot)
             transfers.on_frame(src, frames.OFFER, _encode(offer))
         await transfers.close()
 
@@ -230,14 +231,14 @@ def test_a_snapshot_is_declined_at_once_when_the_receiver_has_come_as_far(tmp_pa
     async def play() -> None:
         nonlocal here
         wire: Any = Wire(lies=False)
-        transfers = Transfers(
+        transfers = SnapshotTransfers(
             wire,
             tmp_path,
             lambda *_: None,
             here=lambda: here,
             needless=lambda src, message: told.append((src, message)),
         )
-        old, new = Identification(6, 1000, 1), Identification(7, 1000, 2)
+        old, new = SnapshotId(6, 1000, 1), SnapshotId(7, 1000, 2)
         transfers.on_frame(2, frames.OFFER, _encode(Offer(old, b"old")))
         assert told == [(2, b"old")]
         transfers.on_frame(2, frames.OFFER, _encode(Offer(new, b"new")))

@@ -18,9 +18,9 @@ from comitia.coordination.loop_thread import Home
 from comitia.kernel import NodeId
 from comitia.node.storage.wal_segment import Identity
 from comitia.node.tls.keyring import Keyring, generate
-from comitia.node.transport.address_book import Book, Place
-from comitia.node.transport.dialer import Dialler
-from comitia.node.transport.links import Links
+from comitia.node.transport.address_book import AddressBook, AddressEntry
+from comitia.node.transport.dialer import Dialer
+from comitia.node.transport.links import PeerLinks
 from comitia.system.addresses import Address
 from comitia.system.ports import free_ports
 
@@ -71,9 +71,9 @@ def test_a_member_is_reached_although_the_first_address_of_its_name_leads_nowher
     async def scene() -> None:
         reached = asyncio.Event()
         member = await asyncio.start_server(lambda *ends: reached.set(), "127.0.0.1", port)
-        links = Links(
+        links = PeerLinks(
             Identity("demo", 1, "raft", 1),
-            Book(tmp_path / "book", [Place(2, Address("n2.example", port))]),
+            AddressBook(tmp_path / "book", [AddressEntry(2, Address("n2.example", port))]),
         )
         await links.start(None, Deaf())
         async with asyncio.timeout(30):
@@ -121,7 +121,7 @@ def test_what_a_slow_name_server_says_is_used_by_who_asks_again_and_others_do_no
         monkeypatch.setattr(socket, "getaddrinfo", look_up)
         server = await asyncio.start_server(lambda _, writer: writer.close(), "127.0.0.1", 0)
         port = server.sockets[0].getsockname()[1]
-        dialler = Dialler()
+        dialler = Dialer()
         with pytest.raises(TimeoutError, match="where slow"):
             status_of(f"slow.example:{port}", timeout_s=0.01)
         asked.clear()
@@ -155,7 +155,7 @@ def test_a_caller_that_gives_up_at_any_moment_leaves_the_loop_intact(tmp_path: P
         ) as server:
             at = server.sockets[0].getsockname()
             for turns in count():
-                dialling = asyncio.create_task(Dialler().open(asyncio.Protocol, *at, calling))
+                dialling = asyncio.create_task(Dialer().open(asyncio.Protocol, *at, calling))
                 for _ in range(turns):
                     await asyncio.sleep(0)
                 if not dialling.cancel():

@@ -19,16 +19,16 @@ from comitia.node.listen_addresses import announce, places
 from comitia.node.storage.wal_segment import Identity
 from comitia.node.transport import address_book as books
 from comitia.node.transport import frames, handshake
-from comitia.node.transport.address_book import Book, BookError, Place
+from comitia.node.transport.address_book import AddressBook, AddressBookError, AddressEntry
 from comitia.node.transport.frames import FrameError, FrameReader
-from comitia.node.transport.handshake import Greeting, GreetingError, objection
-from comitia.node.transport.links import Links
+from comitia.node.transport.handshake import Handshake, HandshakeError, objection
+from comitia.node.transport.links import PeerLinks
 from comitia.system.addresses import Address
 
 pytestmark = pytest.mark.usefixtures("quick_disk")
 
 ME = Identity("demo", 1, "raft", 1)
-HELLO = Greeting(handshake.WIRE, replace(ME, node=2), 1, b"nonce", ())
+HELLO = Handshake(handshake.WIRE, replace(ME, node=2), 1, b"nonce", ())
 
 
 @pytest.mark.slow
@@ -87,7 +87,7 @@ def test_a_frame_that_claims_to_be_huge_is_refused_before_it_is_read() -> None:
 @settings(deadline=None)
 @given(st.binary(max_size=200))
 def test_any_bytes_give_a_greeting_or_an_address_book_or_an_error(data: bytes) -> None:
-    for decode, error in ((handshake.decode, GreetingError), (books.decode, BookError)):
+    for decode, error in ((handshake.decode, HandshakeError), (books.decode, AddressBookError)):
         try:
             decode(data)
         except error as caught:
@@ -147,15 +147,15 @@ def test_a_node_of_another_cluster_is_told_why_it_is_refused(tmp_path: Path) -> 
 def test_a_peer_is_dialled_again_after_any_error(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    dialled, failed = Links._dialled, set()
+    dialled, failed = PeerLinks._dialled, set()
 
-    async def fails_at_first(links: Links, peer: NodeId, address: Address) -> bool:
+    async def fails_at_first(links: PeerLinks, peer: NodeId, address: Address) -> bool:
         if (links, peer) not in failed:
             failed.add((links, peer))
             raise MemoryError
         return await dialled(links, peer, address)
 
-    monkeypatch.setattr(Links, "_dialled", fails_at_first)
+    monkeypatch.setattr(PeerLinks, "_dialled", fails_at_first)
     play(tmp_path, lambda cluster: cluster.propose([b"served"]))
     assert len(failed) == 6
 
@@ -218,8 +218,8 @@ def test_a_member_that_sends_what_no_codec_knows_is_cut_off_and_counted(tmp_path
 def test_connections_that_never_say_who_they_are_are_few_and_short(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("comitia.node.transport.peer_connection.GREETING_S", 0.3)
-    monkeypatch.setattr("comitia.node.transport.peer_connection.STRANGERS", 4)
+    monkeypatch.setattr("comitia.node.transport.peer_connection.HANDSHAKE_TIMEOUT_S", 0.3)
+    monkeypatch.setattr("comitia.node.transport.peer_connection.MAX_UNIDENTIFIED", 4)
 
     async def scene(cluster: Cluster) -> None:
         port = cluster.addresses[1].port
@@ -253,19 +253,19 @@ def test_what_a_peer_does_not_take_is_dropped_and_counted(
     play(tmp_path, scene)
 
 
-def place(id: NodeId, port: int, stamp: int = 0) -> Place:
-    return Place(id, Address("127.0.0.1", port), stamp=stamp)
+def place(id: NodeId, port: int, stamp: int = 0) -> AddressEntry:
+    return AddressEntry(id, Address("127.0.0.1", port), stamp=stamp)
 
 
 def test_address_books_come_to_agree_and_are_found_again(tmp_path: Path) -> None:
-    one = Book(tmp_path / "one", [place(1, 1), place(2, 2)])
-    two = Book(tmp_path / "two", [place(1, 1), place(3, 3)])
+    one = AddressBook(tmp_path / "one", [place(1, 1), place(2, 2)])
+    two = AddressBook(tmp_path / "two", [place(1, 1), place(3, 3)])
     one.learn([place(2, 22, stamp=5)])
     for _ in range(2):
         one.learn(two.places)
         two.learn(one.places)
     assert one.places == two.places == (place(1, 1), place(2, 22, 5), place(3, 3))
-    again = Book(tmp_path / "two", [place(2, 2)])
+    again = AddressBook(tmp_path / "two", [place(2, 2)])
     assert again.places == two.places, "what was said later outweighs the configuration"
     again.learn([replace(place(3, 3, 9), gone=True)])
     assert again.place(3) is None
@@ -273,29 +273,32 @@ def test_address_books_come_to_agree_and_are_found_again(tmp_path: Path) -> None
 
 def test_who_adds_a_node_does_not_hide_where_its_operator_reaches_it(tmp_path: Path) -> None:
     at, http = Address("10.0.0.4", 7104), Address("10.0.0.4", 7204)
-    new, leader = Book(tmp_path / "new", []), Book(tmp_path / "leader", [])
-    new.learn([Place(4, at, http, stamp=1)])  # it says so when it starts, to nobody yet
-    leader.learn([Place(4, at, stamp=2)])  # `members add` knows no more
+    new, leader = AddressBook(tmp_path / "new", []), AddressBook(tmp_path / "leader", [])
+    new.learn([AddressEntry(4, at, http, stamp=1)])  # it says so when it starts, to nobody yet
+    leader.learn([AddressEntry(4, at, stamp=2)])  # `members add` knows no more
     new.learn(leader.places)
     leader.learn(new.places)
-    assert leader.places == new.places == (Place(4, at, http, stamp=2),)
-    leader.learn([Place(4, at, stamp=2)])
+    assert leader.places == new.places == (AddressEntry(4, at, http, stamp=2),)
+    leader.learn([AddressEntry(4, at, stamp=2)])
     assert leader.places == new.places
 
 
 def test_who_was_removed_and_has_moved_tells_where_it_is_once_it_is_added_again(
     tmp_path: Path,
 ) -> None:
-    own = Place(2, Address("10.0.0.2", 7102), Address("10.0.0.2", 7202))
-    moved = Place(2, Address("10.0.0.9", 7102), Address("10.0.0.9", 7202))
-    node, leader = Book(tmp_path / "node", [own]), Book(tmp_path / "leader", [place(2, 7102)])
+    own = AddressEntry(2, Address("10.0.0.2", 7102), Address("10.0.0.2", 7202))
+    moved = AddressEntry(2, Address("10.0.0.9", 7102), Address("10.0.0.9", 7202))
+    node, leader = (
+        AddressBook(tmp_path / "node", [own]),
+        AddressBook(tmp_path / "leader", [place(2, 7102)]),
+    )
     leader.note([replace(own, gone=True)], now_ms=1000)
     node.learn(leader.places)
-    node = Book(tmp_path / "node", [moved])
+    node = AddressBook(tmp_path / "node", [moved])
     announce(node, moved, now_ms=2000)
     leader.learn(node.places)
     assert leader.place(2) is node.place(2) is None
-    leader.note([Place(2, moved.peer)], now_ms=1)  # `members add`, by a clock that is behind
+    leader.note([AddressEntry(2, moved.peer)], now_ms=1)  # `members add`, by a clock that is behind
     node.learn(leader.places)
     leader.learn(node.places)
     assert leader.place(2) == node.place(2) == replace(moved, stamp=1001)
@@ -313,13 +316,15 @@ def test_members_find_each_other_in_the_configuration_after_all_were_replaced_an
         for listed in (1, 2, 3):
             moved = msgspec.structs.replace(config(listed, port), node=listed + 3)
             known = places(moved, listed)
-            book = books[listed] = Book(tmp_path / f"{listed}", known)
+            book = books[listed] = AddressBook(tmp_path / f"{listed}", known)
             announce(book, known[-1], port)
         if port == 7100:
             for book in books.values():
                 for other in books.values():
                     book.learn(other.places)
-            books[1].learn([Place(5, Address("10.0.0.2", 7100), stamp=9000)])  # by `members add`
+            books[1].learn(
+                [AddressEntry(5, Address("10.0.0.2", 7100), stamp=9000)]
+            )  # by `members add`
     for listed, book in books.items():
         for other in {1, 2, 3} - {listed}:
             assert Address(f"10.0.0.{other}", 7200) in book.addresses(other + 3)
@@ -342,8 +347,8 @@ def test_links_close_although_somebody_dials_in_at_that_very_moment(tmp_path: Pa
         def on_linked(self, peer: NodeId) -> None: ...
 
     async def scene() -> None:
-        nobody = Place(2, Address("127.0.0.1", 1))
-        links = Links(ME, Book(tmp_path / "book", [nobody]))
+        nobody = AddressEntry(2, Address("127.0.0.1", 1))
+        links = PeerLinks(ME, AddressBook(tmp_path / "book", [nobody]))
         await links.start(Address("127.0.0.1", 0), Deaf())
         await eventually(lambda: 2 in links._nudges)
         links._nudges[2].set()

@@ -12,7 +12,7 @@ from lock_servers import Etcd
 
 from comitia.cli import main
 from comitia.clients.admin import credentials
-from comitia.node.tls.certificates import trusting
+from comitia.node.tls.certificates import client_context
 from comitia.ops.migrate.etcd import snapshot_files, transfer
 from comitia.ops.migrate.etcd.snapshot_files import EtcdSnapshot
 from comitia.ops.migrate.etcd.transfer import EtcdEndpoints
@@ -176,7 +176,7 @@ def test_a_certificate_of_a_client_takes_the_place_of_the_password(node, move, t
     (tmp_path / "password").write_text(password)
     for words in (["init", str(tls)], ["client", str(tls), "mover"]):
         assert not CliRunner().invoke(main, ["tls", *words]).exit_code
-    credentials.tls, credentials.password = trusting(tls), password
+    credentials.tls, credentials.password = client_context(tls), password
     cluster = node("etcd", tls=str(tls), password_file=str(tmp_path / "password"))
     words = "import", snapshot_with(tmp_path / "a", 5), "--target", cluster.door("etcd", 1)
     assert "--password-file" in move(*words, "--tls", tls / "ca.crt", code=1)

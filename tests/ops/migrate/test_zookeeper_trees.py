@@ -15,7 +15,7 @@ from zookeeper_clients import connected
 from comitia.cli import main
 from comitia.clients.admin import credentials
 from comitia.machines.zookeeper.bulk_import import LOAD
-from comitia.node.tls.certificates import trusting
+from comitia.node.tls.certificates import client_context
 from comitia.ops.migrate.zookeeper import import_client
 from comitia.ops.migrate.zookeeper.import_client import ImportClient
 from comitia.ops.migrate.zookeeper.tree_copy import sequence_counter
@@ -196,7 +196,7 @@ def test_a_subtree_moves_alone_into_a_protected_cluster(
     (tmp_path / "password").write_text("a long password of the cluster")
     CliRunner().invoke(main, ["tls", "init", str(tmp_path / "tls")], catch_exceptions=False)
     credentials.tls, credentials.password = (
-        trusting(tmp_path / "tls/n1"),
+        client_context(tmp_path / "tls/n1"),
         "a long password of the cluster",
     )
     cluster = node("zookeeper", tls=str(tmp_path / "tls"), password_file=str(tmp_path / "password"))

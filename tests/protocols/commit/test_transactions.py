@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from comitia.kernel import Message, Node, NodeId, Out, Request
-from comitia.kernel.node_contract import ValuesLaw
+from comitia.kernel.node_contract import ImmutabilityCheck
 from comitia.protocols.commit import ending
 from comitia.protocols.commit.messages import (
     ABORTED,
@@ -90,7 +90,7 @@ class World:
             del self.timers[key]
 
     def turn(self, id: NodeId, step: Callable[[Node, Out], None]) -> None:
-        law = ValuesLaw(self.nodes[id]) if self.laws else None
+        law = ImmutabilityCheck(self.nodes[id]) if self.laws else None
         step(self.nodes[id], Voice(self, id))
         if law is not None:
             law.check()

@@ -18,7 +18,7 @@ from comitia.check.nodes.run_prefix import NoSuchStep
 from comitia.check.report import Report
 from comitia.kernel import Model, Network, NodeId, Out, Propose, Reconfigure
 from comitia.kernel import replace as replace_record
-from comitia.kernel.model import Line
+from comitia.kernel.model import ScriptedStep
 from comitia.protocols.raft import PROTOCOL, Raft
 from comitia.protocols.raft.messages import (
     AppendEntries,
@@ -244,7 +244,7 @@ def test_the_shortest_story_of_a_mutant_is_found(
 # Controls: where mutants die, Raft itself lives.
 
 
-def cut_before(model: Model, step: Line) -> Model:
+def cut_before(model: Model, step: ScriptedStep) -> Model:
     """`model` from the moment on at which `step` is not made yet."""
     return replace(model, prologue=model.prologue[: model.prologue.index(step)])
 

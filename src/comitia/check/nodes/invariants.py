@@ -13,9 +13,9 @@ from comitia.check.nodes.log_invariants import unsaid
 from comitia.check.state_encoding import Exact, Numbers, source
 from comitia.check.state_space import Violation, WrongModel
 from comitia.kernel import Broken, Invariant, Node, NodeId
-from comitia.kernel.error_origin import RAISED, culprit
+from comitia.kernel.error_origin import USER_ERRORS, locate_error
 from comitia.kernel.model import Script
-from comitia.kernel.node_contract import changeable
+from comitia.kernel.node_contract import describe_mutable
 
 FORGET = 1 << 20
 """The cache is emptied at this many verdicts, which bounds its memory and changes nothing else."""
@@ -71,7 +71,7 @@ class Observers:
     def _keep(self, which: int, invariant: Invariant) -> int:
         memory = vars(invariant)
         for name, value in memory.items():
-            if said := changeable(value):
+            if said := describe_mutable(value):
                 raise WrongModel(f"{type(invariant).__name__}.{name} holds {said}")
         number = self._memories[which].number(tuple(sorted(memory.items())))
         if number == len(self._promises[which]):
@@ -149,6 +149,6 @@ class Observers:
                     getattr(invariant, f"on_{hook}")(*what)
         except Broken as broken:
             return Violation(type(invariant).__name__, str(broken))
-        except RAISED as error:
-            return Violation(type(invariant).__name__, culprit(error)[1])
+        except USER_ERRORS as error:
+            return Violation(type(invariant).__name__, locate_error(error)[1])
         return self.record(promises)

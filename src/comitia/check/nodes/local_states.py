@@ -30,8 +30,14 @@ from comitia.check.reductions.dead_values import Twins
 from comitia.check.state_encoding import Exact, Numbers, source
 from comitia.check.state_space import WrongModel, ask
 from comitia.kernel import Codec, Compact, Node, NodeId, Request, Slot, Timer
-from comitia.kernel.error_origin import RAISED, culprit
-from comitia.kernel.node_contract import LawBroken, ValuesLaw, admit, changeable, crosses
+from comitia.kernel.error_origin import USER_ERRORS, locate_error
+from comitia.kernel.node_contract import (
+    ImmutabilityCheck,
+    LawBroken,
+    check_message,
+    check_node,
+    describe_mutable,
+)
 
 DOWN = -1
 """The face of a node that died for good."""
@@ -137,7 +143,7 @@ class Place:
         try:
             number = self.faces.number((type(node), label, *map(attributes.__getitem__, names)))
         except TypeError:
-            ValuesLaw(node)  # the error names the attribute
+            ImmutabilityCheck(node)  # the error names the attribute
             raise
         if number == len(self.nodes):
             self.nodes.append(node)
@@ -148,7 +154,7 @@ class Place:
         """Return the outcome of the first start."""
         node = self.make()
         try:
-            admit(node)
+            check_node(node)
             return self._run(
                 node, Recorder(self.id, frozenset(), 0, 0), Event("start", chosen=chosen)
             )
@@ -224,7 +230,7 @@ class Place:
             # Notes name a timer by its text, and the node gets the object that it has set.
             name = next((timer for timer in timers if timer == event.what), event.what)
             event = event._replace(what=name)
-        law = ValuesLaw(before)
+        law = ImmutabilityCheck(before)
         out = Recorder(self.id, armed, applied, snapshot)
         if event.kind == "request" and isinstance(request := self.request(event), Compact):
             out.snapshot = request.slot
@@ -289,8 +295,8 @@ class Place:
             node.on_turn(out)
         except TooManyOutcomes:
             raise
-        except RAISED as failure:
-            _, error = culprit(failure)
+        except USER_ERRORS as failure:
+            _, error = locate_error(failure)
         self._must_be_values(node, out)
         self.read_clock |= out.read_clock
         refused = 0
@@ -313,10 +319,10 @@ class Place:
     def _must_be_values(self, node: Node, out: Recorder) -> None:
         """Raise LawBroken when an output of `node` is mutable, or cannot be sent."""
         for _, envelope in out.sent:
-            if changeable(envelope) or envelope not in self.envelopes.of:
-                crosses(self._codec, envelope.message)
+            if describe_mutable(envelope) or envelope not in self.envelopes.of:
+                check_message(self._codec, envelope.message)
         for hook, _, *what in out.ends:
-            if said := changeable(tuple(what)):
+            if said := describe_mutable(tuple(what)):
                 raise LawBroken(f"{type(node).__name__} {hook}s {said}")
 
     def _settle(self, node: Node, local: Local) -> int:

@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 from comitia.check.state_space import WrongModel
 from comitia.kernel import Message, Micros, NodeId, Out, Request, Slot, Timer
 from comitia.kernel.node import T
-from comitia.kernel.node_contract import must_be_a_span, must_be_options
+from comitia.kernel.node_contract import check_options, check_timer_range
 
 MOST_OUTCOMES = 4_096
 """The most combinations of random choices in one step."""
@@ -103,14 +103,14 @@ class Recorder(Out):
         self.applied = self.snapshot = slot
 
     def set_timer(self, timer: Timer, after: tuple[int, int]) -> None:
-        must_be_a_span(after)
+        check_timer_range(after)
         self.timers |= {timer}
 
     def cancel_timer(self, timer: Timer) -> None:
         self.timers -= {timer}
 
     def choose(self, options: Sequence[T]) -> T:
-        must_be_options(options)
+        check_options(options)
         made = len(self.choices)
         if made >= MOST_OUTCOMES or len(options) > MOST_OUTCOMES:
             raise TooManyOutcomes(self.me)

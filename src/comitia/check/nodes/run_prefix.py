@@ -17,7 +17,7 @@ from comitia.check.nodes.node_table import Move
 from comitia.check.nodes.output_recorder import Envelope
 from comitia.check.state_space import State, WrongModel
 from comitia.kernel import Fate, Request
-from comitia.kernel.model import Line
+from comitia.kernel.model import ScriptedStep
 
 if TYPE_CHECKING:
     from comitia.check.nodes.world import World
@@ -39,7 +39,7 @@ class NoSuchStep(WrongModel):
     """A line of a prologue matches no step, or more than one, at its place in the run."""
 
 
-def play(world: World, openings: list[Opening], lines: Iterable[Line]) -> list[Opening]:
+def play(world: World, openings: list[Opening], lines: Iterable[ScriptedStep]) -> list[Opening]:
     """Return `openings` after the steps that the lines describe, one for each state."""
     for number, line in enumerate(lines, 1):
         after: dict[State, Opening] = {}
@@ -66,7 +66,9 @@ def _is_silent(world: World, state: State, index: int, move: Move) -> bool:
     return step.is_silent(local) and not step.choices
 
 
-def _impossible(world: World, state: State, number: int, line: Line, how: str) -> NoSuchStep:
+def _impossible(
+    world: World, state: State, number: int, line: ScriptedStep, how: str
+) -> NoSuchStep:
     node = line[0]
     others = [_said(world, i, move) for i, move, _ in world.steps(state) if world.ids[i] == node]
     return NoSuchStep(
@@ -75,7 +77,7 @@ def _impossible(world: World, state: State, number: int, line: Line, how: str) -
     )
 
 
-def _fits(world: World, index: int, move: Move, line: Line) -> bool:
+def _fits(world: World, index: int, move: Move, line: ScriptedStep) -> bool:
     node, what, *source = line
     event = move.event
     if world.ids[index] != node:
@@ -96,7 +98,7 @@ def _fits(world: World, index: int, move: Move, line: Line) -> bool:
             return False
 
 
-def _words(line: Line) -> str:
+def _words(line: ScriptedStep) -> str:
     _, what, *source = line
     text = (
         what.__name__ if isinstance(what, type) else what if isinstance(what, str) else show(what)

@@ -7,7 +7,7 @@ import os
 import sys
 from typing import TYPE_CHECKING, Any
 
-from comitia.system.nonblocking_stderr import unawaited
+from comitia.system.nonblocking_stderr import nonblocking
 
 if TYPE_CHECKING:
     from comitia.node.config import Config
@@ -30,7 +30,7 @@ def logs_to_stderr(config: Config) -> None:
     """
     import structlog
 
-    sys.stderr = unawaited(sys.stderr)
+    sys.stderr = nonblocking(sys.stderr)
     renderer: Any = (
         structlog.processors.JSONRenderer()
         if config.log == "json"

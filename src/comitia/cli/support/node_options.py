@@ -31,10 +31,10 @@ TLS_PATH = "comitia.tls"
 def _set_tls(context: click.Context, option: click.Parameter, path: Path | None) -> None:
     credentials.tls, context.meta[TLS_PATH] = None, path
     if path is not None:
-        from comitia.node.tls.certificates import CertificateError, trusting
+        from comitia.node.tls.certificates import CertificateError, client_context
 
         try:
-            credentials.tls = trusting(path)
+            credentials.tls = client_context(path)
         except CertificateError as error:
             raise click.BadParameter(str(error)) from error
 

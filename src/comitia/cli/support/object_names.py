@@ -58,7 +58,7 @@ def with_refinement(protocol: Any, file: str, in_model: bool = False) -> Protoco
 
 def load_object(target: str) -> Any:
     """Return the object that `MODULE:NAME` names.  Raises UsageError, which lists the choices."""
-    from comitia.kernel.error_origin import RAISED
+    from comitia.kernel.error_origin import USER_ERRORS
 
     path, _, name = target.rpartition(":")
     try:
@@ -69,7 +69,7 @@ def load_object(target: str) -> Any:
         loaded = importlib.import_module(module)
     except ModuleNotFoundError as error:
         raise click.UsageError(f"no {target}: {error}") from error
-    except RAISED as error:
+    except USER_ERRORS as error:
         last = traceback.extract_tb(error.__traceback__)[-1]
         where = f"{Path(last.filename).name}, line {last.lineno}"
         text = f"{type(error).__name__}: {error} ({where})"

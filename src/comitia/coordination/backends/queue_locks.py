@@ -15,7 +15,7 @@ from typing import NamedTuple, Protocol, TypeVar, cast
 from comitia.coordination.backends.interface import Backend, Claim, Holder
 from comitia.coordination.errors import Lost, Unreachable
 from comitia.coordination.lease import Lease, Shared, elapsed_s, settled
-from comitia.node.storage.io_thread import Beside
+from comitia.node.storage.io_thread import IOThread
 
 R = TypeVar("R")
 
@@ -85,7 +85,7 @@ class Threads:
     """
 
     def __init__(self) -> None:
-        self._idle: list[Beside] = []
+        self._idle: list[IOThread] = []
         self._places = asyncio.Semaphore(CALLS)
 
     async def call(self, work: Callable[[], R]) -> R:
@@ -96,7 +96,7 @@ class Threads:
     async def call_at_once(self, work: Callable[[], R]) -> R:
         """Do the same, however many other calls are under way."""
         loop, ended = asyncio.get_running_loop(), asyncio.Event()
-        beside = self._idle.pop() if self._idle else Beside("comitia servers")
+        beside = self._idle.pop() if self._idle else IOThread("comitia servers")
 
         def over() -> None:
             if not ended.is_set():
@@ -235,4 +235,4 @@ class Queues(Backend):
 
 async def _ended(line: Line) -> None:
     """End `line` in a separate thread: when a program ends, those of asyncio are gone."""
-    await Beside("session end").finished(line.end)
+    await IOThread("session end").finished(line.end)

@@ -8,7 +8,7 @@ from comitia.machines.etcd.machine import Etcd, encode
 from comitia.machines.etcd.requests import RetentionPolicy
 from comitia.machines.etcd.users import OPERATOR
 from comitia.service.machine_backend import MachineBackend
-from comitia.system.periodic import Regularly
+from comitia.system.periodic import PeriodicTimer
 
 CHECK_S = 1.0
 HISTORY_BYTES, QUOTA_PARTS = 256 << 20, 4
@@ -20,7 +20,7 @@ class Compactor:
 
     def __init__(self, backend: MachineBackend, machine: Etcd) -> None:
         self._backend, self._machine = backend, machine
-        self._looking = Regularly(lambda: CHECK_S, self._look)
+        self._looking = PeriodicTimer(lambda: CHECK_S, self._look)
         self._freeing: asyncio.Handle | None = None
         self._proposing = False
 

@@ -24,7 +24,7 @@ from comitia.machines.etcd import errors
 from comitia.machines.state_machine import Command
 from comitia.service.batching.pending import MAX_BATCH
 from comitia.service.connection import ClientConnection
-from comitia.system.logging import Journal
+from comitia.system.logging import Logger
 from comitia.wire.etcd.protobuf import Values
 from comitia.wire.http2.connection import PREFACE
 
@@ -44,7 +44,7 @@ CHECK_S, MIN_CHECK_S = 10.0, 0.02
 """How soon after input a connection looks for unfinished requests, and how often at most."""
 _REPLY = (tuple, list)
 
-log = Journal("comitia")
+log = Logger("comitia")
 
 
 class Transport(Protocol):

@@ -24,7 +24,7 @@ from comitia.machines.etcd.machine import encode
 from comitia.machines.etcd.users import OPERATOR
 from comitia.machines.varints import number, varint
 from comitia.service.outcome import FailedOutcomes
-from comitia.system.periodic import Regularly
+from comitia.system.periodic import PeriodicTimer
 from comitia.wire.etcd.protobuf import Values
 
 if TYPE_CHECKING:
@@ -95,7 +95,7 @@ class Dispatcher:
         }
         self._tasks: set[asyncio.Task[Any]] = set()
         self._flushing = self._looks = False
-        self._looking = Regularly(lambda: CHECK_S, self._look)
+        self._looking = PeriodicTimer(lambda: CHECK_S, self._look)
         self._led_s = time.monotonic()  # when this member last knew of a leader
         self.who = b""
         """All fields of a header but the revision."""

@@ -15,7 +15,7 @@ from comitia.machines.etcd import errors, long_reads
 from comitia.machines.etcd.errors import EtcdError, GrpcCode, GrpcStatus
 from comitia.machines.etcd.machine import GET
 from comitia.machines.varints import delimited, number
-from comitia.system.fork import computed
+from comitia.system.fork import compute_in_fork
 from comitia.wire.etcd import snapshot_file
 from comitia.wire.etcd.messages import MESSAGES
 from comitia.wire.etcd.protobuf import Values
@@ -131,7 +131,7 @@ class MaintenanceService:
         try:
             with tempfile.NamedTemporaryFile(prefix="comitia-", suffix=".db") as file:
                 async with self._saving:
-                    revision = int(await computed(partial(self._save, file.name)))
+                    revision = int(await compute_in_fork(partial(self._save, file.name)))
                 left = file.seek(0, os.SEEK_END)
                 file.seek(0)
                 while blob := file.read(BLOB_BYTES):

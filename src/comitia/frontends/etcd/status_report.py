@@ -15,9 +15,9 @@ from comitia.machines.etcd.mvcc_store import EVERYTHING, MvccStore
 from comitia.machines.etcd.users import OPERATOR
 from comitia.system.service_reports import (
     EXAMINED,
-    MOST,
+    EXCERPT_ITEMS,
     Excerpt,
-    Held,
+    HeldLock,
     Summary,
     beginning,
     string_key,
@@ -102,12 +102,12 @@ def excerpt(door: EtcdListener, prefix: bytes) -> Excerpt:
     except EtcdError:
         return Excerpt(error=PRIVATE)
     store = door.machine.store
-    records = next(store.pages(prefix, EVERYTHING, store.revision, size=MOST + 1), [])
+    records = next(store.pages(prefix, EVERYTHING, store.revision, size=EXCERPT_ITEMS + 1), [])
     keys = [string_key(key_of(r), value_of(r)) for r in records if key_of(r).startswith(prefix)]
-    return Excerpt(keys=keys[:MOST], more=len(keys) > MOST, held=_locks(store))
+    return Excerpt(keys=keys[:EXCERPT_ITEMS], more=len(keys) > EXCERPT_ITEMS, held=_locks(store))
 
 
-def _locks(store: MvccStore) -> list[Held]:
+def _locks(store: MvccStore) -> list[HeldLock]:
     """Return locks and elections: their contenders have keys that end in their own leases."""
     queues: dict[bytes, list[bytes]] = {}
     leased = ((lease, key) for lease, keys in store.attached.items() for key in keys)
@@ -115,13 +115,15 @@ def _locks(store: MvccStore) -> list[Held]:
         if key.endswith(b"/%x" % lease):
             queues.setdefault(key.rpartition(b"/")[0], []).append(key)
     held = []
-    for lock, keys in sorted(queues.items())[:MOST]:
+    for lock, keys in sorted(queues.items())[:EXCERPT_ITEMS]:
         # With other keys, or with some that were not examined, the holder is not known.
         if store.count(lock + b"/", lock + b"0") == len(keys):
             token, first = min((numbers_of(store.live[key])[0], key) for key in keys)
             holder = beginning(value_of(store.live[first]) or first[len(lock) + 1 :])
             waiters = len(keys) - 1
             held.append(
-                Held(name=text_of(lock), size=1, waiters=waiters, holders=[holder], tokens=[token])
+                HeldLock(
+                    name=text_of(lock), size=1, waiters=waiters, holders=[holder], tokens=[token]
+                )
             )
     return held

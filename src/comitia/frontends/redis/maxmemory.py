@@ -23,9 +23,9 @@ from comitia.service.backend import ignore_replies
 from comitia.service.outcome import FailedOutcomes
 from comitia.service.quota import QuotaManager
 from comitia.service.replicated import ReplicatedService
-from comitia.system.logging import Journal
+from comitia.system.logging import Logger
 from comitia.system.memory import capacity
-from comitia.system.periodic import Regularly
+from comitia.system.periodic import PeriodicTimer
 
 CHECK_S: Final = 0.1
 IDLE_CHECK_S: Final = 0.5
@@ -40,7 +40,7 @@ MAX_EVICTIONS: Final = 5000
 SLACK_BYTES: Final = 16 << 20
 """While keys are being removed, the data may exceed the limit by this many bytes, and a quarter."""
 
-log = Journal("comitia")
+log = Logger("comitia")
 
 
 class MemoryLimiter:
@@ -58,7 +58,7 @@ class MemoryLimiter:
         self._next = 0
         self._removing = False
         self._spare = 0  # the bytes that the data may still take, at the last check
-        self._looking = Regularly(self._pause_s, self.look)
+        self._looking = PeriodicTimer(self._pause_s, self.look)
         self.short = False
         """Whether commands are refused because memory runs out, although there is no limit."""
         self.stored = 0

@@ -57,7 +57,7 @@ from comitia.machines.zookeeper.writes import WORDS
 from comitia.service.backend import ignore_replies
 from comitia.service.connection import BUDGETED_BYTES, UNREAD, ClientConnection
 from comitia.service.outcome import FailedOutcomes
-from comitia.system.logging import Journal
+from comitia.system.logging import Logger
 from comitia.wire.zookeeper import jute
 from comitia.wire.zookeeper.jute import BEFORE_RESULT, REPLY
 
@@ -90,7 +90,7 @@ _UNAUTHENTICATED: Final = frozenset((PING, AUTH, SASL, CLOSE))
 _FATAL_ERRORS: Final = frozenset((records.AUTH_FAILED, records.AUTH_REQUIRED))
 """The connection ends with these errors."""
 
-log = Journal("comitia")
+log = Logger("comitia")
 
 
 class ZooKeeperConnection(ClientConnection):

@@ -21,7 +21,7 @@ from comitia.service.backend import ignore_replies
 from comitia.service.cluster_info import ClusterInfo
 from comitia.service.machine_backend import MachineBackend
 from comitia.service.outcome import FailedOutcomes
-from comitia.system.periodic import Regularly
+from comitia.system.periodic import PeriodicTimer
 
 CHECK_S: Final = 1.0
 
@@ -31,7 +31,7 @@ class EnsembleConfig:
 
     def __init__(self, backend: MachineBackend, machine: ZooKeeper) -> None:
         self._backend, self._machine = backend, machine
-        self._looking = Regularly(lambda: CHECK_S, self._look)
+        self._looking = PeriodicTimer(lambda: CHECK_S, self._look)
         self._compared = False
 
     def start(self, cluster: ClusterInfo) -> None:

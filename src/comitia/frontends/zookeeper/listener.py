@@ -27,7 +27,7 @@ from comitia.machines.zookeeper.tree import CHILDREN_CHANGED, DETACHED, LEFT, UP
 from comitia.service.listener import Listener
 from comitia.service.machine_backend import MachineBackend
 from comitia.service.outcome import NotExecuted
-from comitia.system.logging import Journal
+from comitia.system.logging import Logger
 from comitia.system.service_reports import Excerpt, Summary
 from comitia.wire.zookeeper import jute
 
@@ -41,7 +41,7 @@ WARNING_INTERVAL_S: Final = 10.0
 MAX_LONG_REPLIES: Final = 4
 """The most long replies that are made at the same time: each needs a copy of what it lists."""
 
-log = Journal("comitia")
+log = Logger("comitia")
 
 
 class ZooKeeperListener(Listener["ZooKeeperConnection"]):

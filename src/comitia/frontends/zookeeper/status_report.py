@@ -15,10 +15,10 @@ from comitia.machines.zookeeper.acl import READ, permissions
 from comitia.machines.zookeeper.tree import DataTree, acl_of, parent_of, parts_of
 from comitia.system.service_reports import (
     EXAMINED,
-    MOST,
+    EXCERPT_ITEMS,
     Excerpt,
-    Held,
-    Key,
+    HeldLock,
+    KeyExcerpt,
     Summary,
     beginning,
     string_key,
@@ -67,11 +67,11 @@ def _data(tree: DataTree, path: bytes) -> bytes | None:
     return parts_of(node).data[4:]
 
 
-def _nodes(tree: DataTree, prefix: bytes) -> tuple[list[Key], bool]:
+def _nodes(tree: DataTree, prefix: bytes) -> tuple[list[KeyExcerpt], bool]:
     """Return the highest nodes whose paths begin with `prefix`, and whether there may be more."""
-    found: dict[bytes, Key] = {}
+    found: dict[bytes, KeyExcerpt] = {}
     parents, left = deque([parent_of(prefix)]), EXAMINED
-    while parents and len(found) <= MOST and left:
+    while parents and len(found) <= EXCERPT_ITEMS and left:
         if _data(tree, parent := parents.popleft()) is None:
             continue
         for name in islice(tree.children(parent), left):
@@ -80,23 +80,25 @@ def _nodes(tree: DataTree, prefix: bytes) -> tuple[list[Key], bool]:
             if not path.startswith(prefix) or (path == b"/zookeeper" and len(prefix) < 2):
                 continue
             if (data := _data(tree, path)) is None:
-                found[path] = Key(name=text_of(path), type="private", size=0)
+                found[path] = KeyExcerpt(name=text_of(path), type="private", size=0)
             else:
                 found[path] = string_key(path, data)
                 parents.append(path)
-            if len(found) > MOST:
+            if len(found) > EXCERPT_ITEMS:
                 break
-    return [found[path] for path in sorted(found)[:MOST]], len(found) > MOST or not left
+    return [found[path] for path in sorted(found)[:EXCERPT_ITEMS]], len(
+        found
+    ) > EXCERPT_ITEMS or not left
 
 
-def _locks(tree: DataTree) -> list[Held]:
+def _locks(tree: DataTree) -> list[HeldLock]:
     queues: dict[bytes, list[tuple[bytes, bytes, bytes]]] = {}
     owned = ((session, path) for session, paths in tree.ephemerals.items() for path in paths)
     for session, path in islice(owned, EXAMINED):
         if contender := _CONTENDER.search(path):
             queues.setdefault(parent_of(path), []).append((contender[1], path, session))
     held = []
-    for lock, queue in sorted(queues.items())[:MOST]:
+    for lock, queue in sorted(queues.items())[:EXCERPT_ITEMS]:
         # With other children, or with some that were not examined, the holder is not known.
         if _data(tree, lock) is not None and len(tree.children(lock)) == len(queue):
             _, path, session = min(queue)
@@ -104,6 +106,6 @@ def _locks(tree: DataTree) -> list[Held]:
             holder = "" if data is None else beginning(data) or f"0x{session.hex()}"
             waiters = len(queue) - 1
             held.append(
-                Held(name=text_of(lock), size=1, waiters=waiters, holders=[holder], tokens=[])
+                HeldLock(name=text_of(lock), size=1, waiters=waiters, holders=[holder], tokens=[])
             )
     return held

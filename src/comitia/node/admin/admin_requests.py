@@ -10,32 +10,32 @@ from typing import TYPE_CHECKING, Any
 
 from comitia.kernel import NodeId, Read, Reconfigure, Request, Slot, Transfer, replace
 from comitia.node.clocks import wall_ms
-from comitia.node.transport.address_book import Place
+from comitia.node.transport.address_book import AddressEntry
 from comitia.quorums.byzantine import quorum_size
 from comitia.system.addresses import Address
-from comitia.system.logging import Journal
+from comitia.system.logging import Logger
 
 if TYPE_CHECKING:
-    from comitia.node.node_state import Condition
+    from comitia.node.node_state import NodeState
 
-LOOK_S = 0.005
+POLL_S = 0.005
 """How often a node that catches up checks its progress."""
 
-log = Journal("comitia.host")
+log = Logger("comitia.host")
 
 
 REACH_S = 5.0
 """How long other nodes may take to reach a new or remaining member."""
 
 
-class Refused(Exception):
+class OperationRefused(Exception):
     """An operator's request had no effect; the text gives the reason."""
 
 
-class Operations:
+class AdminOperations:
     """The requests of a host that do not come from its application: their tokens are negative."""
 
-    def __init__(self, host: Condition) -> None:
+    def __init__(self, host: NodeState) -> None:
         self._host = host
         self._tokens = itertools.count(-1, -1)
         self._waiting: dict[int, asyncio.Future[Any]] = {}
@@ -66,7 +66,7 @@ class Operations:
             await self._reach(newcomers, before)
             await self._check_quorum(voters)
             await self.reconfigure(voters, learners)
-        except Refused:
+        except OperationRefused:
             # Their new addresses may be wrong: restore the earlier ones.
             said = {place.id: place for place in book.places if place.id in newcomers}
             old = {id: before.get(id, replace(place, gone=True)) for id, place in said.items()}
@@ -87,13 +87,13 @@ class Operations:
         }
         for id, address in newcomers.items():
             if address is not None and (other := taken.setdefault(address.numeric, id)) != id:
-                raise Refused(
+                raise OperationRefused(
                     f"n{other} is at {address}: name the address where the peers of n{id} reach "
                     "it; nothing was changed"
                 )
 
     async def _reach(
-        self, newcomers: Mapping[NodeId, Address | None], before: Mapping[NodeId, Place]
+        self, newcomers: Mapping[NodeId, Address | None], before: Mapping[NodeId, AddressEntry]
     ) -> None:
         """Connect to future members, at their new addresses if these are given.
 
@@ -106,11 +106,11 @@ class Operations:
                 continue
             if address is None:
                 if known is None:
-                    raise Refused(f"where n{id} is, is not known: name its address")
+                    raise OperationRefused(f"where n{id} is, is not known: name its address")
                 address = known.peer
             links.refusals.pop(id, None)
             if known is None or known.gone or known.peer != address:
-                book.note([Place(id, address)], wall_ms())
+                book.note([AddressEntry(id, address)], wall_ms())
         deadline_s = time.monotonic() + REACH_S
         while missing := [id for id in newcomers if id not in links.connected]:
             refused = [links.refusals[id] for id in missing if id in links.refusals]
@@ -118,13 +118,13 @@ class Operations:
                 tried = ", ".join(
                     f"n{id} at {place.peer}" for id in missing if (place := book.place(id))
                 )
-                raise Refused(
+                raise OperationRefused(
                     refused[0]
                     if refused
                     else f"n{self._host.id} does not reach {tried}: start it first, and name the "
                     "address where its peers reach it; nothing was changed"
                 )
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(POLL_S)
 
     async def _check_quorum(self, voters: Collection[NodeId]) -> None:
         """Check that the running nodes among `voters` can decide without the others.
@@ -142,10 +142,10 @@ class Operations:
                 return
             if time.monotonic() > deadline_s:  # a newly started member is reached within this time
                 break
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(POLL_S)
         down = sorted(set(voters) - up)
         reasons = "; ".join(links.refusals.get(id, f"n{id} does not answer") for id in down)
-        raise Refused(
+        raise OperationRefused(
             f"the cluster would stop: of the {len(voters)} voters that it would have, {len(down)} "
             f"would not vote: {reasons}; replace or remove them first; nothing was changed"
         )
@@ -161,9 +161,9 @@ class Operations:
             try:
                 if slot is None:
                     slot = await self._ask(Read)
-            except Refused as error:  # for instance between two leaders
+            except OperationRefused as error:  # for instance between two leaders
                 log.debug("not caught up", reason=str(error))
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(POLL_S)
 
     def give_up(self) -> None:
         """The node stops: all present and future callers learn that the outcome is unknown."""
@@ -193,4 +193,4 @@ class Operations:
         """The request with this token had no effect."""
         done = self._waiting.get(token)
         if done is not None and not done.done():
-            done.set_exception(Refused(reason))
+            done.set_exception(OperationRefused(reason))

@@ -21,18 +21,18 @@ from comitia import __version__
 from comitia.kernel.cluster_time import AGREE_MS
 from comitia.node.admin.fault_tolerance import troubles_of
 from comitia.node.host import Host
-from comitia.system.periodic import Regularly
+from comitia.system.periodic import PeriodicTimer
 
-LOOK_S: Final = 0.5
-LEAVING_S: Final = 0.2
+POLL_S: Final = 0.5
+FLUSH_TIMEOUT_S: Final = 0.2
 """How long a stopping node waits for its last events to be written."""
-PATIENCE: Final = 2
+TOLERATED_MISSES: Final = 2
 """A member is reported as unreachable after this many checks: links break for a moment."""
-KEPT: Final = 2000
+MAX_EVENTS: Final = 2000
 """The number of events that are kept; the file has at most twice as many."""
 
 
-class Happening(msgspec.Struct, frozen=True, omit_defaults=True):
+class NodeEvent(msgspec.Struct, frozen=True, omit_defaults=True):
     """A change since the moment before."""
 
     at_ms: int
@@ -45,20 +45,20 @@ class Happening(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 _encode = msgspec.json.Encoder().encode
-_decode = msgspec.json.Decoder(Happening).decode
+_decode = msgspec.json.Decoder(NodeEvent).decode
 
 
-class Events:
+class EventLog:
     """Watches a host, and writes its changes to a file."""
 
     def __init__(self, host: Host, path: Path) -> None:
         self._host, self._path = host, path
-        self.kept: deque[Happening] = deque(read(path), maxlen=KEPT)
+        self.kept: deque[NodeEvent] = deque(read(path), maxlen=MAX_EVENTS)
         """The newest last."""
         self._lines = len(self.kept)
         self._known: dict[str, str] = {}
         self._missed: dict[int, int] = {}  # how often in a row a member was not reached
-        self._looking = Regularly(lambda: LOOK_S, self._look)
+        self._looking = PeriodicTimer(lambda: POLL_S, self._look)
         self._writes: SimpleQueue[Callable[[], None] | None] = SimpleQueue()
         self._writer = Thread(target=self._write, name="events", daemon=True)
 
@@ -74,7 +74,7 @@ class Events:
         if self._looking.stop():
             self._note("stop", "stopped")
             self._writes.put(None)
-            self._writer.join(LEAVING_S)
+            self._writer.join(FLUSH_TIMEOUT_S)
 
     def _write(self) -> None:
         while (write := self._writes.get()) is not None:
@@ -105,7 +105,10 @@ class Events:
         connected = host.links.connected
         for id in sorted(others):
             self._missed[id] = 0 if id in connected else self._missed.get(id, 0) + 1
-            yield f"peer n{id}", f"n{id} is not reached" if self._missed[id] > PATIENCE else ""
+            yield (
+                f"peer n{id}",
+                f"n{id} is not reached" if self._missed[id] > TOLERATED_MISSES else "",
+            )
         disk = host.storage.stuck or host.storage.low
         yield "disk", f"the disk takes no writes: {disk}" if disk else ""
         error_ms = host.clocks.error_ms
@@ -118,17 +121,17 @@ class Events:
         yield "state", troubles[0] if troubles else ""
 
     def _note(self, kind: str, text: str) -> None:
-        event = Happening(self._host.now_ms(), self._host.id, kind, text)
+        event = NodeEvent(self._host.now_ms(), self._host.id, kind, text)
         self.kept.append(event)
         self._lines += 1
-        if self._lines > 2 * KEPT:
+        if self._lines > 2 * MAX_EVENTS:
             self._lines = len(self.kept)
             self._writes.put(partial(_rewrite, self._path, [*self.kept]))
         else:
             self._writes.put(partial(_append, self._path, event))
 
 
-def read(path: Path) -> list[Happening]:
+def read(path: Path) -> list[NodeEvent]:
     """Return the events in the file at `path`, without damaged lines."""
     found = []
     try:
@@ -141,12 +144,12 @@ def read(path: Path) -> list[Happening]:
     return found
 
 
-def _append(path: Path, event: Happening) -> None:
+def _append(path: Path, event: NodeEvent) -> None:
     with path.open("ab") as file:
         file.write(_encode(event) + b"\n")
 
 
-def _rewrite(path: Path, events: list[Happening]) -> None:
+def _rewrite(path: Path, events: list[NodeEvent]) -> None:
     new = path.with_suffix(".new")
     new.write_bytes(b"".join(_encode(event) + b"\n" for event in events))
     new.replace(path)

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 from comitia.kernel import NodeId
 from comitia.kernel.message import Record
-from comitia.node.tls.certificates import ending, over
+from comitia.node.tls.certificates import expiry_advice, has_expired
 
 if TYPE_CHECKING:
     from comitia.node.host import Host
@@ -21,7 +21,7 @@ SILENT_S: Final = 2.5
 """A member that answered no ping for this long cannot replace another, but stays connected."""
 
 
-class Health(Record):
+class MemberHealth(Record):
     """The condition of the members as one of them sees it."""
 
     troubles: tuple[tuple[NodeId, str], ...]
@@ -30,7 +30,7 @@ class Health(Record):
     """How many more voters may fail; negative if a majority is already in trouble."""
 
 
-def health(host: Host) -> Health:
+def health(host: Host) -> MemberHealth:
     """Return the condition of the members, as far as `host` knows."""
     voters, learners = host.view.voters, host.view.learners
     found = {id: trouble(host, id) for id in sorted({*voters, *learners})}
@@ -43,7 +43,7 @@ def health(host: Host) -> Health:
         others = ", ".join(f"n{id}" for pair in apart if one in pair for id in pair if id != one)
         troubles[one] = f"n{one} and {others} do not reach each other"
         apart = [pair for pair in apart if one not in pair]
-    return Health(tuple(sorted(troubles.items())), spare(voters, troubles, host.view.quorum))
+    return MemberHealth(tuple(sorted(troubles.items())), spare(voters, troubles, host.view.quorum))
 
 
 def spare(voters: Collection[NodeId], failed: Collection[NodeId], quorum: int = 0) -> int:
@@ -111,7 +111,11 @@ def _troubles_of_peer(host: Host, id: NodeId) -> Iterator[str]:
         return  # its version does not report it
     if report.introduction is not None and report.introduction.founding:
         yield f"n{id} waits for its cluster to be founded"
-    if report.certified_s and over(report.certified_s) and (reason := ending(report.certified_s)):
+    if (
+        report.certified_s
+        and has_expired(report.certified_s)
+        and (reason := expiry_advice(report.certified_s))
+    ):
         yield reason
     if report.disk is not None:
         yield f"the disk takes no writes: {report.disk}"

@@ -24,21 +24,21 @@ from starlette.routing import Route
 from uvicorn.protocols.http.h11_impl import H11Protocol
 
 from comitia.kernel import Replica, replace
-from comitia.node.admin.admin_requests import Refused
-from comitia.node.admin.event_log import Events
+from comitia.node.admin.admin_requests import OperationRefused
+from comitia.node.admin.event_log import EventLog
 from comitia.node.admin.fault_tolerance import health
-from comitia.node.admin.json_http import answer, deny, foreign, sent
+from comitia.node.admin.json_http import error_response, json_response, read_body, reject_cross_site
 from comitia.node.admin.metrics import CONTENT_TYPE, Metrics
-from comitia.node.admin.profiling import profiled, say
+from comitia.node.admin.profiling import sample_stacks, set_log_level
 from comitia.node.admin.status import status, unready
 from comitia.node.clocks import wall_ms
 from comitia.node.host import Host
 from comitia.node.storage import backup_file
-from comitia.node.storage.compaction import Busy
-from comitia.node.storage.node_id_change import give
-from comitia.node.tls.listener import Entrance
+from comitia.node.storage.compaction import SnapshotBusy
+from comitia.node.storage.node_id_change import assign_node_id
+from comitia.node.tls.listener import TlsListener
 from comitia.system.addresses import Address
-from comitia.system.fork import computed
+from comitia.system.fork import compute_in_fork
 from comitia.system.login_throttle import TooManyAttempts
 
 OPERATION_S = 15.0
@@ -48,7 +48,7 @@ CLOSING_S = 1.0
 BODY_BYTES = 1 << 16
 CONNECTIONS = 128
 """The most connections, and fewer if the process may open few files."""
-AT_ONCE = 32
+LISTEN_BACKLOG = 32
 """How many connections may wait, and are accepted in one turn."""
 """With more connections than this, idle ones are closed."""
 
@@ -68,7 +68,7 @@ class LeaderChange(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     to: int
 
 
-class NumberChange(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
+class NodeIdChange(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     """The body of `POST /number`: the new number of a node whose disk was lost."""
 
     number: int
@@ -80,19 +80,19 @@ class LogChange(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     level: Literal["debug", "info", "warning", "error"]
 
 
-class Profiling(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
+class ProfileRequest(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     """The body of `POST /profile`."""
 
     seconds: Annotated[float, msgspec.Meta(gt=0, le=60)] = 5
 
 
-class Search(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
+class ExcerptRequest(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     """The body of `POST /excerpts`."""
 
     prefix: str = ""
 
 
-class Api:
+class AdminApi:
     """The routes of one node."""
 
     def __init__(
@@ -109,7 +109,7 @@ class Api:
         self._metrics = Metrics(host)
         self._digesting: asyncio.Task[dict[str, object]] | None = None
         self._profiling = False
-        self.events: Events | None = None
+        self.events: EventLog | None = None
         """The recorded events of the node, if there are any."""
 
     def app(self, trusted: list[str]) -> Starlette:
@@ -158,17 +158,17 @@ class Api:
 
     async def status(self, request: Request) -> Response:
         """Return the data for `comitia status`."""
-        return answer(status(self._host, self._doors))
+        return json_response(status(self._host, self._doors))
 
     async def happened(self, request: Request) -> Response:
         """Return elections, members, disks and clocks, the newest event last."""
-        return answer([] if self.events is None else list(self.events.kept))
+        return json_response([] if self.events is None else list(self.events.kept))
 
     async def log(self, request: Request) -> Response:
         """Set the log level."""
 
         async def act(body: bytes) -> None:
-            say(msgspec.json.decode(body, type=LogChange).level)
+            set_log_level(msgspec.json.decode(body, type=LogChange).level)
 
         return await self._operation(request, act)
 
@@ -177,17 +177,17 @@ class Api:
         if (refusal := self._refusal(request)) is not None:
             return refusal
         if self._profiling:
-            return deny(409, "somebody else profiles this node now")
-        body = await sent(request, BODY_BYTES)
+            return error_response(409, "somebody else profiles this node now")
+        body = await read_body(request, BODY_BYTES)
         if isinstance(body, Response):
             return body
         try:
-            asked = msgspec.json.decode(body, type=Profiling)
+            asked = msgspec.json.decode(body, type=ProfileRequest)
         except msgspec.MsgspecError as error:
-            return deny(400, str(error))
+            return error_response(400, str(error))
         self._profiling = True
         try:
-            return answer({"stacks": await asyncio.to_thread(profiled, asked.seconds)})
+            return json_response({"stacks": await asyncio.to_thread(sample_stacks, asked.seconds)})
         finally:
             self._profiling = False
 
@@ -195,16 +195,18 @@ class Api:
         """Return some keys and locks of each service, from this member's copy."""
         if (refusal := self._refusal(request)) is not None:
             return refusal
-        body = await sent(request, BODY_BYTES)
+        body = await read_body(request, BODY_BYTES)
         if isinstance(body, Response):
             return body
         try:
-            prefix = msgspec.json.decode(body, type=Search).prefix.encode()
+            prefix = msgspec.json.decode(body, type=ExcerptRequest).prefix.encode()
         except msgspec.MsgspecError as error:
-            return deny(400, str(error))
+            return error_response(400, str(error))
         reporters = self._host.application.reporters
         found = {name: reporter.excerpt(prefix) for name, reporter in reporters.items()}
-        return answer({name: excerpt for name, excerpt in found.items() if excerpt is not None})
+        return json_response(
+            {name: excerpt for name, excerpt in found.items() if excerpt is not None}
+        )
 
     async def digest(self, request: Request) -> Response:
         """Return a digest that replicas share when they have applied up to the same slot.
@@ -216,14 +218,14 @@ class Api:
         if self._digesting is None or self._digesting.done():
             self._digesting = asyncio.create_task(self._digest())
         try:
-            return answer(await asyncio.shield(self._digesting))
+            return json_response(await asyncio.shield(self._digesting))
         except TimeoutError as error:
-            return deny(504, str(error))
+            return error_response(504, str(error))
 
     async def _digest(self) -> dict[str, object]:
         await self._host.settled()
         applied = self._host.applied
-        digest = await computed(self._host.application.digest)
+        digest = await compute_in_fork(self._host.application.digest)
         return {"applied": applied, "digest": digest.hex()}
 
     async def members(self, request: Request) -> Response:
@@ -254,7 +256,7 @@ class Api:
         """Give the node another number: for a node that waits because its disk was lost."""
 
         async def act(body: bytes) -> None:
-            give(self._host, msgspec.json.decode(body, type=NumberChange).number)
+            assign_node_id(self._host, msgspec.json.decode(body, type=NodeIdChange).number)
 
         return await self._operation(request, act)
 
@@ -263,7 +265,7 @@ class Api:
         if (refusal := self._refusal(request)) is not None:
             return refusal
         if not isinstance(self._host.node, Replica):
-            return deny(
+            return error_response(
                 409,
                 f"{self._host.protocol.name} keeps a register for each key and no log: "
                 "there is no moment at which a copy could show all of them",
@@ -272,15 +274,15 @@ class Api:
             await asyncio.wait_for(self._host.operations.catch_up(), OPERATION_S)
             pieces = backup_file.stream(self._host)
             head = await anext(pieces)
-        except Busy as error:
-            return deny(409, str(error), again=True)
+        except SnapshotBusy as error:
+            return error_response(409, str(error), again=True)
         except TimeoutError:
-            return deny(504, "no quorum answers: a copy might lack what was acknowledged")
+            return error_response(504, "no quorum answers: a copy might lack what was acknowledged")
         return StreamingResponse(_joined(head, pieces), media_type="application/octet-stream")
 
     def _refusal(self, request: Request) -> Response | None:
         """Refuse users without permission, and requests that a foreign page could cause."""
-        return self._stranger(request) or foreign(request)
+        return self._stranger(request) or reject_cross_site(request)
 
     def _stranger(self, request: Request) -> Response | None:
         """Refuse users that may not operate the cluster."""
@@ -288,10 +290,10 @@ class Api:
         try:
             admitted = self._admits(user, password, request.client.host if request.client else "")
         except TooManyAttempts as error:
-            return deny(429, str(error))
+            return error_response(429, str(error))
         if not admitted:
             wrong = "the password is wrong, or its user may not do everything; " if password else ""
-            return deny(
+            return error_response(
                 401,
                 f"{wrong}this needs the password of a user who may do everything: "
                 "--password-file FILE, or the header Authorization: Bearer PASSWORD",
@@ -303,20 +305,20 @@ class Api:
     ) -> Response:
         if (refusal := self._refusal(request)) is not None:
             return refusal
-        body = await sent(request, BODY_BYTES)
+        body = await read_body(request, BODY_BYTES)
         if isinstance(body, Response):
             return body
         try:
             await asyncio.wait_for(act(body), OPERATION_S)
         except (msgspec.MsgspecError, ValueError) as error:
-            return deny(400, str(error))
-        except Refused as error:
-            return deny(409, str(error), leader=self._host.view.leader)
+            return error_response(400, str(error))
+        except OperationRefused as error:
+            return error_response(409, str(error), leader=self._host.view.leader)
         except TimeoutError:
-            return deny(504, "outcome unknown: ask again for the status")
+            return error_response(504, "outcome unknown: ask again for the status")
         except OSError as error:
-            return deny(500, f"not done: {error}")
-        return answer({"done": True})
+            return error_response(500, f"not done: {error}")
+        return json_response({"done": True})
 
 
 async def _joined(head: bytes, pieces: AsyncGenerator[bytes]) -> AsyncIterator[bytes]:
@@ -340,7 +342,7 @@ def _credentials(header: str) -> tuple[str, str]:
     return "default", ""
 
 
-class _Served(H11Protocol):
+class _HttpConnection(H11Protocol):
     """A connection; if there are many, it closes an idle one, so that operators always get in."""
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
@@ -366,23 +368,24 @@ class _Server(uvicorn.Server):
         self._stopping = asyncio.Event()
 
     async def startup(self, sockets: list[socket.socket] | None = None) -> None:
-        """Begin to listen, with an `Entrance` if there is TLS."""
+        """Begin to listen, with an `TlsListener` if there is TLS."""
         await super().startup([])
         loop = asyncio.get_running_loop()
         for each in sockets or ():
             if self._tls is None:
-                server = await loop.create_server(self._served, sock=each, backlog=AT_ONCE)
+                server = await loop.create_server(self._served, sock=each, backlog=LISTEN_BACKLOG)
                 self.servers.append(server)
             else:
-                entrance = Entrance(each, self._served, self._tls, self._optional)
+                entrance = TlsListener(each, self._served, self._tls, self._optional)
                 self.servers.append(cast(asyncio.Server, entrance))
 
     def _served(self) -> asyncio.Protocol:
         """Return the protocol object for a new connection."""
-        return _Served(self.config, self.server_state, self.lifespan.state)
+        return _HttpConnection(self.config, self.server_state, self.lifespan.state)
 
     async def main_loop(self) -> None:
-        """Wait for `stop`, without uvicorn's ticks: `_Served` keeps the date of the answers."""
+        """Wait for `stop`, without uvicorn's ticks: `_HttpConnection` keeps the date of the
+        answers."""
         await self._stopping.wait()
 
     def stop(self) -> None:
@@ -397,11 +400,11 @@ class _Server(uvicorn.Server):
 
 
 class HttpServer:
-    """Serves an `Api` on a listening socket until it is closed."""
+    """Serves an `AdminApi` on a listening socket until it is closed."""
 
     def __init__(
         self,
-        api: Api,
+        api: AdminApi,
         listen: socket.socket,
         tls: ssl.SSLContext | None = None,
         optional: bool = False,

@@ -7,29 +7,29 @@ from starlette.requests import Request
 from starlette.responses import Response
 
 
-def answer(value: object, code: int = 200) -> Response:
+def json_response(value: object, code: int = 200) -> Response:
     """Return `value` as JSON."""
     return Response(msgspec.json.encode(value), code, media_type="application/json")
 
 
-def deny(code: int, reason: str, **more: object) -> Response:
+def error_response(code: int, reason: str, **more: object) -> Response:
     """Return an error with its reason."""
-    return answer({"error": reason, **more}, code)
+    return json_response({"error": reason, **more}, code)
 
 
-def foreign(request: Request) -> Response | None:
+def reject_cross_site(request: Request) -> Response | None:
     """Refuse requests that another site's page could make a browser send without permission."""
     kind, _, _ = request.headers.get("content-type", "").partition(";")
     if kind.strip().lower() != "application/json":
-        return deny(415, "send application/json")
+        return error_response(415, "send application/json")
     return None
 
 
-async def sent(request: Request, most: int) -> bytes | Response:
+async def read_body(request: Request, most: int) -> bytes | Response:
     """Return the body, or an error response if it has more than `most` bytes."""
     body = b""
     async for piece in request.stream():
         body += piece
         if len(body) > most:
-            return deny(413, "the request is too large")
+            return error_response(413, "the request is too large")
     return body

@@ -8,7 +8,7 @@ from hashlib import blake2b
 from comitia.kernel import NodeId
 
 
-def marks(passwords: Iterable[str]) -> tuple[bytes, ...]:
+def fingerprints(passwords: Iterable[str]) -> tuple[bytes, ...]:
     """Return marks by which members compare their passwords: too short to guess them."""
     return tuple(blake2b(each.encode(), digest_size=4).digest() for each in passwords)
 

@@ -16,13 +16,13 @@ LEVELS: Final = ("debug", "info", "warning", "error")
 SAMPLE_S: Final = 0.005
 
 
-def say(level: str) -> None:
+def set_log_level(level: str) -> None:
     """Log messages of `level` or above from this moment."""
     number = logging.getLevelNamesMapping()[level.upper()]
     structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(number))
 
 
-def profiled(seconds: float) -> str:
+def sample_stacks(seconds: float) -> str:
     """Watch all threads for this long: return a line for each stack with the number of times it was
     seen.
 

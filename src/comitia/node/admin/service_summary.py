@@ -7,10 +7,10 @@ from collections.abc import Mapping
 
 import msgspec
 
-from comitia.node.admin.status import Status
+from comitia.node.admin.status import NodeStatus
 
 
-class Service(msgspec.Struct, kw_only=True):
+class ServiceSummary(msgspec.Struct, kw_only=True):
     """One service of a cluster."""
 
     name: str
@@ -23,7 +23,7 @@ class Service(msgspec.Struct, kw_only=True):
     alarms: dict[str, str]
 
 
-def services(found: Mapping[int, Status], lookout: Status) -> list[Service]:
+def services(found: Mapping[int, NodeStatus], lookout: NodeStatus) -> list[ServiceSummary]:
     """Return the services that have an open port or an alarm; `lookout` knows what is stored."""
     members = [status for _, status in sorted(found.items()) if status.outside is None]
     result = []
@@ -41,7 +41,7 @@ def services(found: Mapping[int, Status], lookout: Status) -> list[Service]:
         if addresses or alarms:
             figures = {**local, **newest.stored}
             result.append(
-                Service(
+                ServiceSummary(
                     name=name,
                     addresses=addresses,
                     figures=figures,

@@ -12,19 +12,19 @@ from comitia import __version__, extension
 from comitia.kernel import Replica
 from comitia.node.admin.fault_tolerance import health, outside
 from comitia.node.admin.passwords import difference
-from comitia.node.tls.certificates import ending
+from comitia.node.tls.certificates import expiry_advice
 from comitia.system.service_reports import Summary, Usage
 
 if TYPE_CHECKING:  # `comitia status` reads the record, and needs no host
     from comitia.node.host import Host
 
-REVENANT_S = 10.0
+PREDECESSOR_TIMEOUT_S = 10.0
 """A node of the cluster from whose data this one was made has stopped if it is silent for this
 long.  It dials every two seconds.
 """
 
 
-class Peer(msgspec.Struct, kw_only=True):
+class PeerStatus(msgspec.Struct, kw_only=True):
     """Another node, as this one sees it."""
 
     node: int
@@ -45,7 +45,7 @@ class Peer(msgspec.Struct, kw_only=True):
     """The feature level of its version, if it has reported one."""
 
 
-class Status(msgspec.Struct, kw_only=True):
+class NodeStatus(msgspec.Struct, kw_only=True):
     """The status of a node at one moment."""
 
     cluster: str
@@ -66,7 +66,7 @@ class Status(msgspec.Struct, kw_only=True):
     facts: dict[str, str]
     doors: dict[str, str]
     """The names and addresses of the front doors."""
-    peers: list[Peer]
+    peers: list[PeerStatus]
     sync_p50_ms: float | None
     sync_p99_ms: float | None
     disk: str | None
@@ -112,13 +112,13 @@ class Status(msgspec.Struct, kw_only=True):
     """The use of each resource that all clients share."""
 
 
-def status(host: Host, doors: dict[str, str]) -> Status:
+def status(host: Host, doors: dict[str, str]) -> NodeStatus:
     """Return the present status of `host`."""
     view, links, storage = host.view, host.links, host.storage
     connected = set(links.connected)
     members = health(host)
-    heard_s = asyncio.get_running_loop().time() - REVENANT_S
-    return Status(
+    heard_s = asyncio.get_running_loop().time() - PREDECESSOR_TIMEOUT_S
+    return NodeStatus(
         cluster=links.identity.cluster,
         node=host.id,
         protocol=host.protocol.name,
@@ -137,7 +137,7 @@ def status(host: Host, doors: dict[str, str]) -> Status:
         facts=dict(view.facts),
         doors=doors,
         peers=[
-            Peer(
+            PeerStatus(
                 node=place.id,
                 address=str(place.peer),
                 http=None if place.http is None else str(place.http),
@@ -146,7 +146,7 @@ def status(host: Host, doors: dict[str, str]) -> Status:
                 refused=links.refusals.get(place.id),
                 dropped=links.dropped[place.id],
                 committed=said.committed if (said := links.reports.get(place.id)) else None,
-                certificate=ending(said.certified_s) if said and said.certified_s else None,
+                certificate=expiry_advice(said.certified_s) if said and said.certified_s else None,
                 passwords=_passwords(host, place.id),
                 level=said.knows if said else None,
             )

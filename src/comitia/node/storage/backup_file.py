@@ -24,7 +24,7 @@ import msgspec
 from comitia import __version__
 from comitia.kernel import Slot
 from comitia.kernel.message import Record
-from comitia.node.storage.snapshots import Frames, SnapshotError, extend, framed
+from comitia.node.storage.snapshots import FrameFileReader, SnapshotError, extend, framed
 from comitia.system.fsync import sync
 
 if TYPE_CHECKING:
@@ -38,7 +38,7 @@ class BackupError(SnapshotError):
     """The file is a damaged or incomplete backup, or none; the text names file and place."""
 
 
-class Header(Record):
+class BackupHeader(Record):
     """The origin and the time of a backup."""
 
     cluster: str
@@ -68,7 +68,7 @@ class Seal(Record):
 
 
 _encode = msgspec.msgpack.Encoder().encode
-_header = msgspec.msgpack.Decoder(Header).decode
+_header = msgspec.msgpack.Decoder(BackupHeader).decode
 _seal = msgspec.msgpack.Decoder(Seal).decode
 
 
@@ -84,7 +84,7 @@ async def stream(host: Host) -> AsyncGenerator[bytes]:
         async for slot, chunk in copy:
             if not began:
                 began, view, gate = True, host.view, host.links.gate
-                header = Header(
+                header = BackupHeader(
                     cluster=host.links.identity.cluster,
                     protocol=host.protocol.name,
                     version=__version__,
@@ -102,7 +102,7 @@ async def stream(host: Host) -> AsyncGenerator[bytes]:
     yield framed(b"", crc)[0]
 
 
-def write(path: Path, header: Header, chunks: Iterable[bytes]) -> None:
+def write(path: Path, header: BackupHeader, chunks: Iterable[bytes]) -> None:
     """Write a backup to `path`, without the seal.  Raises OSError."""
     head = MAGIC + bytes([FORMAT])
     crc = google_crc32c.value(head)
@@ -115,7 +115,7 @@ def write(path: Path, header: Header, chunks: Iterable[bytes]) -> None:
         sync(file.fileno())
 
 
-class _FromTheBeginning(io.RawIOBase):
+class _IndependentReader(io.RawIOBase):
     """An open file with a position of its own: several readers may share one descriptor."""
 
     def __init__(self, fd: int) -> None:
@@ -166,9 +166,9 @@ class Backup:
         self._file.close()
 
     @contextmanager
-    def _frames(self) -> Iterator[tuple[Header, Frames]]:
+    def _frames(self) -> Iterator[tuple[BackupHeader, FrameFileReader]]:
         """Read the header again, and return the frames behind it."""
-        file = io.BufferedReader(_FromTheBeginning(self._file.fileno()))
+        file = io.BufferedReader(_IndependentReader(self._file.fileno()))
         try:
             head = file.read(len(MAGIC) + 1)
             if len(head) <= len(MAGIC) or head[:-1] != MAGIC:
@@ -178,7 +178,7 @@ class Backup:
                     f"{self.path}: a backup of format {head[-1]}, and this version reads "
                     f"{FORMAT}: use the version of Comitia that made it, or a later one"
                 )
-            frames = Frames(file, self.path, google_crc32c.value(head))
+            frames = FrameFileReader(file, self.path, google_crc32c.value(head))
             yield _header(frames.next()), frames
         except msgspec.MsgspecError as error:
             raise BackupError(f"{self.path}: sound, but not understood: {error}") from error

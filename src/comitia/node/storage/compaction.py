@@ -23,15 +23,15 @@ from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar
 
 from comitia.kernel import Compact, Replica, Slot
-from comitia.kernel.lagging_members import Laggards
+from comitia.kernel.lagging_members import LaggingMembers
 from comitia.node.storage import snapshots
-from comitia.node.storage.io_thread import CLOSING_S, Beside
+from comitia.node.storage.io_thread import CLOSING_S, IOThread
 from comitia.node.storage.snapshots import SnapshotWriter
-from comitia.system.logging import Journal
-from comitia.system.memory import capacity, give_back, memory_limit
+from comitia.system.logging import Logger
+from comitia.system.memory import capacity, memory_limit, trim_heap
 
 if TYPE_CHECKING:
-    from comitia.node.node_state import Condition
+    from comitia.node.node_state import NodeState
 
 T = TypeVar("T")
 
@@ -67,10 +67,10 @@ STALLED_S = 30.0
 """If a copy of the state waits this long for its reader, the node's own snapshot comes first."""
 REWRITE_S = 0.005
 
-log = Journal("comitia.snapshots")
+log = Logger("comitia.snapshots")
 
 
-class Busy(Exception):
+class SnapshotBusy(Exception):
     """Another snapshot is under way, or this one took too long; the text says which."""
 
 
@@ -113,7 +113,7 @@ async def paced(
         slice_s = min(max(SLICE_S, (time.monotonic() - due_s) / share), longest_s)
 
 
-class Effort:
+class CpuTimer:
     """The time that a snapshot has cost, without the time in which it waited for its turn."""
 
     def __init__(self) -> None:
@@ -132,7 +132,7 @@ class Effort:
             yield chunk
 
 
-class Copying:
+class StateCopy:
     """A copy of the state for another reader."""
 
     def __init__(self, slot: Slot) -> None:
@@ -148,7 +148,7 @@ class Copying:
 class Compaction:
     """Takes snapshots of a host's application, one after the other."""
 
-    def __init__(self, host: Condition, directory: Path) -> None:
+    def __init__(self, host: NodeState, directory: Path) -> None:
         self._host, self._directory = host, directory
         self.log_bytes = LOG_BYTES
         """The least growth of the log before it is cut, however much a snapshot costs."""
@@ -159,14 +159,14 @@ class Compaction:
         self._due_bytes = self._begun_bytes = 0
         self._early_bytes = self._early_s = math.inf  # the cost of the first snapshot is unknown
         self._taken: Compact | None = None  # the log before this snapshot is still needed
-        self.laggards = Laggards()
+        self.laggards = LaggingMembers()
         """Members for which the log is kept."""
         self._task: asyncio.Task[None] | None = None
         self._rewriting: asyncio.Task[None] | None = None
-        self._copying: Copying | None = None
+        self._copying: StateCopy | None = None
         self._not_before_s = 0.0  # after a failure; meanwhile others may copy the state
         self._closed = False
-        self.beside = Beside("snapshots")
+        self.beside = IOThread("snapshots")
         self._looking: asyncio.TimerHandle | None = None
         self._size = 0  # the size of the last snapshot
         self._seen = 0  # `applied_bytes` at the last check
@@ -271,7 +271,7 @@ class Compaction:
         host, began_s = self._host, time.monotonic()
         mark, applied_bytes = host.storage.written_bytes, self.applied_bytes
         slot = host.applied if kept is None else kept[0]
-        effort = Effort()
+        effort = CpuTimer()
         try:
             chunks = kept[1] if kept else effort.of(host.application.snapshot)
             writer = await self._write(slot, chunks, effort, brisk)
@@ -317,10 +317,10 @@ class Compaction:
         try:
             await self._host.settled()
         except TimeoutError as error:
-            raise Busy(str(error)) from error
+            raise SnapshotBusy(str(error)) from error
         if self._busy:
-            raise Busy("another copy or snapshot is being taken on this node")
-        copying = self._copying = Copying(self._host.applied)
+            raise SnapshotBusy("another copy or snapshot is being taken on this node")
+        copying = self._copying = StateCopy(self._host.applied)
         try:
             async for some in paced(
                 self._host.application.snapshot(), COPY_SHARE, time.thread_time
@@ -328,14 +328,14 @@ class Compaction:
                 for chunk in some:
                     yield copying.slot, chunk
                     if self._copying is not copying:
-                        raise Busy("the copy was not read in time")
+                        raise SnapshotBusy("the copy was not read in time")
                     copying.progress_s = time.monotonic()
         finally:
             if self._copying is copying:
                 self._copying = None
 
     async def _write(
-        self, slot: Slot, chunks: Iterator[bytes], effort: Effort, brisk: bool
+        self, slot: Slot, chunks: Iterator[bytes], effort: CpuTimer, brisk: bool
     ) -> SnapshotWriter:
         finished, node = self.beside.finished, self._host.node
         # Members can only compare snapshots whose moments the protocol has chosen.
@@ -363,7 +363,7 @@ class Compaction:
         """The node's log on disk starts from the snapshot of `slot`: remove older data."""
         self.durable = slot
         self._forget(slot)
-        self.beside.begin(give_back)  # at once: a growing state cannot use the memory of entries
+        self.beside.begin(trim_heap)  # at once: a growing state cannot use the memory of entries
         self._again()
 
     def _forget(self, slot: Slot, but: Collection[Slot] = ()) -> None:
@@ -389,7 +389,7 @@ class Compaction:
             while self._host.storage.rewriting:
                 self._host.wake()
                 await asyncio.sleep(REWRITE_S)
-            self.beside.begin(give_back)
+            self.beside.begin(trim_heap)
         finally:
             self._rewriting = None
 

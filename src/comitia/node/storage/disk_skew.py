@@ -16,10 +16,10 @@ from collections.abc import Collection, Mapping
 
 from comitia.kernel import NodeId, Slot
 from comitia.kernel.admission import Disk
-from comitia.node.transport.peer_status import Report
+from comitia.node.transport.peer_status import PeerReport
 
 
-class Moments:
+class DiskSkewDetector:
     """A member's knowledge about the others' disks since its start."""
 
     def __init__(
@@ -32,7 +32,7 @@ class Moments:
         self._voters = frozenset(voters)
         self._lost: set[NodeId] = set()
 
-    def heard(self, peer: NodeId, report: Report) -> tuple[NodeId, ...]:
+    def heard(self, peer: NodeId, report: PeerReport) -> tuple[NodeId, ...]:
         """`peer` has sent its report; return a majority that lacks decided values, if any."""
         said, known = report.introduction, self._known.get(peer)
         if (
@@ -49,7 +49,7 @@ class Moments:
         return tuple(sorted(self._lost)) if others <= len(self._voters) // 2 else ()
 
 
-def apart(id: NodeId, lost: Collection[NodeId]) -> str:
+def skew_advice(id: NodeId, lost: Collection[NodeId]) -> str:
     """Return the advice for the case that n`id` knows decisions that the majority `lost` lacks."""
     names = ", ".join(f"n{other}" for other in lost)
     return (

@@ -25,7 +25,7 @@ from typing import Any
 
 from comitia.errors import Error
 from comitia.kernel.stable_state import StableCodec, Values
-from comitia.node.storage.io_thread import CLOSING_S, Beside, Piece
+from comitia.node.storage.io_thread import CLOSING_S, IOJob, IOThread
 from comitia.node.storage.wal import SEGMENT_BYTES, Wal
 from comitia.node.storage.wal_rewrite import parts, read_state
 from comitia.node.storage.wal_segment import (
@@ -37,8 +37,8 @@ from comitia.node.storage.wal_segment import (
     Item,
 )
 from comitia.system.durations import Durations
-from comitia.system.logging import Journal
-from comitia.system.periodic import pause
+from comitia.system.logging import Logger
+from comitia.system.periodic import aligned_delay
 
 WINDOW = 16
 """The most turns in flight while a thread syncs."""
@@ -49,7 +49,7 @@ waits.
 The median would hardly distinguish a disk that is busy with a snapshot, where some syncs take long,
 from one that three nodes share, where going on costs an eighth of the writes.
 """
-PATIENCE_S = 0.01
+SYNC_WAIT_S = 0.01
 """How long the loop waits for one sync."""
 HANGS_S = 2.0
 """A disk that has accepted nothing for this long hangs."""
@@ -73,10 +73,10 @@ GONE = "was removed while the node ran: put it back, or run `comitia backup` bef
 
 Done = Callable[[], None]
 
-log = Journal("comitia.storage")
+log = Logger("comitia.storage")
 
 
-class Locked(Error):
+class DirectoryLocked(Error):
     """Another process uses the data directory."""
 
 
@@ -97,11 +97,11 @@ class Storage:
         """The open file that shows other processes that `directory` is in use."""
         self.wal = Wal(directory / "wal", identity, segment_bytes)
         self._codec = codec
-        self._disk = Beside("disk")
-        self._spares = Beside("spare segment")
+        self._disk = IOThread("disk")
+        self._spares = IOThread("spare segment")
         self._queue: deque[tuple[list[Item], Done]] = deque()
         self._syncing = 0  # how many of the first in the queue the thread is making durable
-        self._writing: Piece[float] | None = None  # the thread's present work
+        self._writing: IOJob[float] | None = None  # the thread's present work
         self._patience: asyncio.TimerHandle | None = None  # until the disk counts as hanging
         self._telling: asyncio.TimerHandle | None = None  # until others learn that it works
         self._state: Iterator[bytes] | None = None
@@ -109,11 +109,11 @@ class Storage:
         self._recovered = False
         self._part_due_s = 0.0
         self._spare_for = 0
-        self._preparing: Piece[None] | None = None
+        self._preparing: IOJob[None] | None = None
         self._closed = False
         self._retrying: asyncio.TimerHandle | None = None
         self._watching: asyncio.TimerHandle | None = None
-        self._looked: Piece[list[Path]] | None = None
+        self._looked: IOJob[list[Path]] | None = None
         self._no_room: str | None = None
         self._gone: str | None = None
         self._p90_s = FAST_SYNC_S / 2
@@ -216,7 +216,7 @@ class Storage:
         """Make everything in the queue durable."""
         count = self._syncing = len(self._queue)
         writing = self._writing = self._disk.begin(lambda: self._write(count))
-        if not self.slow and writing.wait(PATIENCE_S):
+        if not self.slow and writing.wait(SYNC_WAIT_S):
             self._synced(writing)
             return
         loop = asyncio.get_running_loop()
@@ -224,7 +224,7 @@ class Storage:
         self._telling = loop.call_later(LATE_S, self._tell)
         writing.then(lambda: self._tell_loop(self._synced, writing))
 
-    def _tell_loop(self, call: Callable[[Piece[Any]], None], piece: Piece[Any]) -> None:
+    def _tell_loop(self, call: Callable[[IOJob[Any]], None], piece: IOJob[Any]) -> None:
         if not self._loop.is_closed():  # the state after a failure of the node
             self._loop.call_soon_threadsafe(call, piece)
 
@@ -250,7 +250,7 @@ class Storage:
             self.stuck = f"{self.wal.directory}: a write has not ended for {HANGS_S:.0f} s"
             self.on_space()
 
-    def _synced(self, writing: Piece[float]) -> None:
+    def _synced(self, writing: IOJob[float]) -> None:
         if self._closed or writing is not self._writing:
             return
         self._writing = None
@@ -330,7 +330,7 @@ class Storage:
         preparing = self._preparing = self._spares.begin(self.wal.prepare)
         preparing.then(lambda: self._tell_loop(self._spare_made, preparing))
 
-    def _spare_made(self, preparing: Piece[None]) -> None:
+    def _spare_made(self, preparing: IOJob[None]) -> None:
         if preparing is self._preparing:
             self._preparing = None
             self._prepared(preparing.error)
@@ -362,7 +362,7 @@ class Storage:
             return [*map(self.wal.path, range(self.wal.oldest, self.wal.segment + 1)), *others()]
 
         def later(mark: int, rests: int) -> None:
-            self._watching = self._loop.call_later(pause(WATCH_S), look, mark, rests)
+            self._watching = self._loop.call_later(aligned_delay(WATCH_S), look, mark, rests)
 
         def look(mark: int, rests: int) -> None:
             if rests and mark == self.mark:
@@ -373,7 +373,7 @@ class Storage:
             looking = self._disk.begin(lambda: [path for path in paths if not path.exists()])
             looking.then(lambda: self._tell_loop(looked, looking))
 
-        def looked(looking: Piece[list[Path]]) -> None:
+        def looked(looking: IOJob[list[Path]]) -> None:
             if self._closed or looking is self._looked:
                 return
             self._looked = looking
@@ -385,7 +385,7 @@ class Storage:
 
         later(self.mark, 0)
 
-    def close(self, *others: Beside) -> None:
+    def close(self, *others: IOThread) -> None:
         """Stop cleanly; writes that are not durable yet were not acknowledged either.
 
         The folder stays locked while `others` still work on files there.
@@ -413,7 +413,9 @@ def _lock(directory: Path) -> int:
             fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             owner = os.pread(fd, 32, 0).decode(errors="replace").strip()
-            raise Locked(f"{directory} is in use by process {owner}; stop it first") from None
+            raise DirectoryLocked(
+                f"{directory} is in use by process {owner}; stop it first"
+            ) from None
         own = f"{os.getpid()}\n".encode()
         os.pwrite(fd, own, 0)  # over the old contents, which a full disk allows
         os.ftruncate(fd, len(own))

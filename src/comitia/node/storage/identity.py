@@ -1,6 +1,6 @@
 """The identity papers of a node on disk, and their check by peers: `comitia.kernel.admission`.
 
-    data/identity     magic, then one frame like those of a snapshot: `Papers`
+    data/identity     magic, then one frame like those of a snapshot: `DiskIdentity`
 
     data/successor    the name of the cluster that continues with these data, once it was met
 
@@ -20,31 +20,38 @@ import msgspec
 
 from comitia.errors import Error
 from comitia.kernel import NodeId
-from comitia.kernel.admission import Admission, Disk, Introduction, Papers, but_marks, cluster_id
+from comitia.kernel.admission import (
+    Admission,
+    Disk,
+    DiskIdentity,
+    Introduction,
+    cluster_id,
+    without_marks,
+)
 from comitia.kernel.message import replace
-from comitia.node.storage.io_thread import Beside
-from comitia.node.storage.snapshots import Frames, SnapshotError, framed
+from comitia.node.storage.io_thread import IOThread
+from comitia.node.storage.snapshots import FrameFileReader, SnapshotError, framed
 from comitia.node.storage.wal import identity_in
 from comitia.node.storage.wal_segment import Identity
 from comitia.system.fsync import sync, sync_directory
-from comitia.system.logging import Journal
+from comitia.system.logging import Logger
 
 MAGIC = b"CPAPERS\x01"
 NAME, SUCCESSOR = "identity", "successor"
 MARKS_S = 5.0
 """How often the progress of the others is written, if it grows."""
 
-log = Journal("comitia.links")
+log = Logger("comitia.links")
 
 _encode = msgspec.msgpack.Encoder().encode
-_decode = msgspec.msgpack.Decoder(Papers).decode
+_decode = msgspec.msgpack.Decoder(DiskIdentity).decode
 
 
-class Outdated(Error):
+class OutdatedDisk(Error):
     """This node runs on an older copy of its disk and must not continue."""
 
 
-def read(directory: Path) -> Papers | None:
+def read(directory: Path) -> DiskIdentity | None:
     """Return the papers in a data folder, None when it has none.  Raises SnapshotError, OSError."""
     path = directory / NAME
     try:
@@ -55,12 +62,12 @@ def read(directory: Path) -> Papers | None:
         if file.read(len(MAGIC)) != MAGIC:
             raise SnapshotError(f"{path}, offset 0: not the identity of a data folder")
         try:
-            return _decode(Frames(file, path, google_crc32c.value(MAGIC)).next())
+            return _decode(FrameFileReader(file, path, google_crc32c.value(MAGIC)).next())
         except msgspec.MsgspecError as error:
             raise SnapshotError(f"{path}: sound, but not understood: {error}") from error
 
 
-def write(directory: Path, papers: Papers) -> None:
+def write(directory: Path, papers: DiskIdentity) -> None:
     """Write `papers` to a data folder; they are on disk when this returns.  Raises OSError."""
     making = directory / f"{NAME}.making"
     with making.open("wb") as file:
@@ -71,18 +78,18 @@ def write(directory: Path, papers: Papers) -> None:
     sync_directory(directory)
 
 
-def papers_of(directory: Path) -> Papers:
+def read_or_create(directory: Path) -> DiskIdentity:
     """Return the papers of a data folder; new ones if it is new, or older than papers."""
     papers = read(directory)
     if papers is None:
         wal = directory / "wal"
         older = wal.is_dir() and identity_in(wal) is not None
-        papers = Papers(os.urandom(16), os.urandom(16) if older else b"", settled=not older)
+        papers = DiskIdentity(os.urandom(16), os.urandom(16) if older else b"", settled=not older)
         write(directory, papers)
     return papers
 
 
-class Gate:
+class AdmissionGate:
     """Admits or refuses peers, and records their reports about themselves."""
 
     def __init__(
@@ -103,7 +110,7 @@ class Gate:
         self._liars, self._asked = liars, len(founders) - 1 - liars
         self._witnesses: dict[NodeId, bytes] = {}  # the disk by which others know this member
         named = founders if identity.node in founders and not proved else ()
-        papers = saved = papers_of(directory)
+        papers = saved = read_or_create(directory)
         wal = directory / "wal"
         if papers.cluster and papers.lives and (not wal.is_dir() or identity_in(wal) is None):
             raise SnapshotError(
@@ -117,7 +124,7 @@ class Gate:
         self.admission = Admission(identity.node, identity.cluster, papers, named)
         self._saved, self._closed = saved, False
         self._saved_s = 0.0
-        self.beside = Beside("papers")
+        self.beside = IOThread("papers")
         self.admitted = asyncio.Event()
         """Set once this node may take part."""
         self.renumbered = asyncio.Event()
@@ -149,7 +156,7 @@ class Gate:
             self._admit()
         refusal = self.admission.start(mark, os.urandom(8))
         if refusal is not None:
-            raise Outdated(refusal.reason)
+            raise OutdatedDisk(refusal.reason)
         # With a full disk, this process continues under the id of the last one.
         self.save()
 
@@ -287,7 +294,7 @@ class Gate:
     def begin_anew(self, number: NodeId) -> None:
         """After the next start, this node is n`number` and has no data.  Raises OSError."""
         instead_of = self.admission.papers.instead_of or self.admission.id
-        papers = Papers(os.urandom(16), number=number, instead_of=instead_of)
+        papers = DiskIdentity(os.urandom(16), number=number, instead_of=instead_of)
         self.beside.do(lambda: write(self._directory, papers))
         self.renumbered.set()
 
@@ -330,11 +337,11 @@ class Gate:
         self.beside.end()
 
 
-def _urgent(papers: Papers) -> tuple[object, ...]:
+def _urgent(papers: DiskIdentity) -> tuple[object, ...]:
     """Return the facts that are written before their sender is admitted: after a crash, it must be
     known which processes this member has heard (`comitia.node.storage.disk_skew`).
     """
-    return but_marks(papers), tuple(disk.life for _, disk in papers.known)
+    return without_marks(papers), tuple(disk.life for _, disk in papers.known)
 
 
 def _named(members: Iterable[NodeId]) -> str:

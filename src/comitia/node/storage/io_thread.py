@@ -17,7 +17,7 @@ from typing import Any, Generic, TypeVar
 
 T = TypeVar("T")
 
-PATIENCE_S = 1.0
+WAIT_TIMEOUT_S = 1.0
 """How long the loop waits for small and rare writes that must be on disk before it continues."""
 CLOSING_S = 5.0
 """How long a stopping node waits for a disk."""
@@ -25,7 +25,7 @@ LINGER_S = 5.0
 """A thread without work ends after this time."""
 
 
-class Piece(Generic[T]):
+class IOJob(Generic[T]):
     """Some work under way.
 
     After its end it refers to nothing but its result: the thread, which refers to it, may outlive
@@ -78,20 +78,20 @@ class Piece(Generic[T]):
         return self._result
 
 
-class Beside:
+class IOThread:
     """A thread that does one piece of work after the other; it runs while there is any."""
 
     def __init__(self, name: str) -> None:
         self._name = name
-        self._pieces: SimpleQueue[Piece[Any]] = SimpleQueue()
+        self._pieces: SimpleQueue[IOJob[Any]] = SimpleQueue()
         self._lock = threading.Lock()
         self._running = False
-        self._last: Piece[Any] | None = None
-        self._late: Piece[Any] | None = None  # the last piece that was waited for, perhaps in vain
+        self._last: IOJob[Any] | None = None
+        self._late: IOJob[Any] | None = None  # the last piece that was waited for, perhaps in vain
 
-    def begin(self, work: Callable[[], T]) -> Piece[T]:
+    def begin(self, work: Callable[[], T]) -> IOJob[T]:
         """Schedule `work` after all earlier pieces."""
-        piece = Piece(work)
+        piece = IOJob(work)
         with self._lock:
             self._last = piece
             self._pieces.put(piece)
@@ -113,7 +113,7 @@ class Beside:
         """
         if self._late is None or self._late.wait(0):
             self._late = piece = self.begin(work)
-            if piece.wait(PATIENCE_S):
+            if piece.wait(WAIT_TIMEOUT_S):
                 return piece.result()
         raise OSError(errno.ETIMEDOUT, "the disk hangs")
 
@@ -140,7 +140,7 @@ class Beside:
             raise
         return piece.result()
 
-    def end(self, within_s: float = PATIENCE_S) -> bool:
+    def end(self, within_s: float = WAIT_TIMEOUT_S) -> bool:
         """Wait until all work that was begun is done; return whether it is."""
         return self._last is None or self._last.wait(within_s)
 

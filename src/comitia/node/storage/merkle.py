@@ -13,7 +13,7 @@ from hashlib import blake2b
 PIECE_BYTES = 128 << 10
 
 
-class Tree:
+class MerkleTree:
     """The tree of a file, which is read from its beginning to its end."""
 
     def __init__(self) -> None:
@@ -67,7 +67,7 @@ def _root(size: int, top: bytes) -> bytes:
     return blake2b(b"%d " % size + top, digest_size=32, person=b"file").digest()
 
 
-def belongs(piece: bytes, offset: int, size: int, path: Sequence[bytes], root: bytes) -> bool:
+def verify_piece(piece: bytes, offset: int, size: int, path: Sequence[bytes], root: bytes) -> bool:
     """Return whether `piece` stands at `offset` in the file with this size and root."""
     if offset % PIECE_BYTES or not 0 < len(piece) == min(PIECE_BYTES, size - offset):
         return False

@@ -13,7 +13,7 @@ from pathlib import Path
 import msgspec
 
 from comitia.kernel import NodeId
-from comitia.node.admin.admin_requests import Refused
+from comitia.node.admin.admin_requests import OperationRefused
 from comitia.node.config import Config
 from comitia.node.host import Host
 from comitia.node.storage.identity import read
@@ -32,7 +32,7 @@ def renumbered(config: Config) -> Config:
     return msgspec.structs.replace(config, node=papers.number, advertise=at)
 
 
-def give(host: Host, number: NodeId) -> None:
+def assign_node_id(host: Host, number: NodeId) -> None:
     """Make the node of `host` n`number`, and let it start again at once.
 
     Raises Refused if the node takes part, or may have promised something.  Raises OSError.
@@ -41,13 +41,15 @@ def give(host: Host, number: NodeId) -> None:
     assert gate is not None, "a node that is asked over HTTP has papers"
     papers, members = gate.admission.papers, gate.admission.members
     if papers.cluster:
-        raise Refused(f"n{host.id} has data of its cluster: its number stays")
+        raise OperationRefused(f"n{host.id} has data of its cluster: its number stays")
     if papers.founders:
-        raise Refused(f"n{host.id} is about to found a cluster with others: its number stays")
+        raise OperationRefused(
+            f"n{host.id} is about to found a cluster with others: its number stays"
+        )
     if not host.links.refusals:
-        raise Refused(f"nobody refuses n{host.id}: its number may stay")
+        raise OperationRefused(f"nobody refuses n{host.id}: its number may stay")
     if number < 1 or number in members:
-        raise Refused(f"n{number} is the number of a founder: choose one that nobody had")
+        raise OperationRefused(f"n{number} is the number of a founder: choose one that nobody had")
     gate.begin_anew(number)
 
 

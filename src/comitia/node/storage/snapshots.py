@@ -20,7 +20,7 @@ import google_crc32c
 
 from comitia.kernel import Slot
 from comitia.kernel.message import Record
-from comitia.node.storage.merkle import Tree
+from comitia.node.storage.merkle import MerkleTree
 from comitia.system.fsync import sync, sync_directory
 
 MAGIC = b"CSNAP\x00\x00\x01"
@@ -36,7 +36,7 @@ class SnapshotError(Exception):
     """A snapshot file is missing or damaged; the text names the file and the place."""
 
 
-class Identification(Record):
+class SnapshotId(Record):
     """Identifies a snapshot; equal ones hold the same bytes."""
 
     slot: Slot
@@ -59,7 +59,7 @@ class SnapshotWriter:
         self.size = 0
         self.synced_s = 0.0
         """How long it has waited for the disk, without using the processor."""
-        self._tree = Tree() if compared else None
+        self._tree = MerkleTree() if compared else None
         self.digest = b""
         """The digest of the finished snapshot: snapshots of the same chunks share it."""
         try:
@@ -147,7 +147,7 @@ def framed(chunk: bytes, crc: int) -> tuple[bytes, int]:
     return _HEAD.pack(len(chunk), crc) + chunk, crc
 
 
-class Frames:
+class FrameFileReader:
     """The rest of an open file, frame by frame, each checked as it is read."""
 
     def __init__(self, file: BinaryIO, path: Path, crc: int) -> None:
@@ -184,14 +184,14 @@ def read_chunks(path: Path) -> Iterator[bytes]:
     with file:
         if file.read(len(MAGIC)) != MAGIC:
             raise SnapshotError(f"{path}, offset 0: not a snapshot of this format")
-        frames = Frames(file, path, google_crc32c.value(MAGIC))
+        frames = FrameFileReader(file, path, google_crc32c.value(MAGIC))
         while chunk := frames.next():
             yield chunk
         if frames.left:
             raise SnapshotError(f"{path}, offset {file.tell()}: damaged")
 
 
-def identify(path: Path, slot: Slot) -> Identification:
+def identify(path: Path, slot: Slot) -> SnapshotId:
     """Return the identification of the snapshot of `slot`, without reading all of it.
 
     Raises SnapshotError if there is none.
@@ -202,7 +202,7 @@ def identify(path: Path, slot: Slot) -> Identification:
             _, crc = _HEAD.unpack(file.read(_HEAD.size))
     except OSError as error:
         raise SnapshotError(f"{path}: {error.strerror}") from error
-    return Identification(slot, size, crc)
+    return SnapshotId(slot, size, crc)
 
 
 def tidy(directory: Path, keep: Slot) -> None:

@@ -23,11 +23,11 @@ from comitia.node.storage.wal_segment import (
     FIRST,
     FORMAT,
     STOP,
-    Corrupt,
+    CorruptLog,
     Framing,
-    Header,
     Identity,
     Item,
+    SegmentHeader,
     encode_header,
     read_frames,
     read_header,
@@ -115,7 +115,7 @@ class Wal:
         self._write(data[begin:end], begin)
         sync(self._fd)
 
-    def _checked_header(self, id: int) -> Header:
+    def _checked_header(self, id: int) -> SegmentHeader:
         path = self.path(id)
         with path.open("rb") as file:
             header = read_header(path, file.read(FIRST), path.stat().st_size)
@@ -125,7 +125,7 @@ class Wal:
                 f"{_settings(header.identity, self._identity)}"
             )
         if header.segment != id:
-            raise Corrupt(path, 0, f"this is segment {header.segment} under another name")
+            raise CorruptLog(path, 0, f"this is segment {header.segment} under another name")
         return header
 
     def path(self, id: int) -> Path:
@@ -180,7 +180,7 @@ class Wal:
         if not making.exists() or (size := making.stat().st_size) < FIRST + room:
             making, size = self.directory / "spare.large", FIRST + room
             self._make(making, size)
-        header = Header(FORMAT, self._identity, id, size, previous_end)
+        header = SegmentHeader(FORMAT, self._identity, id, size, previous_end)
         fd = os.open(making, os.O_RDWR | os.O_CLOEXEC)
         try:
             os.pwrite(fd, encode_header(header), 0)

@@ -23,7 +23,7 @@ from comitia.kernel import DecodeError, Table
 from comitia.kernel.persistent_log import Log
 from comitia.kernel.stable_state import StableCodec, Values
 from comitia.node.storage.wal import Wal
-from comitia.node.storage.wal_segment import CHANGE, STATE_BEGIN, STATE_END, STATE_PART, Corrupt
+from comitia.node.storage.wal_segment import CHANGE, STATE_BEGIN, STATE_END, STATE_PART, CorruptLog
 
 PART_BYTES = 256 << 10
 """The approximate size of one part of the full state."""
@@ -88,7 +88,7 @@ def _size(value: object) -> int:
     return sum(map(_size, value)) if isinstance(value, tuple | frozenset) else 8
 
 
-class _Reading:
+class _StateReplay:
     """The state according to the records read so far."""
 
     def __init__(self, codec: StableCodec) -> None:
@@ -124,15 +124,15 @@ def read_state(wal: Wal, codec: StableCodec) -> Values | None:
 
     Raises the exceptions of `Wal.recover`, and Corrupt if the records do not make up a state.
     """
-    reading = _Reading(codec)
+    reading = _StateReplay(codec)
     for segment, items in wal.recover():
         reading.known = reading.known or wal.oldest == 1
         for kind, data in items:
             try:
                 reading.take(kind, data)
             except DecodeError as error:
-                raise Corrupt(wal.path(segment), 0, str(error)) from error
+                raise CorruptLog(wal.path(segment), 0, str(error)) from error
     if not reading.known and wal.oldest > 1:
         missing = wal.path(wal.oldest - 1)
-        raise Corrupt(missing, 0, "the segment is missing and no later one holds the full state")
+        raise CorruptLog(missing, 0, "the segment is missing and no later one holds the full state")
     return reading.values

@@ -1,6 +1,6 @@
 """One file of the write-ahead log: a header, then frames, then zeros or older contents of the file.
 
-    header  at 0:     magic, length, CRC32C, MessagePack of `Header`
+    header  at 0:     magic, length, CRC32C, MessagePack of `SegmentHeader`
     frame   at 4096:  tag, length, CRC32C, MessagePack of [[kind, bytes], ...]
 
 A frame holds everything that one disk sync made durable.  The next frame is written only after that
@@ -40,7 +40,7 @@ _encode = msgspec.msgpack.Encoder().encode
 _decode_items = msgspec.msgpack.Decoder(tuple[Item, ...]).decode
 
 
-class Corrupt(Exception):
+class CorruptLog(Exception):
     """The log on disk differs from the data written; the text names the file and the offset."""
 
     def __init__(self, path: Path, offset: int, reason: str) -> None:
@@ -57,7 +57,7 @@ class Identity(Record):
     version: int
 
 
-class Header(Record):
+class SegmentHeader(Record):
     """The facts that a segment stores about itself and its predecessor."""
 
     format: int
@@ -68,7 +68,7 @@ class Header(Record):
     """The end of the previous segment's frames; 0 in the first segment."""
 
 
-_decode_header = msgspec.msgpack.Decoder(Header).decode
+_decode_header = msgspec.msgpack.Decoder(SegmentHeader).decode
 
 
 class Framing:
@@ -121,7 +121,7 @@ class Framing:
         return None
 
 
-def encode_header(header: Header) -> bytes:
+def encode_header(header: SegmentHeader) -> bytes:
     """Return the first bytes of a segment."""
     body = _encode(header)
     data = _HEADER.pack(MAGIC, len(body), google_crc32c.value(body)) + body
@@ -129,27 +129,27 @@ def encode_header(header: Header) -> bytes:
     return data
 
 
-def read_header(path: Path, data: bytes, size: int) -> Header:
+def read_header(path: Path, data: bytes, size: int) -> SegmentHeader:
     """Return the header of the segment of `size` bytes that begins with `data`.
 
     Raises Corrupt if it is damaged, or the file does not have its original length.
     """
     if len(data) < FIRST:
-        raise Corrupt(path, len(data), "the file ends inside its header")
+        raise CorruptLog(path, len(data), "the file ends inside its header")
     magic, length, crc = _HEADER.unpack_from(data)
     if magic != MAGIC:
-        raise Corrupt(path, 0, "not a segment of a write-ahead log of this format")
+        raise CorruptLog(path, 0, "not a segment of a write-ahead log of this format")
     body = data[_HEADER.size : _HEADER.size + length]
     if length > FIRST or google_crc32c.value(body) != crc:
-        raise Corrupt(path, 0, "the header is damaged")
+        raise CorruptLog(path, 0, "the header is damaged")
     try:
         header = _decode_header(body)
     except msgspec.MsgspecError as error:
-        raise Corrupt(path, 0, f"the header is damaged: {error}") from error
+        raise CorruptLog(path, 0, f"the header is damaged: {error}") from error
     if header.format != FORMAT:
-        raise Corrupt(path, 0, f"format {header.format}; this version reads {FORMAT}")
+        raise CorruptLog(path, 0, f"format {header.format}; this version reads {FORMAT}")
     if header.size != size:
-        raise Corrupt(
+        raise CorruptLog(
             path, size, f"the file has {size} of its {header.size} bytes: its end is lost"
         )
     return header
@@ -168,6 +168,6 @@ def read_frames(
         yield found
         offset = found[1]
     if end is not None and offset != end:
-        raise Corrupt(path, offset, f"a damaged record; the records go on to offset {end}")
+        raise CorruptLog(path, offset, f"a damaged record; the records go on to offset {end}")
     if end is None and (later := framing.sound_frame_after(data, offset)) is not None:
-        raise Corrupt(path, offset, f"a damaged record; a sound one follows at offset {later}")
+        raise CorruptLog(path, offset, f"a damaged record; a sound one follows at offset {later}")

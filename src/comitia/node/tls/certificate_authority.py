@@ -21,7 +21,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from comitia.kernel import NodeId
 from comitia.node.tls.certificates import AUTHORITY, CERTIFICATE, KEY, CertificateError
-from comitia.node.tls.keyring import KeysError, name_of, number_of, write_whole
+from comitia.node.tls.keyring import KeysError, name_of, number_of, write_atomically
 
 AUTHORITY_KEY = "ca.key"
 AUTHORITY_DAYS = 3650
@@ -30,7 +30,7 @@ HERE = ("localhost", "127.0.0.1", "::1")
 _SKEW = timedelta(hours=1)  # the clocks of other machines may be behind
 
 
-class Authority:
+class CertificateAuthority:
     """The authority that vouches for the nodes' identities."""
 
     def __init__(self, directory: Path) -> None:
@@ -65,8 +65,8 @@ class Authority:
             .add_extension(_usage(signs=True), critical=True)
             .sign(private, hashes.SHA256())
         )
-        write_whole(certificate, _text(made), 0o644)
-        write_whole(key, _secret(private), 0o600)
+        write_atomically(certificate, _text(made), 0o644)
+        write_atomically(key, _secret(private), 0o600)
 
     @property
     def known(self) -> dict[NodeId, tuple[str, ...]]:
@@ -118,9 +118,9 @@ class Authority:
         made = begun.sign(self._key, hashes.SHA256())
         folder = self._directory / name
         folder.mkdir(mode=0o700, exist_ok=True)
-        write_whole(folder / AUTHORITY, _text(self._certificate), 0o644)
-        write_whole(folder / KEY, _secret(private), 0o600)
-        write_whole(folder / CERTIFICATE, _text(made), 0o644)
+        write_atomically(folder / AUTHORITY, _text(self._certificate), 0o644)
+        write_atomically(folder / KEY, _secret(private), 0o600)
+        write_atomically(folder / CERTIFICATE, _text(made), 0o644)
 
 
 def _begun(name: x509.Name, key: ec.EllipticCurvePublicKey, days: int) -> x509.CertificateBuilder:

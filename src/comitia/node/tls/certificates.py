@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING
 from comitia.kernel import NodeId
 from comitia.node.tls.certificate_check import refusal
 from comitia.node.tls.keyring import KeysError, name_of, number_of
-from comitia.system.logging import Journal
+from comitia.system.logging import Logger
 
 if TYPE_CHECKING:
     from cryptography.x509 import Certificate
@@ -37,7 +37,7 @@ OPTIONAL = (
 RENEW_S = 5.0
 """How often a process checks whether its certificate was replaced."""
 
-log = Journal("comitia.certificates")
+log = Logger("comitia.certificates")
 
 
 class CertificateError(KeysError):
@@ -137,12 +137,14 @@ class Certificates:
     @property
     def trouble(self) -> str | None:
         """Return why others do not accept this node's certificate any more; None while they do."""
-        return ending(self.end_s, self._folder) if over(self.end_s) else None
+        return expiry_advice(self.end_s, self._folder) if has_expired(self.end_s) else None
 
     @property
     def care(self) -> str | None:
         """Return a present or coming problem with the certificate, with advice."""
-        found = self.trouble or self._broken or ending(self.end_s, self._folder) or self._flaw
+        found = (
+            self.trouble or self._broken or expiry_advice(self.end_s, self._folder) or self._flaw
+        )
         return found or (OPTIONAL if self.optional else None)
 
     def _look(self) -> list[tuple[int, int]]:
@@ -230,12 +232,12 @@ def _no_password() -> str:
     raise ValueError("the key is encrypted, and nobody is there to give the password")
 
 
-def over(end_s: float) -> bool:
+def has_expired(end_s: float) -> bool:
     """Return whether a certificate that is valid until `end_s` has expired."""
     return time.time() >= end_s
 
 
-def ending(end_s: float, folder: Path | None = None) -> str | None:
+def expiry_advice(end_s: float, folder: Path | None = None) -> str | None:
     """Return advice about a certificate that has expired or soon will; otherwise None.
 
     For its own certificate, a node knows the `folder`.
@@ -244,12 +246,12 @@ def ending(end_s: float, folder: Path | None = None) -> str | None:
         return None
     where = "on its machine" if folder is None else f"in {folder}"
     return (
-        f"its certificate {'ended' if over(end_s) else 'ends'} on {_day(end_s)}: replace "
+        f"its certificate {'ended' if has_expired(end_s) else 'ends'} on {_day(end_s)}: replace "
         f"{CERTIFICATE} and {KEY} {where} (comitia tls init makes new ones); no restart is needed"
     )
 
 
-def by_the_clock(error: ssl.SSLCertVerificationError) -> str:
+def clock_advice(error: ssl.SSLCertVerificationError) -> str:
     """Return what to check before replacing a certificate that is refused for its dates."""
     if "expired" in error.verify_message or "not yet valid" in error.verify_message:
         return f"the clock shows {_day(time.time())}: set it if that is wrong, else "
@@ -265,7 +267,7 @@ def authority_in(path: Path) -> Path:
     return path / AUTHORITY if path.is_dir() else path
 
 
-def trusting(authority: Path) -> ssl.SSLContext:
+def client_context(authority: Path) -> ssl.SSLContext:
     """Return the TLS context with which a client identifies nodes by `authority`: ca.crt, or its
     folder.
 

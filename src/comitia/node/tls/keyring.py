@@ -25,7 +25,7 @@ from comitia.errors import Error
 from comitia.kernel import NodeId
 from comitia.node.config import Config
 from comitia.system.fsync import sync, sync_directory
-from comitia.system.logging import Journal
+from comitia.system.logging import Logger
 
 if TYPE_CHECKING:
     from nacl.signing import SigningKey
@@ -36,7 +36,7 @@ CLIENT: NodeId = -1
 RENEW_S = 5.0
 """How often a process checks whether `members.pem` was replaced."""
 
-log = Journal("comitia.keys")
+log = Logger("comitia.keys")
 
 _ED25519 = bytes.fromhex("300506032b6570")  # the algorithm (RFC 8410)
 _PRIVATE = bytes.fromhex("302e020100300506032b657004220420")  # before the 32 bytes of a key
@@ -62,7 +62,7 @@ def number_of(name: str) -> NodeId:
     return int(digits) if kind == "n" else -int(digits)
 
 
-class Ring(Protocol):
+class PeerCredentials(Protocol):
     """The means by which nodes prove their identities to each other."""
 
     @property
@@ -177,12 +177,12 @@ def generate(directory: Path, ids: Iterable[NodeId], anew: bool = False) -> list
         seed = os.urandom(32)
         known[id] = _certificate(name_of(id), seed)
         text = _pem("PRIVATE KEY", _PRIVATE + seed) + _pem("CERTIFICATE", known[id])
-        write_whole(directory / f"{name_of(id)}.pem", text, 0o600)
+        write_atomically(directory / f"{name_of(id)}.pem", text, 0o600)
     if new:
         public = "".join(
             f"{name_of(id)}\n{_pem('CERTIFICATE', der)}" for id, der in sorted(known.items())
         )
-        write_whole(path, public, 0o644)
+        write_atomically(path, public, 0o644)
     return new
 
 
@@ -310,7 +310,7 @@ def _pem(label: str, der: bytes) -> str:
     return f"-----BEGIN {label}-----\n{lines}\n-----END {label}-----\n"
 
 
-def write_whole(path: Path, text: str, mode: int) -> None:
+def write_atomically(path: Path, text: str, mode: int) -> None:
     """Write a file, complete or not at all, that never gave more access than `mode` allows."""
     making = path.with_name(f".{path.name}.making")
     making.unlink(missing_ok=True)

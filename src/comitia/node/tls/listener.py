@@ -17,9 +17,9 @@ import ssl
 from collections.abc import Callable
 from typing import Final
 
-from comitia.system.logging import Journal
+from comitia.system.logging import Logger
 
-AGREE_S: Final = 30.0
+HANDSHAKE_TIMEOUT_S: Final = 30.0
 """The time limit for agreeing on keys: if thousands connect at once, some wait for long."""
 WAITING: Final = 64
 """The default number of connections that may wait at a time."""
@@ -27,15 +27,15 @@ SPEAK_S: Final = 1.0
 """Where TLS is optional: a client that sends nothing for this long does not speak it."""
 HANDSHAKE: Final = b"\x16"
 """The first byte of TLS; no Redis client, peer or HTTP request begins with it."""
-AT_ONCE: Final = 100
+ACCEPT_BATCH: Final = 100
 """Connections that are accepted before the loop's other work."""
 PAUSE_S: Final = 0.5
 """If there are no file descriptors left, no connection is accepted for this long."""
 
-log = Journal("comitia.entrance")
+log = Logger("comitia.entrance")
 
 
-class Entrance:
+class TlsListener:
     """Listens until it is closed, like a server of asyncio."""
 
     def __init__(
@@ -73,7 +73,7 @@ class Entrance:
         self._loop.add_reader(self._listen.fileno(), self._take)
 
     def _take(self) -> None:
-        for _ in range(AT_ONCE):
+        for _ in range(ACCEPT_BATCH):
             try:
                 connection, _ = self._listen.accept()
             except (BlockingIOError, InterruptedError, ConnectionAbortedError):
@@ -99,7 +99,7 @@ class Entrance:
                 await self._loop.connect_accepted_socket(self._make, connection)
                 return
             await self._loop.connect_accepted_socket(
-                self._make, connection, ssl=self.tls, ssl_handshake_timeout=AGREE_S
+                self._make, connection, ssl=self.tls, ssl_handshake_timeout=HANDSHAKE_TIMEOUT_S
             )
         except (OSError, TimeoutError) as error:  # this includes errors of TLS
             log.debug("not encrypted", reason=str(error))
@@ -107,7 +107,7 @@ class Entrance:
     async def _encrypts(self, connection: socket.socket) -> bool:
         """Wait for the turn of a connection; return whether it uses TLS."""
         try:
-            async with asyncio.timeout(AGREE_S):
+            async with asyncio.timeout(HANDSHAKE_TIMEOUT_S):
                 if self._optional and not await self._speaks_tls(connection):
                     return False
                 await self._readable(connection)

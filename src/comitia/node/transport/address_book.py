@@ -13,13 +13,13 @@ import msgspec
 
 from comitia.kernel import NodeId
 from comitia.kernel.message import Record, replace
-from comitia.node.storage.io_thread import Beside
+from comitia.node.storage.io_thread import IOThread
 from comitia.system.addresses import Address
 from comitia.system.fsync import sync, sync_directory
-from comitia.system.logging import Journal
+from comitia.system.logging import Logger
 
 
-class Place(Record):
+class AddressEntry(Record):
     """The address of one node."""
 
     id: NodeId
@@ -33,28 +33,28 @@ class Place(Record):
     """Its number in configurations, if they have an older one: its disk was lost once."""
 
 
-log = Journal("comitia.links")
+log = Logger("comitia.links")
 
 _encode = msgspec.msgpack.Encoder().encode
-_decode = msgspec.msgpack.Decoder(tuple[Place, ...]).decode
+_decode = msgspec.msgpack.Decoder(tuple[AddressEntry, ...]).decode
 
 
-class BookError(ValueError):
+class AddressBookError(ValueError):
     """These bytes are no address book."""
 
 
-class Book:
+class AddressBook:
     """The addresses that this node knows."""
 
-    def __init__(self, path: Path, configured: Collection[Place]) -> None:
+    def __init__(self, path: Path, configured: Collection[AddressEntry]) -> None:
         """Read the file at `path` and add `configured`.  Raises BookError."""
         self._path = path
         self._configured = {place.id: place.peer for place in configured}
         self._own = {place.id: place for place in configured if place.http is not None}
         """Facts about this node itself that no other node needs."""
-        self._places: dict[NodeId, Place] = {}
+        self._places: dict[NodeId, AddressEntry] = {}
         self.on_change: Callable[[], None] = lambda: None
-        self.beside = Beside("address book")
+        self.beside = IOThread("address book")
         if path.exists():
             self._places = {place.id: place for place in decode(path.read_bytes())}
         for place in configured:
@@ -63,11 +63,11 @@ class Book:
                 self._places[place.id] = place
 
     @property
-    def places(self) -> tuple[Place, ...]:
+    def places(self) -> tuple[AddressEntry, ...]:
         """Return every place, in order of the ids."""
         return tuple(place for _, place in sorted(self._places.items()))
 
-    def place(self, id: NodeId) -> Place | None:
+    def place(self, id: NodeId) -> AddressEntry | None:
         """Return the place of `id`, if it is known and the node is still a member."""
         place = self._places.get(id)
         return None if place is None or place.gone else place
@@ -88,7 +88,7 @@ class Book:
         configured = self._configured.get(place.listed or id, place.peer)
         return (configured,) if configured == place.peer else (configured, place.peer)
 
-    def note(self, places: Iterable[Place], now_ms: int) -> None:
+    def note(self, places: Iterable[AddressEntry], now_ms: int) -> None:
         """The time is `now_ms`, and from now on nodes are at `places`.
 
         This entry is later than all earlier ones, even if one of those came from a clock that was
@@ -100,7 +100,7 @@ class Book:
             for place in places
         )
 
-    def learn(self, places: Iterable[Place]) -> None:
+    def learn(self, places: Iterable[AddressEntry]) -> None:
         """Take over the newer entries of `places`; they are on disk when this returns, if the disk
         works.
 
@@ -131,7 +131,7 @@ class Book:
         except OSError as error:  # the others know it, too, and repeat it after a restart
             log.warning("address book not kept", error=str(error))
 
-    def _write(self, places: tuple[Place, ...]) -> None:
+    def _write(self, places: tuple[AddressEntry, ...]) -> None:
         self._path.parent.mkdir(parents=True, exist_ok=True)
         making = self._path.with_suffix(".making")
         with making.open("wb") as file:
@@ -142,14 +142,14 @@ class Book:
         sync_directory(self._path.parent)
 
 
-def encode(places: tuple[Place, ...]) -> bytes:
+def encode(places: tuple[AddressEntry, ...]) -> bytes:
     """Return `places` as bytes, for the wire and the disk."""
     return _encode(places)
 
 
-def decode(data: bytes) -> tuple[Place, ...]:
+def decode(data: bytes) -> tuple[AddressEntry, ...]:
     """Return the places in `data`; raises BookError."""
     try:
         return _decode(data)
     except msgspec.MsgspecError as error:
-        raise BookError(f"no address book: {error}") from error
+        raise AddressBookError(f"no address book: {error}") from error

@@ -19,18 +19,18 @@ P = TypeVar("P", bound=asyncio.Protocol)
 NEXT_S = 0.25
 """If an address is silent for this long, the next one is tried as well."""
 
-Found: TypeAlias = tuple[socket.AddressFamily, socket.SocketKind, int, str, Any]
+AddressInfo: TypeAlias = tuple[socket.AddressFamily, socket.SocketKind, int, str, Any]
 """The result of `socket.getaddrinfo` for one address."""
 
 
-class Dialler:
+class Dialer:
     """Looks up names in threads of its own: a name server may take long, or never answer.
 
     Other names are looked up meanwhile, and no process waits for such a thread at its end.
     """
 
     def __init__(self) -> None:
-        self._asked: dict[tuple[str, int], Future[list[Found]]] = {}
+        self._asked: dict[tuple[str, int], Future[list[AddressInfo]]] = {}
 
     async def open(
         self, protocol: Callable[[], P], host: str, port: int, tls: ssl.SSLContext | None
@@ -76,7 +76,7 @@ class Dialler:
                 if isinstance(late, socket.socket):
                     late.close()
 
-    async def _find(self, host: str, port: int) -> list[Found]:
+    async def _find(self, host: str, port: int) -> list[AddressInfo]:
         """Return the addresses of a host, given by IP address or name.
 
         A caller that gives up and asks again gets the answer to its earlier question.
@@ -91,11 +91,11 @@ class Dialler:
                 self._asked.pop((host, port), None)
 
 
-def reached(host: str, port: int, patience_s: float | None) -> socket.socket:
+def connect_blocking(host: str, port: int, patience_s: float | None) -> socket.socket:
     """Return a connection to a port of `host`, for callers that may block.
 
     The name lookup may take `patience_s`, and each address as well.  Raises the exceptions of
-    `Dialler.open`.
+    `Dialer.open`.
     """
     try:
         found = _ask(host, port).result(patience_s)
@@ -115,9 +115,9 @@ def reached(host: str, port: int, patience_s: float | None) -> socket.socket:
     raise failed
 
 
-def _ask(host: str, port: int) -> Future[list[Found]]:
+def _ask(host: str, port: int) -> Future[list[AddressInfo]]:
     """Look up `host`, in a thread if it is a name."""
-    asked: Future[list[Found]] = Future()
+    asked: Future[list[AddressInfo]] = Future()
     asked.set_running_or_notify_cancel()
     try:
         asked.set_result(_looked_up(host, port, socket.AI_NUMERICHOST))
@@ -126,7 +126,7 @@ def _ask(host: str, port: int) -> Future[list[Found]]:
     return asked
 
 
-def _answer(asked: Future[list[Found]], host: str, port: int) -> None:
+def _answer(asked: Future[list[AddressInfo]], host: str, port: int) -> None:
     try:
         found = _looked_up(host, port)
     except (OSError, ValueError) as error:
@@ -135,18 +135,18 @@ def _answer(asked: Future[list[Found]], host: str, port: int) -> None:
         asked.set_result(found)
 
 
-def _looked_up(host: str, port: int, flags: int = 0) -> list[Found]:
+def _looked_up(host: str, port: int, flags: int = 0) -> list[AddressInfo]:
     return [*socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=flags)]
 
 
-def _socket(found: Found) -> socket.socket:
+def _socket(found: AddressInfo) -> socket.socket:
     family, kind, number, _, _ = found
     made = socket.socket(family, kind, number)
     made.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     return made
 
 
-async def _connected(found: Found) -> socket.socket:
+async def _connected(found: AddressInfo) -> socket.socket:
     made = _socket(found)
     try:
         made.setblocking(False)

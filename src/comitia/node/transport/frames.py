@@ -21,7 +21,7 @@ peers whose greeting says that they understand this.
 
 LIMIT = 64 << 20
 """The largest payload."""
-GREETING_LIMIT = 1 << 16
+HANDSHAKE_LIMIT = 1 << 16
 """The largest payload before the other side has identified itself."""
 
 _HEAD = struct.Struct("<IIB")
@@ -41,7 +41,7 @@ def frame(kind: int, payload: bytes) -> bytes:
 class FrameReader:
     """Cuts a stream of bytes into frames; holds at most one unfinished frame."""
 
-    def __init__(self, limit: int = GREETING_LIMIT) -> None:
+    def __init__(self, limit: int = HANDSHAKE_LIMIT) -> None:
         self.limit = limit
         self._rest = bytearray()
 

@@ -8,14 +8,14 @@ from comitia.kernel import NodeId
 from comitia.kernel.message import Record
 from comitia.node.storage.wal_segment import Identity
 from comitia.node.tls.keyring import name_of
-from comitia.node.transport.address_book import Place
-from comitia.node.transport.peer_status import Report
+from comitia.node.transport.address_book import AddressEntry
+from comitia.node.transport.peer_status import PeerReport
 
 WIRE = 1
 """Grows when the meaning of frames or of their kinds changes."""
 
 
-class Greeting(Record):
+class Handshake(Record):
     """Names the dialling and the dialled node (in a HELLO), or the reached one (in a WELCOME)."""
 
     wire: int
@@ -23,42 +23,42 @@ class Greeting(Record):
     to: NodeId
     nonce: bytes
     """A random number drawn when a process starts; a WELCOME repeats the dialler's."""
-    places: tuple[Place, ...]
+    places: tuple[AddressEntry, ...]
     """The members' addresses as this node knows them."""
-    report: Report | None = None
+    report: PeerReport | None = None
     """This node's report; None from a version without reports."""
     heeds: bool = False
     """Whether the sender understands `frames.SUCCESSOR`."""
 
 
-class GreetingError(ValueError):
+class HandshakeError(ValueError):
     """These bytes are no greeting."""
 
 
 _encode = msgspec.msgpack.Encoder().encode
-_decode = msgspec.msgpack.Decoder(Greeting).decode
+_decode = msgspec.msgpack.Decoder(Handshake).decode
 
 
-def encode(greeting: Greeting) -> bytes:
+def encode(greeting: Handshake) -> bytes:
     """Return the payload of a HELLO or WELCOME."""
     return _encode(greeting)
 
 
-def decode(payload: bytes) -> Greeting:
+def decode(payload: bytes) -> Handshake:
     """Return the greeting in `payload`; raises GreetingError."""
     try:
         return _decode(payload)
     except msgspec.MsgspecError as error:
-        raise GreetingError(f"no greeting: {error}") from error
+        raise HandshakeError(f"no greeting: {error}") from error
 
 
-def disk_of(said: Greeting) -> bytes | None:
+def disk_of(said: Handshake) -> bytes | None:
     """Return the id of the sender's disk; None from a version without such ids."""
     report = said.report
     return None if report is None or report.introduction is None else report.introduction.disk.id
 
 
-def objection(theirs: Greeting, mine: Identity) -> str | None:
+def objection(theirs: Handshake, mine: Identity) -> str | None:
     """Return why the node `mine` does not talk to the sender of `theirs`; None if it does.
 
     The text begins with the name of the node concerned.

@@ -18,25 +18,30 @@ from collections.abc import Callable, Iterable
 from typing import Protocol
 
 from comitia.kernel import NodeId
-from comitia.kernel.admission import Origin
-from comitia.node.storage.identity import Gate
+from comitia.kernel.admission import SourceCluster
+from comitia.node.storage.identity import AdmissionGate
 from comitia.node.storage.wal_segment import Identity
-from comitia.node.tls.certificates import by_the_clock
-from comitia.node.tls.keyring import Keyring, Ring, name_of
-from comitia.node.tls.listener import Entrance
+from comitia.node.tls.certificates import clock_advice
+from comitia.node.tls.keyring import Keyring, PeerCredentials, name_of
+from comitia.node.tls.listener import TlsListener
 from comitia.node.transport import address_book as books
 from comitia.node.transport import frames, handshake
 from comitia.node.transport import peer_status as reports
-from comitia.node.transport.address_book import Book, BookError, Place
-from comitia.node.transport.dialer import Dialler
+from comitia.node.transport.address_book import AddressBook, AddressBookError, AddressEntry
+from comitia.node.transport.dialer import Dialer
 from comitia.node.transport.frames import FrameError
-from comitia.node.transport.handshake import Greeting, disk_of
-from comitia.node.transport.peer_connection import GREETING_S, Inbound, Outbound, Sending
-from comitia.node.transport.peer_status import Report, ReportError
+from comitia.node.transport.handshake import Handshake, disk_of
+from comitia.node.transport.peer_connection import (
+    HANDSHAKE_TIMEOUT_S,
+    InboundConnection,
+    OutboundConnection,
+    PeerConnection,
+)
+from comitia.node.transport.peer_status import PeerReport, ReportError
 from comitia.system.addresses import Address
-from comitia.system.logging import Journal
+from comitia.system.logging import Logger
 from comitia.system.memory import memory_limit
-from comitia.system.periodic import Regularly
+from comitia.system.periodic import PeriodicTimer
 
 QUEUE_BYTES, QUEUE_PART = 64 << 20, 16
 """The bytes that may wait to be sent to one peer, but at most one in so many of the process's
@@ -56,7 +61,7 @@ HELD_UP_S = 5.0
 such as the sorting of a million elements.
 """
 
-log = Journal("comitia.links")
+log = Logger("comitia.links")
 
 
 class Receiver(Protocol):
@@ -69,15 +74,15 @@ class Receiver(Protocol):
         """Messages to `peer` have a connection from now on."""
 
 
-class Links:
+class PeerLinks:
     """Every connection of one node with its peers."""
 
     def __init__(
         self,
         identity: Identity,
-        book: Book,
-        gate: Gate | None = None,
-        keyring: Ring | None = None,
+        book: AddressBook,
+        gate: AdmissionGate | None = None,
+        keyring: PeerCredentials | None = None,
     ) -> None:
         """Without a `gate`, every node of the same cluster name and protocol is admitted.
 
@@ -90,7 +95,7 @@ class Links:
         """Whether peers' statements about others are not to be believed."""
         self._queue_bytes = min(QUEUE_BYTES, memory_limit() // QUEUE_PART)
         self.nonce = os.urandom(16)
-        self.strangers: dict[Inbound, None] = {}  # in the order of their arrival
+        self.strangers: dict[InboundConnection, None] = {}  # in the order of their arrival
         self.bad_bytes = self.sent_bytes = self.sent_frames = self.received_bytes = 0
         self.arrivals = 0
         """How often each peer has connected: it may run other code than before."""
@@ -98,11 +103,11 @@ class Links:
         self.rtt_ms: dict[NodeId, float] = {}
         self.refusals: dict[NodeId, str] = {}
         """Peers with which this node does not talk, and the reasons."""
-        self.reports: dict[NodeId, Report] = {}
+        self.reports: dict[NodeId, PeerReport] = {}
         """The latest reports of peers; versions without reports are missing."""
-        self.reporter: Callable[[], Report] = Report
+        self.reporter: Callable[[], PeerReport] = PeerReport
         """Makes this node's own report."""
-        self.on_report: Callable[[NodeId, Report], None] = lambda peer, report: None
+        self.on_report: Callable[[NodeId, PeerReport], None] = lambda peer, report: None
         """Called with the reports of peers that are not refused."""
         self.level: Callable[[], int] = lambda: 0
         """Returns the feature level that peers need: an older version would misread messages."""
@@ -115,20 +120,20 @@ class Links:
         the last message from each.
         """
         self._complaints: dict[tuple[str, NodeId], str] = {}
-        self._inbound: dict[NodeId, Inbound] = {}
-        self._outbound: dict[NodeId, Outbound] = {}
-        self._dirty: list[Sending] = []
-        self._dialler = Dialler()
+        self._inbound: dict[NodeId, InboundConnection] = {}
+        self._outbound: dict[NodeId, OutboundConnection] = {}
+        self._dirty: list[PeerConnection] = []
+        self._dialler = Dialer()
         self._dialling: dict[NodeId, asyncio.Task[None]] = {}
         self._nudges: dict[NodeId, asyncio.Event] = {}
-        self._server: asyncio.Server | Entrance | None = None
+        self._server: asyncio.Server | TlsListener | None = None
         self._unreached: Counter[NodeId] = Counter()
         """How often in a row each peer was dialled in vain."""
         self._plain: set[NodeId] = set()
         """Peers to dial without TLS the next time, where TLS is optional."""
         self._receiver: Receiver | None = None
         self._paused = False
-        self._pinging = Regularly(lambda: PING_S, self._ping)
+        self._pinging = PeriodicTimer(lambda: PING_S, self._ping)
         self.closed = False
         """Whether no connection is made or accepted any more."""
 
@@ -141,12 +146,14 @@ class Links:
             listen = socket.create_server((listen.host, listen.port))
         if listen is not None and self.keyring is not None:
             tls = self.keyring.context(serving=True)
-            self._server = Entrance(listen, lambda: Inbound(self), tls, self.keyring.optional)
+            self._server = TlsListener(
+                listen, lambda: InboundConnection(self), tls, self.keyring.optional
+            )
         elif listen is not None:
             loop = asyncio.get_running_loop()
             # In two steps, so that `close` finds the server even if this call is cancelled.
             self._server = server = await loop.create_server(
-                lambda: Inbound(self), sock=listen, start_serving=False
+                lambda: InboundConnection(self), sock=listen, start_serving=False
             )
             await server.start_serving()
         self.dial(receiver)
@@ -171,7 +178,7 @@ class Links:
 
     def send(self, to: NodeId, kind: int, payload: bytes) -> bool:
         """Queue a frame for `to` until `flush`; return False if it was dropped."""
-        sending: Sending | None = (self._outbound if to > 0 else self._inbound).get(to)
+        sending: PeerConnection | None = (self._outbound if to > 0 else self._inbound).get(to)
         if sending is None or not sending.ready or sending.queued() > self._queue_bytes:
             self.dropped[to] += 1
             return False
@@ -258,18 +265,20 @@ class Links:
 
     async def _dialled(self, peer: NodeId, address: Address) -> bool:
         """Dial `peer` and stay until the connection is lost; return whether it was ever usable."""
-        outbound = Outbound(self, peer)
+        outbound = OutboundConnection(self, peer)
         plain = self.keyring is None or peer in self._plain
         tls = None if plain or self.keyring is None else self.keyring.context(serving=False)
         self._plain.discard(peer)
         keys = () if self.keyring is None else self.keyring.keys_of((peer,))
         try:
-            async with asyncio.timeout(GREETING_S):
+            async with asyncio.timeout(HANDSHAKE_TIMEOUT_S):
                 await self._dialler.open(lambda: outbound, address.host, address.port, tls)
         except ssl.SSLError as error:
             if self._may_be_plain(peer, tls) or self._has_new_key(peer, keys):
                 return False
-            self.refusals[peer] = reason = stranger(peer) if self.lies else unsafe(peer, error)
+            self.refusals[peer] = reason = (
+                unknown_key_advice(peer) if self.lies else tls_advice(peer, error)
+            )
             self._complain("peer not safe", peer, reason, address=str(address))
             return False
         except (OSError, ValueError) as error:  # ValueError: invalid host name
@@ -317,7 +326,7 @@ class Links:
             self.send(peer, frames.BOOK, books.encode(self.book.places))
         self.flush()
 
-    def _learn(self, src: NodeId, places: Iterable[Place]) -> None:
+    def _learn(self, src: NodeId, places: Iterable[AddressEntry]) -> None:
         """`src` has sent members' addresses."""
         if self.lies:
             places = [place for place in places if place.id == src and not place.gone]
@@ -328,7 +337,7 @@ class Links:
     def greet(self, to: NodeId, nonce: bytes) -> bytes:
         places = self.book.places
         return handshake.encode(
-            Greeting(handshake.WIRE, self.identity, to, nonce, places, self.reporter(), heeds=True)
+            Handshake(handshake.WIRE, self.identity, to, nonce, places, self.reporter(), heeds=True)
         )
 
     def report(self) -> bytes:
@@ -339,7 +348,7 @@ class Links:
         for outbound in self._outbound.values():
             outbound.tell()
 
-    def unproved(self, said: Greeting, transport: asyncio.Transport) -> str | None:
+    def unproved(self, said: Handshake, transport: asyncio.Transport) -> str | None:
         peer = said.identity.node
         if self.keyring is None:
             return f"{peer} is not the number of a node" if peer < 1 else None
@@ -352,7 +361,7 @@ class Links:
         whose = "nobody known" if proved is None else name_of(proved)
         return f"{name_of(peer)} has the key of {whose}"
 
-    def _renumbered(self, proved: NodeId, said: Greeting) -> bool:
+    def _renumbered(self, proved: NodeId, said: Handshake) -> bool:
         """Return whether the node `proved` got its number in `said` later than its certificate."""
         peer = said.identity.node
         return (
@@ -361,7 +370,7 @@ class Links:
             and any(place.id == peer and place.listed == proved for place in said.places)
         )
 
-    def objection(self, src: NodeId, hello: Greeting) -> str | None:
+    def objection(self, src: NodeId, hello: Handshake) -> str | None:
         older = self._inbound.get(src)
         if older is not None and older.nonce != hello.nonce:
             silent_s = asyncio.get_running_loop().time() - older.heard_s
@@ -370,7 +379,7 @@ class Links:
                 return runs_already(src)
         return self._heard(src, hello.report)
 
-    def _heard(self, src: NodeId, report: Report | None, dialled: bool = False) -> str | None:
+    def _heard(self, src: NodeId, report: PeerReport | None, dialled: bool = False) -> str | None:
         """Record the report of `src`; return why it is refused, None if it is not."""
         reason = None
         if src < 0:  # a client, which stores nothing
@@ -396,7 +405,7 @@ class Links:
             self.on_report(src, report)
         return reason
 
-    def objection_to_origin(self, hello: Greeting, address: object) -> tuple[str, str] | None:
+    def objection_to_origin(self, hello: Handshake, address: object) -> tuple[str, str] | None:
         said = None if hello.report is None else hello.report.introduction
         if self.gate is None or said is None or not said.cluster:
             return None
@@ -405,7 +414,9 @@ class Links:
         if origin is None:
             return None
         at = address[0] if isinstance(address, tuple) else address
-        reason = came_back(f"n{hello.identity.node} at {at}", origin, self.identity.cluster)
+        reason = predecessor_advice(
+            f"n{hello.identity.node} at {at}", origin, self.identity.cluster
+        )
         self.revenants[reason] = asyncio.get_running_loop().time()
         return reason, self.identity.cluster if origin.lost else ""
 
@@ -413,7 +424,7 @@ class Links:
         if self.gate is not None:
             self.gate.heard_of_successor(peer, name)
 
-    def on_inbound(self, src: NodeId, inbound: Inbound, hello: Greeting) -> None:
+    def on_inbound(self, src: NodeId, inbound: InboundConnection, hello: Handshake) -> None:
         older = self._inbound.get(src)
         if older is not None:
             older.close()  # a peer dials again when it has given up on its earlier connection
@@ -425,7 +436,7 @@ class Links:
             self._nudges[src].set()
         self._learn(src, hello.places)
 
-    def on_inbound_lost(self, src: NodeId, inbound: Inbound) -> None:
+    def on_inbound_lost(self, src: NodeId, inbound: InboundConnection) -> None:
         if self._inbound.get(src) is inbound:
             del self._inbound[src]
             log.info("peer disconnected", node=src)
@@ -440,7 +451,7 @@ class Links:
         if kind == frames.BOOK:
             try:
                 self._learn(src, books.decode(payload))
-            except BookError as error:
+            except AddressBookError as error:
                 raise FrameError(str(error)) from error
         elif kind == frames.REPORT:
             self._on_report(src, payload)
@@ -458,7 +469,7 @@ class Links:
 
     def _forget_keys(self, ids: Iterable[NodeId]) -> None:
         """These nodes have new keys: if they connected with old ones, they must do so again."""
-        if isinstance(self._server, Entrance) and self.keyring is not None:
+        if isinstance(self._server, TlsListener) and self.keyring is not None:
             self._server.tls = self.keyring.context(serving=True)
         for id in ids:
             self._part(id)
@@ -470,7 +481,7 @@ class Links:
             if connection is not None:
                 connection.close()
 
-    def on_welcome(self, peer: NodeId, welcome: Greeting) -> None:
+    def on_welcome(self, peer: NodeId, welcome: Handshake) -> None:
         assert self._receiver is not None
         if (reason := self._heard(peer, welcome.report, dialled=True)) is not None:
             self._complain("peer refused", peer, reason)
@@ -512,7 +523,7 @@ def runs_already(id: NodeId) -> str:
     return f"{name_of(id)} runs already, in another process: stop one of the two"
 
 
-def came_back(node: str, origin: Origin, successor: str) -> str:
+def predecessor_advice(node: str, origin: SourceCluster, successor: str) -> str:
     """Return why `node` is refused, from whose cluster's data `successor` was made."""
     if origin.lost:
         return (
@@ -525,7 +536,7 @@ def came_back(node: str, origin: Origin, successor: str) -> str:
     )
 
 
-def stranger(peer: NodeId) -> str:
+def unknown_key_advice(peer: NodeId) -> str:
     """Return why this node does not talk to `peer`, which must prove itself by its own key."""
     return (
         f"n{peer} has a key that is not in members.pem here: generate the keys of newcomers beside "
@@ -543,12 +554,12 @@ def unknown(client: NodeId, peer: NodeId) -> str:
     )
 
 
-def unsafe(peer: NodeId, error: ssl.SSLError) -> str:
+def tls_advice(peer: NodeId, error: ssl.SSLError) -> str:
     """Return why a connection with `peer` cannot be encrypted, with advice."""
     if isinstance(error, ssl.SSLCertVerificationError):
         return (
             f"n{peer} shows a certificate that is not accepted ({error.verify_message}): "
-            f"{by_the_clock(error)}make a new one of the same authority: comitia tls init"
+            f"{clock_advice(error)}make a new one of the same authority: comitia tls init"
         )
     if error.reason in ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE"):
         return f"n{peer} does not encrypt, and this node does: start it with --tls"

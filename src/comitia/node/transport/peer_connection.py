@@ -12,37 +12,37 @@ from comitia.kernel import NodeId
 from comitia.node.storage.wal_segment import Identity
 from comitia.node.transport import frames, handshake
 from comitia.node.transport.frames import FrameError, FrameReader
-from comitia.node.transport.handshake import Greeting, GreetingError
-from comitia.system.logging import Journal
+from comitia.node.transport.handshake import Handshake, HandshakeError
+from comitia.system.logging import Logger
 
-GREETING_S = 5.0
+HANDSHAKE_TIMEOUT_S = 5.0
 """How long the other side may take to identify itself."""
-STRANGERS = 64
+MAX_UNIDENTIFIED = 64
 """The most connections whose other side is still unidentified."""
 SILENCE_S = 5.0
 """A peer that gives no sign of life for this long is dialled again."""
 SIGN_S = 0.1
 """How often a peer gives a sign of life while a large message delays its answers to pings."""
 
-log = Journal("comitia.links")
+log = Logger("comitia.links")
 
 
-class Switchboard(Protocol):
+class ConnectionOwner(Protocol):
     """The owner of the connections."""
 
     identity: Identity
     nonce: bytes
-    strangers: dict[Inbound, None]
+    strangers: dict[InboundConnection, None]
     bad_bytes: int
     closed: bool
 
     def greet(self, to: NodeId, nonce: bytes) -> bytes:
         """Return a greeting for `to`."""
 
-    def objection(self, src: NodeId, hello: Greeting) -> str | None:
+    def objection(self, src: NodeId, hello: Handshake) -> str | None:
         """Return why `src`, which dialled in, is refused; None if it is not."""
 
-    def objection_to_origin(self, hello: Greeting, address: object) -> tuple[str, str] | None:
+    def objection_to_origin(self, hello: Handshake, address: object) -> tuple[str, str] | None:
         """Return why a node that dialled in is refused if this cluster was made from the data of
         its own, and the successor to name to it, if there is one.
         """
@@ -50,19 +50,19 @@ class Switchboard(Protocol):
     def on_successor(self, peer: NodeId, name: str) -> None:
         """`peer` was replaced by a member of the cluster `name`, which continues with the data."""
 
-    def unproved(self, said: Greeting, transport: asyncio.Transport) -> str | None:
+    def unproved(self, said: Handshake, transport: asyncio.Transport) -> str | None:
         """Return why the other end has not proved the identity that it claims; None if it has."""
 
-    def on_inbound(self, src: NodeId, inbound: Inbound, hello: Greeting) -> None:
+    def on_inbound(self, src: NodeId, inbound: InboundConnection, hello: Handshake) -> None:
         """`src` has dialled in."""
 
-    def on_inbound_lost(self, src: NodeId, inbound: Inbound) -> None:
+    def on_inbound_lost(self, src: NodeId, inbound: InboundConnection) -> None:
         """A connection of `src` is gone."""
 
     def on_frame(self, src: NodeId, kind: int, payload: bytes) -> None:
         """`src` has sent this frame."""
 
-    def on_welcome(self, peer: NodeId, welcome: Greeting) -> None:
+    def on_welcome(self, peer: NodeId, welcome: Handshake) -> None:
         """`peer` accepts frames from now on."""
 
     def on_refusing(self, src: NodeId, address: object, reason: str) -> None:
@@ -78,7 +78,7 @@ class Switchboard(Protocol):
         """Return this node's report for its peers."""
 
 
-class Sending(asyncio.Protocol):
+class PeerConnection(asyncio.Protocol):
     """A connection on which frames are sent, once per turn."""
 
     def __init__(self) -> None:
@@ -106,13 +106,13 @@ class Sending(asyncio.Protocol):
             self.transport.abort()
 
 
-class Inbound(Sending):
+class InboundConnection(PeerConnection):
     """A connection that a peer dialled: greeting first, then its frames.
 
     Answers to a client use the same connection, because nodes do not dial clients.
     """
 
-    def __init__(self, links: Switchboard) -> None:
+    def __init__(self, links: ConnectionOwner) -> None:
         super().__init__()
         self._links = links
         self._reader = FrameReader()
@@ -133,12 +133,12 @@ class Inbound(Sending):
             return
         no_delay(transport)
         strangers = self._links.strangers
-        if len(strangers) >= STRANGERS:  # peers speak at once: the longest silent one goes
+        if len(strangers) >= MAX_UNIDENTIFIED:  # peers speak at once: the longest silent one goes
             oldest = next(iter(strangers))
             del strangers[oldest]
             oldest.close()
         strangers[self] = None
-        self._deadline = self._loop.call_later(GREETING_S, transport.abort)
+        self._deadline = self._loop.call_later(HANDSHAKE_TIMEOUT_S, transport.abort)
 
     def connection_lost(self, error: Exception | None) -> None:
         self._links.strangers.pop(self, None)
@@ -162,7 +162,7 @@ class Inbound(Sending):
                 else:
                     self._links.on_frame(self.src, kind, payload)
             self._show_life()
-        except (FrameError, GreetingError) as error:
+        except (FrameError, HandshakeError) as error:
             self._links.bad_bytes += 1
             peer = self.transport.get_extra_info("peername")
             log.warning("connection closed", peer=peer, node=self.src, reason=str(error))
@@ -216,10 +216,10 @@ class Inbound(Sending):
         self._links.on_inbound(self.src, self, hello)
 
 
-class Outbound(Sending):
+class OutboundConnection(PeerConnection):
     """A connection that this node dialled, on which it sends to one peer."""
 
-    def __init__(self, links: Switchboard, peer: NodeId) -> None:
+    def __init__(self, links: ConnectionOwner, peer: NodeId) -> None:
         super().__init__()
         self._links, self._peer = links, peer
         self._reader = FrameReader()
@@ -252,7 +252,7 @@ class Outbound(Sending):
         try:
             for kind, payload in self._reader.feed(data):
                 self._answered(kind, payload)
-        except (FrameError, GreetingError) as error:
+        except (FrameError, HandshakeError) as error:
             self._links.bad_bytes += 1
             log.warning("connection closed", node=self._peer, reason=str(error))
             self.transport.abort()
@@ -269,10 +269,10 @@ class Outbound(Sending):
         elif kind == frames.WELCOME and not self.ready:
             welcome = handshake.decode(payload)
             if welcome.identity.node != self._peer or welcome.nonce != self._links.nonce:
-                raise GreetingError(f"n{welcome.identity.node} answered in place of n{self._peer}")
+                raise HandshakeError(f"n{welcome.identity.node} answered in place of n{self._peer}")
             assert self.transport is not None
             if (reason := self._links.unproved(welcome, self.transport)) is not None:
-                raise GreetingError(reason)
+                raise HandshakeError(reason)
             self.ready = self.welcomed = True
             self.reports = welcome.report is not None
             self._reader.limit = frames.LIMIT

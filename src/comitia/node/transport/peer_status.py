@@ -10,7 +10,7 @@ from comitia.kernel.message import Record
 from comitia.system.addresses import Address
 
 
-class Memory(Record):
+class MemoryReport(Record):
     """The facts that decide the quotas of a node's services: see `comitia.service.quota`."""
 
     limit: int
@@ -21,7 +21,7 @@ class Memory(Record):
     """The services with a quota for which it has a port."""
 
 
-class Report(Record):
+class PeerReport(Record):
     """A node at one moment.  New fields go last, with defaults: versions differ in an upgrade."""
 
     introduction: Introduction | None = None
@@ -62,7 +62,7 @@ class Report(Record):
     `comitia.node.storage.disk_skew`."""
     held_up: bool = False
     """Whether its application holds up its event loop; it reports again when that is over."""
-    memory: Memory | None = None
+    memory: MemoryReport | None = None
     """None from a version without quotas."""
 
 
@@ -71,10 +71,10 @@ class ReportError(ValueError):
 
 
 encode = msgspec.msgpack.Encoder().encode
-_decode = msgspec.msgpack.Decoder(Report).decode
+_decode = msgspec.msgpack.Decoder(PeerReport).decode
 
 
-def decode(payload: bytes) -> Report:
+def decode(payload: bytes) -> PeerReport:
     """Return the report in `payload`; raises ReportError."""
     try:
         return _decode(payload)

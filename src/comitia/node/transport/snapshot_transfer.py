@@ -27,11 +27,11 @@ import msgspec
 
 from comitia.kernel import NodeId, Slot
 from comitia.kernel.message import Record
-from comitia.node.storage.io_thread import CLOSING_S, Beside
-from comitia.node.storage.merkle import PIECE_BYTES, Tree, belongs
+from comitia.node.storage.io_thread import CLOSING_S, IOThread
+from comitia.node.storage.merkle import PIECE_BYTES, MerkleTree, verify_piece
 from comitia.node.storage.snapshots import (
-    Identification,
     SnapshotError,
+    SnapshotId,
     identify,
     read_chunks,
     snapshot_path,
@@ -39,25 +39,25 @@ from comitia.node.storage.snapshots import (
 )
 from comitia.node.transport import frames
 from comitia.node.transport.frames import FrameError
-from comitia.node.transport.links import Links
+from comitia.node.transport.links import PeerLinks
 from comitia.system.fsync import sync, sync_directory
-from comitia.system.logging import Journal
+from comitia.system.logging import Logger
 
 WINDOW_BYTES = 1 << 20
 """The most bytes under way to one peer, so that messages never wait long behind a snapshot."""
 STALLED_S = 1.0
 """After this time without progress, a repeated offer asks where to continue."""
 
-log = Journal("comitia.snapshots")
+log = Logger("comitia.snapshots")
 
 
 class Offer(Record):
-    which: Identification
+    which: SnapshotId
     message: bytes
 
 
 class Chunk(Record):
-    which: Identification
+    which: SnapshotId
     offset: int
     data: bytes
     path: tuple[bytes, ...] = ()
@@ -65,7 +65,7 @@ class Chunk(Record):
 
 
 class Progress(Record):
-    which: Identification
+    which: SnapshotId
     here: int
 
 
@@ -75,12 +75,12 @@ _chunk = msgspec.msgpack.Decoder(Chunk).decode
 _progress = msgspec.msgpack.Decoder(Progress).decode
 
 
-class Sending:
+class OutgoingSnapshot:
     """One snapshot under way to one peer."""
 
-    def __init__(self, which: Identification, message: bytes, fd: int, now_s: float) -> None:
+    def __init__(self, which: SnapshotId, message: bytes, fd: int, now_s: float) -> None:
         self.which, self.message, self.fd = which, message, fd
-        self.tree: Tree | None = None
+        self.tree: MerkleTree | None = None
         """The proofs of the pieces, where members may lie."""
         self.sent = self.acknowledged = 0
         self.asked = True
@@ -89,7 +89,7 @@ class Sending:
         """The slot of the newest available snapshot."""
 
 
-class Receiving:
+class IncomingSnapshot:
     """One snapshot under way from one peer."""
 
     def __init__(self, offer: Offer, path: Path, digest: bytes, now_s: float) -> None:
@@ -107,15 +107,17 @@ class Receiving:
         which, here = self.offer.which, self.here
         if chunk.offset != here or here + len(chunk.data) > which.size:
             return False
-        return not self.digest or belongs(chunk.data, here, which.size, chunk.path, self.digest)
+        return not self.digest or verify_piece(
+            chunk.data, here, which.size, chunk.path, self.digest
+        )
 
 
-class Transfers:
+class SnapshotTransfers:
     """All snapshots under way to and from this node."""
 
     def __init__(
         self,
-        links: Links,
+        links: PeerLinks,
         directory: Path,
         arrived: Callable[[NodeId, bytes, Slot, bytes], None],
         expected: Callable[[NodeId, bytes], bytes | None] = lambda src, message: b"",
@@ -133,12 +135,12 @@ class Transfers:
         self._describes = describes
         self._links, self._directory, self._arrived = links, directory, arrived
         self._expected, self._here, self._needless = expected, here, needless
-        self._sending: dict[NodeId, Sending] = {}
-        self._receiving: dict[NodeId, Receiving] = {}
-        self._done: dict[NodeId, tuple[Identification, bytes]] = {}  # with their digests
+        self._sending: dict[NodeId, OutgoingSnapshot] = {}
+        self._receiving: dict[NodeId, IncomingSnapshot] = {}
+        self._done: dict[NodeId, tuple[SnapshotId, bytes]] = {}  # with their digests
         self._tasks: set[asyncio.Task[None]] = set()
-        self.files = Beside("pieces of snapshots")
-        self.checking = Beside("whole snapshots")
+        self.files = IOThread("pieces of snapshots")
+        self.checking = IOThread("whole snapshots")
 
     @property
     def receiving(self) -> bool:
@@ -167,13 +169,13 @@ class Transfers:
         which, fd = self.files.do(
             lambda: (identify(path, slot), os.open(path, os.O_RDONLY | os.O_CLOEXEC))
         )
-        sending = self._sending[to] = Sending(which, message, fd, now_s)
+        sending = self._sending[to] = OutgoingSnapshot(which, message, fd, now_s)
         log.info("sending snapshot", node=to, slot=slot, bytes=which.size)
         if self._links.lies:
             self._begin(self._prove(to, sending, os.fdopen(os.dup(fd), "rb")))
         self._ask(to, sending)
 
-    def _is_unwanted(self, sending: Sending) -> bool:
+    def _is_unwanted(self, sending: OutgoingSnapshot) -> bool:
         """Return whether this offer was in vain.  An absent peer does not answer, nor does one that
         receives another; and where members may lie, no peer answers an offer without a proof.
         """
@@ -185,7 +187,7 @@ class Transfers:
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
-    async def _prove(self, to: NodeId, sending: Sending, file: BinaryIO) -> None:
+    async def _prove(self, to: NodeId, sending: OutgoingSnapshot, file: BinaryIO) -> None:
         """Read the snapshot once, to prepare the proof of each piece."""
         try:
             sending.tree = await self.checking.finished(partial(_tree_of, file))
@@ -202,11 +204,11 @@ class Transfers:
         if (sending := self._sending.get(peer)) is not None:
             self._ask(peer, sending)
 
-    def _is_begun(self, sending: Sending) -> bool:
+    def _is_begun(self, sending: OutgoingSnapshot) -> bool:
         """Return whether its pieces can be proved already, if they must be."""
         return sending.tree is not None or not self._links.lies
 
-    def _ask(self, to: NodeId, sending: Sending) -> None:
+    def _ask(self, to: NodeId, sending: OutgoingSnapshot) -> None:
         if not self._is_begun(sending):
             return  # soon they can
         sending.asked, sending.progress_s = True, asyncio.get_running_loop().time()
@@ -254,7 +256,7 @@ class Transfers:
                 return
             sending.sent += len(data)
 
-    def _end(self, to: NodeId, sending: Sending) -> None:
+    def _end(self, to: NodeId, sending: OutgoingSnapshot) -> None:
         self._close(sending.fd)
         del self._sending[to]
 
@@ -318,14 +320,16 @@ class Transfers:
         path = self._received(src, which.slot).with_suffix(".receiving")
         now_s = asyncio.get_running_loop().time()
         try:
-            self._receiving[src] = self.files.do(lambda: Receiving(offer, path, digest, now_s))
+            self._receiving[src] = self.files.do(
+                lambda: IncomingSnapshot(offer, path, digest, now_s)
+            )
         except OSError as error:
             log.error("cannot receive a snapshot", node=src, error=str(error))
             return
         log.info("receiving snapshot", node=src, slot=which.slot, bytes=which.size)
         self._tell(src, which, 0)
 
-    def _go_on(self, src: NodeId, offer: Offer, peer: NodeId, begun: Receiving) -> None:
+    def _go_on(self, src: NodeId, offer: Offer, peer: NodeId, begun: IncomingSnapshot) -> None:
         """`src` sends the rest of the snapshot that `peer` began to send, unless all is here."""
         if begun.checking:
             return
@@ -335,7 +339,7 @@ class Transfers:
         begun.offer, self._receiving[src] = offer, begun
         self._tell(src, offer.which, begun.here)
 
-    def _has_room(self, which: Identification, src: NodeId) -> bool:
+    def _has_room(self, which: SnapshotId, src: NodeId) -> bool:
         """Where members may lie, return whether the disk keeps enough room for true data."""
         if not self._links.lies:
             return True
@@ -348,7 +352,7 @@ class Transfers:
         log.error("snapshot too large", node=src, slot=which.slot, bytes=which.size)
         return False
 
-    def _tell(self, src: NodeId, which: Identification, here: int) -> None:
+    def _tell(self, src: NodeId, which: SnapshotId, here: int) -> None:
         self._links.send(src, frames.PROGRESS, _encode(Progress(which, here)))
 
     def _on_chunk(self, src: NodeId, chunk: Chunk) -> None:
@@ -377,7 +381,7 @@ class Transfers:
             receiving.checking = True
             self._begin(self._complete(src, receiving))
 
-    async def _complete(self, src: NodeId, receiving: Receiving) -> None:
+    async def _complete(self, src: NodeId, receiving: IncomingSnapshot) -> None:
         which = receiving.offer.which
         path = self._received(src, which.slot)
         try:
@@ -418,7 +422,7 @@ class Transfers:
 
         self.files.do(move)
 
-    def _give_up(self, src: NodeId, receiving: Receiving) -> None:
+    def _give_up(self, src: NodeId, receiving: IncomingSnapshot) -> None:
         self._close(receiving.fd)
         self.files.begin(lambda: receiving.path.unlink(missing_ok=True))
         del self._receiving[src]
@@ -443,8 +447,8 @@ class Transfers:
         self.files.end()
 
 
-def _tree_of(file: BinaryIO) -> Tree:
-    tree = Tree()
+def _tree_of(file: BinaryIO) -> MerkleTree:
+    tree = MerkleTree()
     with file:
         while data := file.read(PIECE_BYTES):
             tree.add(data)
@@ -452,7 +456,7 @@ def _tree_of(file: BinaryIO) -> Tree:
     return tree
 
 
-def _sync(receiving: Receiving, fd: int) -> None:
+def _sync(receiving: IncomingSnapshot, fd: int) -> None:
     """Make the received bytes durable; `fd` belongs to this call, as the file may be given up."""
     try:
         sync(fd)
@@ -462,7 +466,7 @@ def _sync(receiving: Receiving, fd: int) -> None:
         os.close(fd)
 
 
-def _finish(receiving: Receiving, path: Path) -> None:
+def _finish(receiving: IncomingSnapshot, path: Path) -> None:
     sync(receiving.fd)
     if receiving.error is not None:
         raise receiving.error

@@ -21,7 +21,7 @@ from comitia.node.application import Application
 from comitia.node.host import Host
 from comitia.node.storage import backup_file
 from comitia.node.storage.snapshots import extend
-from comitia.node.transport.address_book import Place
+from comitia.node.transport.address_book import AddressEntry
 from comitia.ops.bootstrap import (
     TIMEOUT_S,
     Bootstrap,
@@ -124,7 +124,7 @@ class LogRecovery(Bootstrap):
         decided = any(founder.marked for founder in self._founders())
         return application.marked or (removed and caught_up and decided)
 
-    def _host(self, id: NodeId, places: list[Place], mark: bytes) -> Host:
+    def _host(self, id: NodeId, places: list[AddressEntry], mark: bytes) -> Host:
         node = self._protocol.make(id, self._founders_then)
         survives = id == self._survivor.id
         application = (

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from comitia.kernel import Ballot, Table
-from comitia.kernel.admission import Origin
+from comitia.kernel.admission import SourceCluster
 from comitia.ops.bootstrap import bootstrap_registers
 from comitia.ops.restore import NewCluster
 from comitia.protocols.abd.messages import Tagged, Timestamp
@@ -35,7 +35,10 @@ def newest_values(nodes: Iterable[Any]) -> dict[bytes, bytes]:
 
 
 async def bootstrap_with_values(
-    values: Mapping[bytes, bytes], cluster: NewCluster, origins: tuple[Origin, ...], directory: Path
+    values: Mapping[bytes, bytes],
+    cluster: NewCluster,
+    origins: tuple[SourceCluster, ...],
+    directory: Path,
 ) -> None:
     """Bootstrap `cluster` in `directory`, with the recovered `values` on every member."""
     protocol = cluster.protocol

@@ -14,16 +14,16 @@ from pathlib import Path
 from comitia import __version__, protocols
 from comitia.frontends.registry import keeps_log, server_factory
 from comitia.kernel import Node, NodeId, Protocol, Replica, Slot
-from comitia.kernel.admission import Admission, Origin, Papers
+from comitia.kernel.admission import Admission, DiskIdentity, SourceCluster
 from comitia.kernel.stable_state import StableCodec
 from comitia.node.application import Application
 from comitia.node.clocks import wall_ms
 from comitia.node.storage import identity as papers
-from comitia.node.storage.backup_file import Backup, Header, write
-from comitia.node.storage.durable_state import Locked, Storage
+from comitia.node.storage.backup_file import Backup, BackupHeader, write
+from comitia.node.storage.durable_state import DirectoryLocked, Storage
 from comitia.node.storage.snapshots import SnapshotError, read_chunks, snapshot_path
 from comitia.node.storage.wal import identity_in
-from comitia.node.storage.wal_segment import Corrupt, Identity
+from comitia.node.storage.wal_segment import CorruptLog, Identity
 from comitia.node.transport.address_book import decode
 from comitia.ops.backup import verify_backup
 from comitia.ops.bootstrap import BootstrapError
@@ -76,7 +76,14 @@ class SurvivingData:
         """How many batches of a node's log are missing in the one that is kept."""
         try:
             self._read(directories)
-        except (Corrupt, Locked, BootstrapError, SnapshotError, ValueError, OSError) as error:
+        except (
+            CorruptLog,
+            DirectoryLocked,
+            BootstrapError,
+            SnapshotError,
+            ValueError,
+            OSError,
+        ) as error:
             raise RescueFailed(f"{error}; nothing was made") from error
 
     def _read(self, directories: tuple[Path, ...]) -> None:
@@ -85,7 +92,7 @@ class SurvivingData:
         for directory in _data_directories(directories):
             try:
                 identity = identity_in(directory / "wal")
-            except Corrupt as error:
+            except CorruptLog as error:
                 self.unreadable.append(f"left out, for it cannot be read: {error}")
                 continue
             if identity is None:
@@ -112,7 +119,7 @@ class SurvivingData:
         _, self._new_server = server_factory(self.protocol)
         self._initial_ids = _initial_members([directory for directory, _ in identities.values()])
         self._admissions = {
-            id: Admission(id, identity.cluster, _read_identity(directory) or Papers(b""))
+            id: Admission(id, identity.cluster, _read_identity(directory) or DiskIdentity(b""))
             for id, (directory, identity) in identities.items()
         }
         nodes = asyncio.run(self._load_copies(identities))
@@ -173,7 +180,7 @@ class SurvivingData:
             try:
                 values = storage.recover()
                 self._admissions[id].start(storage.mark, os.urandom(8))  # as a node that begins
-            except Corrupt as error:
+            except CorruptLog as error:
                 self.unreadable.append(f"{node_names([id])}: not readable, and left out: {error}")
                 continue
             finally:
@@ -226,7 +233,7 @@ class SurvivingData:
             service.restore(read_chunks(snapshot_path(directory, newest.snapshot)))
         out = ApplyingOut(service)
         newest.clone().on_start(out)
-        header = Header(
+        header = BackupHeader(
             cluster=self.identity.cluster,
             protocol=self.protocol.name,
             version=__version__,
@@ -272,12 +279,12 @@ class SurvivingData:
         ]
 
     @property
-    def origins(self) -> tuple[Origin, ...]:
+    def origins(self) -> tuple[SourceCluster, ...]:
         """Return the abandoned cluster, and the clusters from which it was made."""
         known = [each.papers for each in self._admissions.values() if each.papers.cluster]
         if not known:
             return ()
-        return Origin(known[0].cluster, self.identity.cluster, lost=True), *known[0].origins
+        return SourceCluster(known[0].cluster, self.identity.cluster, lost=True), *known[0].origins
 
     def rebuild(self, cluster: NewCluster) -> None:
         """Create the data directories of `cluster` from the recovered state.
@@ -319,7 +326,7 @@ def _check_one_cluster(identities: Mapping[NodeId, tuple[Path, Identity]]) -> No
         )
 
 
-def _read_identity(directory: Path) -> Papers | None:
+def _read_identity(directory: Path) -> DiskIdentity | None:
     try:
         return papers.read(directory)
     except SnapshotError:  # its knowledge of others is lost, but its log may be sound

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from comitia.kernel import Look, View
+from comitia.kernel import Appearance, View
 from comitia.protocols.abd.node import Abd
 
-LOOK = Look(epoch="", fields=("registers",))
+LOOK = Appearance(epoch="", fields=("registers",))
 
 
 def view(node: Abd) -> View:

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from comitia.kernel import Look, View
+from comitia.kernel import Appearance, View
 from comitia.protocols.byzantine.general import General
 from comitia.protocols.byzantine.models import Traitor
 from comitia.protocols.byzantine.signed import SignedGeneral
 
-LOOK = Look(nodes=4, epoch="round", fields=("order",))
+LOOK = Appearance(nodes=4, epoch="round", fields=("order",))
 
 
 def view(general: General | Traitor) -> View:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from comitia.kernel import Look, View
+from comitia.kernel import Appearance, View
 from comitia.protocols.commit.consus.centre import Consus
 from comitia.protocols.commit.consus.view import view as centre_view
 from comitia.protocols.commit.messages import ABORTED, COMMITTED, PRECOMMITTED, PREPARED, Begin
@@ -11,7 +11,7 @@ from comitia.protocols.commit.seats import RESOURCE
 from comitia.protocols.commit.transactions import Transactions
 from comitia.protocols.commit.two_phase import ResourceManager, TransactionManager
 
-LOOK = Look(
+LOOK = Appearance(
     epoch="",
     fields=("state", "prepared"),
     states=(PREPARED, PRECOMMITTED, COMMITTED, ABORTED),

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from comitia.kernel import Look, View
+from comitia.kernel import Appearance, View
 from comitia.protocols.multipaxos.multipaxos import MultiPaxos
 
-LOOK = Look(
+LOOK = Appearance(
     epoch="ballot",
     seeks=("scout",),
     log="accepted",

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from comitia.kernel import ZERO, Look, View
+from comitia.kernel import ZERO, Appearance, View
 from comitia.protocols.paxos.acceptor import Acceptor
 from comitia.protocols.paxos.fast import FastPaxos
 from comitia.protocols.paxos.proposer import Proposer
 
-LOOK = Look(
+LOOK = Appearance(
     epoch="ballot",
     seeks=("proposer, phase 1", "proposer, phase 2"),
     fields=("max_bal", "max_vbal", "max_val", "chosen"),

@@ -35,7 +35,7 @@ next checkpoint.
 
 from __future__ import annotations
 
-from comitia.kernel import Codec, Lies, NodeId, Protocol
+from comitia.kernel import ByzantineFaults, Codec, NodeId, Protocol
 from comitia.protocols.pbft.byzantine_nodes import ATTACKS, Liar, make_liar
 from comitia.protocols.pbft.invariants import PROMISES
 from comitia.protocols.pbft.keys import Ed25519, Keys, Symbolic, public_key
@@ -101,7 +101,7 @@ PROTOCOL = Protocol(
     sizes=(4, 4, 4, 5, 6, 7),
     # A member that is dead for good is one of the liars, namely a silent one.
     spared=frozenset({"transfer", "minority", "rot", "misdirected"} | {"old_disk", "replace"}),
-    lies=Lies(
+    lies=ByzantineFaults(
         borne=lambda n: (n - 1) // 3,
         make=lie,
         attacks={name: str(attack.__doc__) for name, attack in ATTACKS.items()},

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from comitia.kernel import Look, View
+from comitia.kernel import Appearance, View
 from comitia.protocols.pbft.pbft import PbftReplica
 
-LOOK = Look(
+LOOK = Appearance(
     nodes=4,
     epoch="view",
     seeks=("view-change",),

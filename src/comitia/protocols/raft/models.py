@@ -13,7 +13,7 @@ from functools import partial
 from typing import Any
 
 from comitia.kernel import Compact, Map, Model, NodeId, Propose, Read, Reconfigure, replace
-from comitia.kernel.model import Line, Nodes
+from comitia.kernel.model import Nodes, ScriptedStep
 from comitia.protocols.raft.messages import (
     AppendEntries,
     AppendEntriesResponse,
@@ -46,7 +46,7 @@ def replication(servers: int = 3, terms: int = 2, entries: int = 1, crashes: int
     )
 
 
-FIRST: tuple[Line, ...] = (
+FIRST: tuple[ScriptedStep, ...] = (
     (1, "election"),
     (2, RequestVote),
     (3, RequestVote),
@@ -55,7 +55,7 @@ FIRST: tuple[Line, ...] = (
 )
 """n1 is elected in term 1, by n3."""
 
-SECOND: tuple[Line, ...] = (
+SECOND: tuple[ScriptedStep, ...] = (
     (2, "election"),
     (3, RequestVote, 2),
     (2, RequestVoteResponse, 2),
@@ -63,7 +63,7 @@ SECOND: tuple[Line, ...] = (
 )
 """n2 is elected in term 2, by n3, and n1 does not know it."""
 
-COMMITS: tuple[Line, ...] = (
+COMMITS: tuple[ScriptedStep, ...] = (
     (2, AppendEntries),
     (1, AppendEntriesResponse, 1),
     (1, AppendEntriesResponse, 2),

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from comitia.kernel import Look, View
+from comitia.kernel import Appearance, View
 from comitia.protocols.raft.raft import Raft
 
-LOOK = Look(
+LOOK = Appearance(
     epoch="term",
     seeks=("candidate", "pre-candidate"),
     log="log",

@@ -12,7 +12,7 @@ from functools import partial
 from typing import Any
 
 from comitia.kernel import Invariant, Model, Symmetry
-from comitia.kernel.model import Line, Nodes, Rename, anything
+from comitia.kernel.model import Nodes, Rename, ScriptedStep, anything
 from comitia.protocols.redlock.client import AGAIN, Client
 from comitia.protocols.redlock.invariants import OneHolder
 from comitia.protocols.redlock.master import LAPSE, ForgetfulMaster, Master
@@ -87,7 +87,7 @@ def no_time_passes() -> Model:
     return _world(invariants=(OneHolder,), sometimes={"held": lambda up: up[CLIENTS[0]].holds})
 
 
-PAUSED: tuple[Line, ...] = (
+PAUSED: tuple[ScriptedStep, ...] = (
     (CLIENTS[0], AGAIN),
     *((master, Lock) for master in MASTERS),
     *((CLIENTS[0], Locked, master) for master in MASTERS[:2]),

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from comitia.kernel import Look, View
+from comitia.kernel import Appearance, View
 from comitia.protocols.redlock.client import Client
 from comitia.protocols.redlock.master import Master
 from comitia.protocols.redlock.resource import Resource
 
-LOOK = Look(
+LOOK = Appearance(
     nodes=6, epoch="", fields=("holder", "count", "state", "token", "last"), states=("holding",)
 )
 

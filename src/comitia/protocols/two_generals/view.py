@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from comitia.kernel import Look, View
+from comitia.kernel import Appearance, View
 from comitia.protocols.two_generals.general import General, awaited
 
-LOOK = Look(nodes=2, epoch="", fields=("received", "decision"))
+LOOK = Appearance(nodes=2, epoch="", fields=("received", "decision"))
 
 
 def view(general: General) -> View:

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from comitia.kernel import Look, View
+from comitia.kernel import Appearance, View
 from comitia.protocols.viewstamped.state import State
 
-LOOK = Look(
+LOOK = Appearance(
     epoch="view",
     seeks=("view-change", "recovering"),
     log="log",

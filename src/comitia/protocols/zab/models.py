@@ -13,7 +13,7 @@ from functools import partial
 from typing import Any, ClassVar
 
 from comitia.kernel import Map, Model, NodeId, Out, Propose, Timer, replace
-from comitia.kernel.model import Line, Nodes
+from comitia.kernel.model import Nodes, ScriptedStep
 from comitia.protocols.zab.messages import (
     AckE,
     CEpoch,
@@ -163,7 +163,7 @@ class EpochFirst(Second):
     apart: ClassVar[tuple[tuple[str, ...], ...]] = (("current_epoch",),)
 
 
-ESTABLISHED_1: tuple[Line, ...] = (
+ESTABLISHED_1: tuple[ScriptedStep, ...] = (
     (1, "1"),
     (2, "1"),
     (1, CEpoch),

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from comitia.kernel import Look, View
+from comitia.kernel import Appearance, View
 from comitia.protocols.zab.messages import Zxid, counter_of, epoch_of
 from comitia.protocols.zab.zab import ZabServer
 
-LOOK = Look(
+LOOK = Appearance(
     epoch="epoch",
     seeks=("looking",),
     log="history",

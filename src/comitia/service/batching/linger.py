@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import time
 
-from comitia.node.flow_control import Intake
+from comitia.node.flow_control import FlowControl
 
 SHARE = 1 / 4
 """The gateway waits at most this fraction of the time that its last request took."""
@@ -19,7 +19,7 @@ PAUSE_S = 0.0005
 class GatewayLinger:
     """Decides whether the gateway's next request waits for more commands."""
 
-    def __init__(self, intake: Intake) -> None:
+    def __init__(self, intake: FlowControl) -> None:
         self._intake = intake
         self._sent_s = self._answered_s = self._took_s = 0.0  # of the last request
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import time
 
-from comitia.node.flow_control import Intake
+from comitia.node.flow_control import FlowControl
 
 PASSES, SILENCE = 64, 8
 """The most passes of the loop in one wait, and the most in a row that bring no command."""
@@ -26,7 +26,7 @@ It sleeps only after writes, and only if at least half of the clients came back 
 class ClientPolling:
     """Decides whether a turn reads from clients once more before it proposes their commands."""
 
-    def __init__(self, intake: Intake) -> None:
+    def __init__(self, intake: FlowControl) -> None:
         self._intake = intake
         self.enabled = True
         self.wrote = False

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from comitia.kernel import Lies, Message, NodeId
+from comitia.kernel import ByzantineFaults, Message, NodeId
 from comitia.sim.rng import Dice
 
 
 def draw_liars(
-    lies: Lies, seed: int, voters: tuple[NodeId, ...], count: int | None
+    lies: ByzantineFaults, seed: int, voters: tuple[NodeId, ...], count: int | None
 ) -> frozenset[NodeId]:
     """Return the lying members of the run of `seed`: `count`, or as many as the dice say."""
     dice = Dice(seed, "liars")

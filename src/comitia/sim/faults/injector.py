@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
-from comitia.kernel import Lies, NodeId, Reconfigure, Replica, Transfer
+from comitia.kernel import ByzantineFaults, NodeId, Reconfigure, Replica, Transfer
 from comitia.sim.events import CHAOS, SAVED
 from comitia.sim.faults.disk_damage import misdirects, reread, rots
 from comitia.sim.faults.kinds import CHANGES
@@ -410,7 +410,7 @@ class Chaos:
         sim.tokens += 1
         sim.ask(leader, Reconfigure(-sim.tokens, frozenset(voters), frozenset(learners)))
 
-    def reconfigure_by_all(self, lies: Lies, leader: Host) -> None:
+    def reconfigure_by_all(self, lies: ByzantineFaults, leader: Host) -> None:
         """Where a single member cannot be trusted, the operator asks all of them, for a new set of
         members that tolerates as many liars as before.
         """

@@ -15,7 +15,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
 from comitia.kernel import NodeId, Replica, View
-from comitia.kernel.lagging_members import Laggards
+from comitia.kernel.lagging_members import LaggingMembers
 from comitia.sim.log_invariants import Violation
 from comitia.sim.rng import Dice
 
@@ -39,7 +39,7 @@ class KeepingUp:
 
     def __init__(self, sim: Simulation, members: tuple[NodeId, ...], away: NodeId) -> None:
         self.sim, self.members, self.away = sim, members, away
-        self.laggards = {id: Laggards() for id in members}
+        self.laggards = {id: LaggingMembers() for id in members}
 
     def play(self, last_step: int) -> None:
         """Run the scenario.  Raises Violation when the member is sent snapshot after snapshot."""

@@ -20,7 +20,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from comitia.kernel import NodeId, Reconfigure, Request, Slot
-from comitia.kernel.admission import Papers
+from comitia.kernel.admission import DiskIdentity
 from comitia.kernel.stable_state import Values
 from comitia.sim.admission import Meetings
 from comitia.sim.events import CHAOS
@@ -37,7 +37,7 @@ COPIES = 3
 class Copy(NamedTuple):
     """A copy of a disk, possibly made while its host was writing."""
 
-    papers: Papers
+    papers: DiskIdentity
     values: Values
     snapshots: dict[Slot, Any]
     mark: int
@@ -120,7 +120,7 @@ class Losses:
         else:
             self.sim.later(300, self.copy, (host, papers), self.dice)
 
-    def copy(self, begun: tuple[Host, Papers]) -> None:
+    def copy(self, begun: tuple[Host, DiskIdentity]) -> None:
         """Copy the log and the snapshots of a host, after its papers."""
         host, papers = begun
         count = self.dice.between(0, len(host.pending))
@@ -168,7 +168,7 @@ class Losses:
         return set(self.sim.view(node).voters) <= {host.id}
 
     def swap(
-        self, host: Host, values: Values | None, snapshots: Any, papers: Papers, mark: int
+        self, host: Host, values: Values | None, snapshots: Any, papers: DiskIdentity, mark: int
     ) -> None:
         """Kill the process of `host`, and start it again with another disk."""
         sim = self.sim

@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 
-from comitia.kernel.error_origin import RAISED
+from comitia.kernel.error_origin import USER_ERRORS
 from comitia.sim.events import CLIENT
 from comitia.sim.faults.kinds import CHANGES
 from comitia.sim.liveness_check import CALM_SEEDS, Latest, recover
@@ -59,7 +59,7 @@ class Aftermath(Replay):
         try:
             recover(self.sim, self.latest(self.sim), self.bound)
         # As in a tape: every exception that a node raises is a finding.
-        except RAISED as error:
+        except USER_ERRORS as error:
             return self.sim.name(error)
         return None
 

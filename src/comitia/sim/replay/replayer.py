@@ -14,7 +14,7 @@ from functools import partial
 from typing import Any
 
 from comitia.kernel import Invariant, Micros, NodeId, Propose, Request, Slot, Timer
-from comitia.kernel.error_origin import RAISED
+from comitia.kernel.error_origin import USER_ERRORS
 from comitia.kernel.stable_state import Values
 from comitia.sim.cluster import Cluster, Make
 from comitia.sim.host import Host, Received
@@ -56,7 +56,7 @@ class Replay(Cluster):
             try:
                 sensible = self._apply(self.input)
             # As in `simulate`: every exception that a node raises is a finding.
-            except RAISED as error:
+            except USER_ERRORS as error:
                 self.applied.append(self.input)
                 return self.name(error)
             if sensible:

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from comitia.kernel import Broken, Protocol
-from comitia.node.step_trace import Recording, TraceError
+from comitia.node.step_trace import TraceError, TraceReader
 from comitia.tla.checking.refinement import ONLY_MODELS, refinement, sees_messages
 
 
@@ -41,7 +41,7 @@ class ClusterTraceResult:
 
 
 def compare(
-    recording: Recording, protocol: Protocol, file: str | Path | None = None
+    recording: TraceReader, protocol: Protocol, file: str | Path | None = None
 ) -> ClusterTraceResult:
     """Compare the recorded steps with the specification in `file`, by default the protocol's own.
 

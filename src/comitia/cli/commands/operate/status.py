@@ -8,8 +8,8 @@ import sys
 import click
 
 from comitia.cli.support.node_options import node_option, output_option
-from comitia.node.admin.service_summary import Service, described
-from comitia.node.admin.status import Status
+from comitia.node.admin.service_summary import ServiceSummary, described
+from comitia.node.admin.status import NodeStatus
 from comitia.ops.cluster_health import ClusterHealth, assess_health, extension_usage
 from comitia.ops.cluster_status import cluster_status
 from comitia.system.service_reports import OUTDATED
@@ -51,7 +51,7 @@ def command(nodes: tuple[str, ...], output: str, ignore_alarms: bool = False) ->
     sys.exit(0 if health.healthy and not alarmed else 1)
 
 
-def _table(health: ClusterHealth, found: dict[int, Status], failed: dict[int, str]) -> None:
+def _table(health: ClusterHealth, found: dict[int, NodeStatus], failed: dict[int, str]) -> None:
     reference, spare = health.reference, health.tolerates
     last = max(status.committed for status in found.values())
     rtts = {peer.node: peer.rtt_ms for peer in reference.peers}
@@ -99,7 +99,7 @@ def _table(health: ClusterHealth, found: dict[int, Status], failed: dict[int, st
         click.echo(f"! {note}")
 
 
-def _service_row(service: Service) -> list[str]:
+def _service_row(service: ServiceSummary) -> list[str]:
     counted = {name: count for name, count in service.totals.items() if count}
     return [
         _coloured("!", "yellow") if service.alarms else "",

@@ -107,9 +107,9 @@ def command(path: Path | None, **flags: Any) -> None:
 
     Settings come from the file, then from COMITIA_* variables, then from flags.
     """
-    with collector.resting():
+    with collector.paused():
         from comitia.frontends.registry import keeps_log, server_factory
-        from comitia.node.storage.identity import Outdated
+        from comitia.node.storage.identity import OutdatedDisk
         from comitia.service.member_process import run as serve
 
     if not __debug__:
@@ -136,7 +136,7 @@ def command(path: Path | None, **flags: Any) -> None:
         run(serve(config, made, front))
     except ConfigError as error:
         raise click.UsageError(str(error)) from error
-    except Outdated as error:
+    except OutdatedDisk as error:
         raise OutdatedDataError(f"{error}; do not start it again with these data") from error
     except _corruption_errors() as error:
         raise click.ClickException(
@@ -157,20 +157,20 @@ class OutdatedDataError(click.ClickException):
 
 def _corruption_errors() -> tuple[type[Exception], ...]:
     from comitia.node.storage.snapshots import SnapshotError
-    from comitia.node.storage.wal_segment import Corrupt
+    from comitia.node.storage.wal_segment import CorruptLog
 
-    return Corrupt, SnapshotError
+    return CorruptLog, SnapshotError
 
 
 def _startup_errors() -> tuple[type[Exception], ...]:
     from comitia.node.listen_addresses import PortTaken
-    from comitia.node.storage.durable_state import Locked
-    from comitia.node.transport.address_book import BookError
+    from comitia.node.storage.durable_state import DirectoryLocked
+    from comitia.node.transport.address_book import AddressBookError
 
     return (
-        BookError,
+        AddressBookError,
         PortTaken,
-        Locked,
+        DirectoryLocked,
         OSError,
         ValueError,
         TypeError,

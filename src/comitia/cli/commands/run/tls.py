@@ -32,7 +32,7 @@ def init(directory: Path, nodes: tuple[str, ...], days: int) -> None:
     If you run it again, it renews the certificates, all or the named ones: copy them to their
     machines, and running nodes load them.
     """
-    from comitia.node.tls.certificate_authority import Authority
+    from comitia.node.tls.certificate_authority import CertificateAuthority
     from comitia.node.tls.keyring import KeysError, name_of, number_of
 
     wanted: dict[int, tuple[str, ...]] = {}
@@ -41,7 +41,7 @@ def init(directory: Path, nodes: tuple[str, ...], days: int) -> None:
             name, _, hosts = each.partition("=")
             id = number_of(f"n{name}" if name.isdecimal() else name)
             wanted[id] = (*wanted.get(id, ()), *filter(None, hosts.split(",")))
-        authority = Authority(directory)
+        authority = CertificateAuthority(directory)
         known = authority.known
         wanted = {id: hosts or known.get(id, ()) for id, hosts in wanted.items()} or known
         wanted = wanted or dict.fromkeys((1, 2, 3), ())
@@ -69,13 +69,13 @@ def client(directory: Path, name: str, days: int) -> None:
     DIRECTORY holds the authority that `comitia tls init` has made.  The client then needs no
     password; if etcd's authentication is enabled, it is the user NAME.
     """
-    from comitia.node.tls.certificate_authority import AUTHORITY_KEY, Authority
+    from comitia.node.tls.certificate_authority import AUTHORITY_KEY, CertificateAuthority
     from comitia.node.tls.keyring import KeysError
 
     if not (directory / AUTHORITY_KEY).exists():
         raise click.UsageError(f"{directory} has no authority: comitia tls init {directory}")
     try:
-        Authority(directory).certify_client(name, days)
+        CertificateAuthority(directory).certify_client(name, days)
     except KeysError as error:
         raise click.UsageError(str(error)) from error
     except OSError as error:

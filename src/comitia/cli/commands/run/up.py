@@ -12,7 +12,7 @@ import click
 
 from comitia.clients.admin import credentials
 from comitia.kernel import Protocol
-from comitia.node.admin.status import Status
+from comitia.node.admin.status import NodeStatus
 from comitia.node.config import ConfigError, invisible_in, passwords_in
 from comitia.ops.local_cluster import LocalCluster, NodeFailed
 from comitia.ops.supervisor import Supervisor, await_nodes
@@ -163,7 +163,7 @@ def servable_protocol(name: str) -> Protocol:
 
 def show(cluster: LocalCluster) -> None:
     """Show the progress of starting nodes, then how to use them.  Raises NodeFailed."""
-    up: list[Status] = []
+    up: list[NodeStatus] = []
     click.echo("  ", nl=False)
     for status in await_nodes(cluster):
         up.append(status)

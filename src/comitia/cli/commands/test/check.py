@@ -355,7 +355,7 @@ def _write_trace(path: str, protocol: str, target: Target, report: Report) -> No
 def _target(protocol: str, arguments: list[str], refines: str | None = None) -> Target:
     from comitia.check import System
     from comitia.kernel import Model, Protocol
-    from comitia.kernel.error_origin import RAISED, culprit
+    from comitia.kernel.error_origin import USER_ERRORS, locate_error
 
     found = load_object(protocol) if ":" in protocol else protocol_named(protocol)
     name = arguments.pop(0) if arguments and not arguments[0].startswith("-") else ""
@@ -381,8 +381,10 @@ def _target(protocol: str, arguments: list[str], refines: str | None = None) -> 
         bounds = _bounds(found, arguments)
         try:
             found = found(**bounds)
-        except RAISED as error:
-            raise click.UsageError(f"{protocol} makes no model: {culprit(error)[1]}") from error
+        except USER_ERRORS as error:
+            raise click.UsageError(
+                f"{protocol} makes no model: {locate_error(error)[1]}"
+            ) from error
     elif arguments:
         raise click.UsageError(f"{protocol} has no bounds to turn: {' '.join(arguments)}")
     if not isinstance(found, Model | System):

@@ -276,7 +276,7 @@ class _CampaignRunner:
 
     def _run_and_report(self, run: Callable[[], None], options: str, out: str | None) -> int:
         from comitia.campaigns import CampaignError
-        from comitia.kernel.error_origin import culprit
+        from comitia.kernel.error_origin import locate_error
 
         span, code = self._span, 0
         try:
@@ -284,7 +284,7 @@ class _CampaignRunner:
                 run()
         except KeyboardInterrupt as error:
             code = INTERRUPTED
-            who, where = culprit(error)
+            who, where = locate_error(error)
             if who is not None:
                 click.echo(f"it was in the middle of a step: {where}")
             elif not self.results.tally.seeds:

@@ -136,12 +136,12 @@ def check(
 
 def _check_node_traces(folder: Path, protocol: str | None, path: str | None) -> ClusterTraceResult:
     from comitia import protocols
-    from comitia.node.step_trace import Recording, TraceError
+    from comitia.node.step_trace import TraceError, TraceReader
     from comitia.tla import SpecError
     from comitia.tla.trace_validation.cluster_traces import compare
 
     try:
-        recorded = Recording(folder)
+        recorded = TraceReader(folder)
         if protocol is None and recorded.protocol not in protocols.names():  # files run no code
             raise click.UsageError(f"name the protocol of the nodes in {folder} with --protocol")
         with redirect_stdout(sys.stderr):

@@ -6,7 +6,7 @@ from functools import partial
 from typing import Any
 
 from comitia.kernel import Model, Network, NodeId, Out
-from comitia.kernel.model import Line, Nodes, Script, anything
+from comitia.kernel.model import Nodes, Script, ScriptedStep, anything
 from comitia.protocols.commit.consus.centre import Consus
 from comitia.protocols.commit.consus.invariants import INVARIANTS
 from comitia.protocols.commit.consus.messages import Execution, Transact, Vote
@@ -73,7 +73,7 @@ def consus(centres: int = 3, taker: int = 0, refuser: int = 3, crashes: int = 0)
     )
 
 
-RACE: tuple[Line, ...] = (*BEGUN, (2, Vote, 1), (3, Vote, 1), (3, timer_of((1, 1))))
+RACE: tuple[ScriptedStep, ...] = (*BEGUN, (2, Vote, 1), (3, Vote, 1), (3, timer_of((1, 1))))
 
 
 def consus_take_over(in_order: bool = True) -> Model:

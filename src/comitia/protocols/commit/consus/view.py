@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from comitia.kernel import Look, View
+from comitia.kernel import Appearance, View
 from comitia.protocols.commit.consus.state import State
 
-LOOK = Look(epoch="", fields=("data", "open"))
+LOOK = Appearance(epoch="", fields=("data", "open"))
 
 
 def view(node: State) -> View:
