@@ -27,10 +27,10 @@ OFF = ("off", "0", "no", "false")
 def checksum() -> str:
     """Return the checksum of the C sources; `hatch_build.py` compiles it into the extension."""
     total = 0
-    folder = os.path.dirname(__file__)
-    for name in sorted(os.listdir(folder)):
+    directory = os.path.dirname(__file__)
+    for name in sorted(os.listdir(directory)):
         if name.endswith((".c", ".h")) and not name.startswith("."):
-            with open(os.path.join(folder, name), "rb") as source:
+            with open(os.path.join(directory, name), "rb") as source:
                 total = crc32(source.read(), total)
     return f"{total:08x}"
 

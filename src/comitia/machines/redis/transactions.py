@@ -168,7 +168,7 @@ INTERNAL = {
 }
 """(function, least and most arguments) of each command that only members send.
 
-The front door creates the first three from clients' commands of the same names, NOTIFY, LIMIT and
+The front end creates the first three from clients' commands of the same names, NOTIFY, LIMIT and
 QUOTA from CONFIG SET, and those about users from ACL.  The service sends LEVEL, and AWAIT serves
 blocked clients.
 """

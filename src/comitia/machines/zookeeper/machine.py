@@ -8,7 +8,7 @@
 | `EXPIRE session renewal` | none; ends the session unless it was renewed again |
 | `CONFIG version servers` | a zxid and an error; lists the members in `/zookeeper/config` |
 | `CLOSE sender` | a zxid and an error |
-| `LEFT sender zxid` | none; tells all members that the connection got no event above `zxid` |
+| `LEFT sender zxid` | none; notifies all members that the connection got no event above `zxid` |
 | `UPGRADE` | none; from now on the rules of feature level 3 hold: see `DataTree.upgraded` |
 | `CREATE sender request identities`, and the other writes | a zxid, an error, and the reply |
 
