@@ -95,9 +95,9 @@ def test_what_was_read_at_one_member_is_known_to_all() -> None:
     for machine in (first, second):
         machine.apply(log)
     first.read([[b"GET", b"7"], [b"3", b"GET", b"8"], [b"GET", b"7"]])
-    told = first.take_unreported()
+    told = first.untold()
     assert told == [[b"USED", b"7"], [b"3", b"USED", b"8"]]
-    assert first.take_unreported() == []
+    assert first.untold() == []
     second.apply(told)
     ages = second._databases.lru
     assert ages is not None

@@ -103,7 +103,7 @@ class MemoryLimiter:
             return
         self.short, before = False, self.stored
         count = self._weigh_some(busy_s)
-        if 2 * self.stored > most and (read := self._databases.take_unreported()):
+        if 2 * self.stored > most and (read := self._databases.untold()):
             self._service.write(read, sum(sum(map(len, each)) for each in read), ignore_replies)
         over = self.stored - most
         removes = policy != "noeviction" and over > 0 and self._remove(over * count // self.stored)

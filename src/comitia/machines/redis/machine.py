@@ -154,7 +154,7 @@ class Redis:
                 for key in command.keys_of(rest):
                     yield db.number, key
 
-    def take_unreported(self) -> list[Sequence[bytes]]:
+    def untold(self) -> list[Sequence[bytes]]:
         """Return USED commands for the log, which report the keys that clients here have read."""
         lru = self._databases.lru
         found: dict[int, list[bytes]] = {}
@@ -275,13 +275,13 @@ class Redis:
 
     # -- listening: see `key_listeners.py` --
 
-    def listen(self, callback: Callable[[BatchEvents], None] | None) -> None:
+    def listen(self, hear: Callable[[BatchEvents], None] | None) -> None:
         """Register a callback that receives each batch's `BatchEvents`; None removes it."""
-        databases, self._on_events = self._databases, callback
+        databases, self._on_events = self._databases, hear
         if databases.batch_events is not None:
             databases.listeners.remove(databases.batch_events)
             databases.batch_events = None
-        if callback is not None:
+        if hear is not None:
             databases.batch_events = BatchEvents()
             databases.listeners.append(databases.batch_events)
 
@@ -294,16 +294,16 @@ class Redis:
         self._databases.published = None if deliver is None else []
         self._databases.update_notifier()
 
-    def track(self, callback: Callable[[ChangedKeys], None] | None) -> None:
+    def track(self, warn: Callable[[ChangedKeys], None] | None) -> None:
         """Register a callback for each batch's changed keys, called before the batch's replies.
 
         None removes it.
         """
-        databases, self._on_invalidation = self._databases, callback
+        databases, self._on_invalidation = self._databases, warn
         if databases.changes is not None:
             databases.listeners.remove(databases.changes)
             databases.changes = None
-        if callback is not None:
+        if warn is not None:
             databases.changes = ChangedKeys()
             databases.listeners.append(databases.changes)
 
