@@ -65,7 +65,7 @@ def test_members_of_two_versions_agree_on_every_reply_and_state(tmp_path: Path) 
         extract(tar, tmp_path)
     said = [
         subprocess.run(
-            [sys.executable, "-c", EXECUTE, source, ROOT / "tests/machines", str(LEVEL), SCRIPTS],
+            [sys.executable, "-c", EXECUTE, source, ROOT / "tests/support", str(LEVEL), SCRIPTS],
             capture_output=True,
             text=True,
             check=True,

@@ -182,7 +182,11 @@ def test_transactions_nest_as_deep_as_their_operations_allow(both):
 
 
 def test_ranges_of_more_than_a_page(both, monkeypatch):
-    for module in ("machines.etcd.store", "machines.etcd.slices", "serve.etcd.reads"):
+    for module in (
+        "machines.etcd.mvcc_store",
+        "machines.etcd.record_pages",
+        "frontends.etcd.reads",
+    ):
         monkeypatch.setattr(f"comitia.{module}.PAGE", 2)
     requests = Requests(random.Random(4))
     for _ in range(REQUESTS // 5):

@@ -22,7 +22,7 @@ ALL = {"key": b"\0", "range_end": b"\0"}
 
 
 def small_pages(monkeypatch, size):
-    for name in ("machines.etcd.store", "machines.etcd.slices", "serve.etcd.reads"):
+    for name in ("machines.etcd.mvcc_store", "machines.etcd.record_pages", "frontends.etcd.reads"):
         monkeypatch.setattr(f"comitia.{name}.PAGE", size)
 
 

@@ -316,7 +316,7 @@ def test_a_client_is_served_exactly_if_it_has_the_right(scene, guarded, enabled,
     alone, take_alone = [], Http2Transport._take_alone
     monkeypatch.setattr(Http2Transport, "_take_alone", lambda *a: alone.append(1) or take_alone(*a))
     if path == "ordinary":  # this includes the reads in slices
-        for module in ("serve.etcd.http2", "machines.etcd.machine"):
+        for module in ("frontends.etcd.http2", "machines.etcd.machine"):
             monkeypatch.setattr(f"comitia.{module}.USED", False)
         monkeypatch.setattr("comitia.frontends.etcd.reads.PAGE", 0)
     wrong = []

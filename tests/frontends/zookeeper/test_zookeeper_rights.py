@@ -226,7 +226,11 @@ def test_the_table_has_every_operation() -> None:
 def test_every_operation_needs_its_right(
     guarded: Guarded, right: str, path: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    for module in ("machines.zookeeper.machine", "machines.zookeeper.tree", "service.beside"):
+    for module in (
+        "machines.zookeeper.machine",
+        "machines.zookeeper.tree",
+        "service.machine_backend",
+    ):
         monkeypatch.setattr(f"comitia.{module}.USED", extension.USED and path == "fast")
     secrets, acl, allowed = RIGHTS[right]
     supreme, client = guarded.client("super:sesame"), guarded.client(*secrets)
