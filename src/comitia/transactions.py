@@ -1,13 +1,13 @@
-"""Atomic commitment as a library: the parts of a transaction in several processes commit together,
-or none does.
+"""Distributed transactions as a library: the parts in several processes all commit, or none does.
 
-    class Shop:                                # the owner of the parts in this process
-        async def prepare(self, name, part):   # can you commit `part`?  True is a promise
+    class Shop:                                # the resource manager of this process
+        async def prepare(self, name, part):   # vote: True means that `part` can commit
             ...
         async def commit(self, name): ...
         async def abort(self, name): ...
 
-    party = Party(1, {1: "127.0.0.1:7601", 2: "127.0.0.1:7602", 3: "127.0.0.1:7603"}, data, Shop())
+    members = {1: "127.0.0.1:7601", 2: "127.0.0.1:7602", 3: "127.0.0.1:7603"}
+    party = Participant(1, members, data, Shop())
     await party.start()
     committed = await party.commit({1: b"one ticket", 2: b"30 euros"})
 
@@ -16,14 +16,14 @@ Commit, the default, a transaction ends even if its coordinator or a minority of
 dead.  With `two_phase` it waits for its coordinator.  In both cases all parts have the same
 outcome.
 
-An owner that answers `prepare` with True has made its part durable: it can commit the part even
-after a restart, and keeps it until it learns the outcome.  After a restart, `commit` and `abort`
-may be called again, `abort` also for a part whose `prepare` never finished: a repetition must
-change nothing.  Both are repeated until they do not raise.
+A resource manager that answers `prepare` with True has made its part durable: it can commit the
+part even after a restart, and keeps it until it learns the outcome.  `commit` and `abort` must be
+idempotent: they are retried until they do not raise, and may be called again after a restart,
+`abort` also for a part whose `prepare` never finished.
 
 With Consus, every process is a data centre that holds all data, and a majority of them commits:
 
-    centre = Centre(1, members, data)
+    centre = DataCentre(1, members, data)
     await centre.start()
     transaction = centre.begin()
     transaction.put(b"tickets", b"%d" % (int(await transaction.get(b"tickets")) - 1))
@@ -67,13 +67,13 @@ PART_BYTES = 16 << 20
 RECORD_BYTES = 256 << 10
 """The most bytes of keys and values in a transaction of Consus, whose messages all carry them."""
 RETRY_S = 0.5
-"""The pause before `commit` or `abort` of an owner is tried again after an exception."""
+"""The pause before a resource manager's `commit` or `abort` is retried after an exception."""
 
 log = logging.getLogger("comitia.transactions")
 
 
 class ResourceManager(Protocol):
-    """Holds this process's parts of transactions, which it knows by name."""
+    """The application's side: prepares, commits and aborts this process's parts, by name."""
 
     async def prepare(self, name: str, part: bytes) -> bool:
         """Make `part` durable and return True, or return False if it cannot be committed."""
@@ -86,15 +86,15 @@ class ResourceManager(Protocol):
 
 
 class NotCommitted(Error):
-    """The outcome is unknown here: this process had to stop.  It will be the same for all."""
+    """This process stopped before it learnt the outcome, which is still the same everywhere."""
 
 
 class NotBegun(NotCommitted):
-    """Nothing was begun: the disk is full, or too many transactions begun here have not ended."""
+    """The transaction did not start: the disk is full, or too many started here are unfinished."""
 
 
 def _checked(name: str, value: Any) -> Any:
-    """Return an option as a node takes it: a time is a span, and the number n means n to 2n.
+    """Validate an option; a number n of milliseconds becomes the range from n to 2n.
 
     Raises ValueError.
     """
@@ -107,7 +107,7 @@ def _checked(name: str, value: Any) -> Any:
 
 
 class TransactionProcess(Application):
-    """A process that runs one node of `protocol`, and awaits its answers."""
+    """Runs one node of a commit `protocol`, and lets coroutines await its answers."""
 
     def __init__(
         self,
@@ -146,13 +146,13 @@ class TransactionProcess(Application):
         self.host = self._member.host
         self._tokens = itertools.count(1)
         self._awaited: dict[int, asyncio.Future[Any]] = {}
-        self._asked: list[Request] = []  # for the next turn
+        self._requests: list[Request] = []  # for the next turn
         self._closed = False
 
     async def start(self) -> None:
-        """Continue where the last process with this directory stopped, and serve.
+        """Recover the state in the data directory, and connect to the other processes.
 
-        Raises the exceptions of `Host.start`; no resource stays open then.
+        Raises what `Host.start` raises, after it has released the port and the directory.
         """
         try:
             await self._member.start(self._listen)
@@ -163,7 +163,7 @@ class TransactionProcess(Application):
             raise
 
     async def close(self) -> None:
-        """Stop cleanly; callers that wait for an outcome get NotCommitted.  May be repeated."""
+        """Stop cleanly; callers that wait for an outcome get NotCommitted.  Idempotent."""
         if self._closed:
             return
         self._closed = True
@@ -177,12 +177,12 @@ class TransactionProcess(Application):
         """End the tasks that this process has started besides its host."""
 
     async def _answer_to(self, request: Start | Look | Transact) -> Any:
-        """Return the node's answer.  Raises NotBegun if it refuses, and NotCommitted."""
+        """Submit `request` and return the node's answer.  Raises NotBegun or NotCommitted."""
         if self._closed:
             raise NotBegun("the process has stopped")
         answer = self._awaited[request.token] = asyncio.get_running_loop().create_future()
         try:
-            self._ask(request)
+            self._submit(request)
             await asyncio.wait([answer, self.host.failure], return_when=asyncio.FIRST_COMPLETED)
             if not answer.done():
                 raise NotCommitted(f"the process stops: {self.host.failure.exception()}")
@@ -196,15 +196,15 @@ class TransactionProcess(Application):
         answer = self._awaited.get(request.token)
         return None if answer is None or answer.done() else answer
 
-    def _ask(self, request: Request) -> None:
-        self._asked.append(request)
+    def _submit(self, request: Request) -> None:
+        self._requests.append(request)
         self.host.wake()
 
     # The host's side: see `Application`.
 
     def requests(self) -> list[Request]:
         """Return the requests made since the last turn."""
-        asked, self._asked = self._asked, []
+        asked, self._requests = self._requests, []
         return asked
 
     def answered(self, request: Request, result: object) -> None:
@@ -213,7 +213,7 @@ class TransactionProcess(Application):
             answer.set_result(result)
 
     def refused(self, request: Request, reason: str) -> None:
-        """Tell the caller that its request had no effect."""
+        """Raise NotBegun in the caller that waits for `request`."""
         if (answer := self._awaiting(request)) is not None:
             answer.set_exception(NotBegun(reason))
 
@@ -232,34 +232,37 @@ class Participant(TransactionProcess):
         tls: Path | str | None = None,
         **options: Any,
     ) -> None:
-        """`members`: the addresses of all processes by number, the same everywhere; `directory`
-        holds the durable data of this one; `options` are those of `Transactions`: two_phase, ...
+        """`members` are the addresses of all processes by ID, and the same everywhere.
+
+        `directory` holds the durable data of this process, and `owner` its parts of transactions.
+        `tls` is the directory of its certificate (`comitia tls init`); with it, all connections are
+        encrypted and authenticated.  `options` are those of `Transactions`, such as `two_phase`.
 
         Raises PortTaken, Locked, BookError, ValueError.
         """
         self._owner = owner
-        self._at: dict[tuple[int, int], asyncio.Task[None]] = {}
+        self._tasks: dict[tuple[int, int], asyncio.Task[None]] = {}
         self._on_begin: dict[int, Callable[[str], object]] = {}  # by the token of a `Start`
-        self._put_off: list[Request] = []  # by a full disk
+        self._postponed: list[Request] = []  # refused because the disk was full
         super().__init__(TRANSACTIONS, node, members, directory, cluster, tls, options)
 
     async def start(self) -> None:
-        """Start the process, and let the owner finish what it has left."""
+        """Start the process, and let the resource manager finish its unfinished parts."""
         await super().start()
-        self._ask(Attend(next(self._tokens)))
+        self._submit(Attend(next(self._tokens)))
 
     async def _stop_tasks(self) -> None:
-        for task in self._at.values():
+        for task in self._tasks.values():
             task.cancel()
-        await asyncio.gather(*self._at.values(), return_exceptions=True)
+        await asyncio.gather(*self._tasks.values(), return_exceptions=True)
 
     async def commit(
         self, parts: Mapping[int, bytes], on_begin: Callable[[str], object] | None = None
     ) -> bool:
-        """Commit `parts`, by process; return True if they are committed, and False if all are
-        aborted.  The owners may learn the outcome later than the caller.
+        """Run a transaction with `parts`, by process ID; return True if it commits, else False.
 
-        `on_begin` receives the name by which the owners know the transaction, once it is on disk.
+        The resource managers may learn the outcome later than the caller.  `on_begin` receives the
+        name by which they know the transaction, once it is on disk.
 
         If the call is cancelled, the outcome is unknown here.  Raises NotBegun, NotCommitted,
         ValueError, and TypeError for a part that is not bytes.
@@ -279,13 +282,13 @@ class Participant(TransactionProcess):
         finally:
             self._on_begin.pop(start.token, None)
 
-    def _ask(self, request: Request) -> None:
-        super()._ask(request)
+    def _submit(self, request: Request) -> None:
+        super()._submit(request)
         if isinstance(request, Start) and request.token in self._on_begin:
-            super()._ask(Latest(request.token))  # in the same turn, before any other `Start`
+            super()._submit(Latest(request.token))  # in the same turn, before any other `Start`
 
-    async def _do(self, task: Task, before: asyncio.Task[None] | None) -> None:
-        if before is not None:  # an abort may overtake the question
+    async def _run_task(self, task: Task, before: asyncio.Task[None] | None) -> None:
+        if before is not None:  # an abort may arrive while `prepare` still runs
             await asyncio.wait([before])
         name = f"{task.coordinator}.{task.number}"
         if task.do == "prepare":
@@ -294,7 +297,7 @@ class Participant(TransactionProcess):
                 willing = await self._owner.prepare(name, task.part)
             except Exception:
                 log.exception("the part of %s cannot be prepared, so it aborts", name)
-            self._ask(Willing(task.coordinator, task.number, willing))
+            self._submit(Willing(task.coordinator, task.number, willing))
             return
         while True:
             try:
@@ -303,12 +306,12 @@ class Participant(TransactionProcess):
             except Exception:
                 log.exception("%s of %s is to be tried again", task.do, name)
                 await asyncio.sleep(RETRY_S)
-        self._ask(Finished(task.coordinator, task.number))
+        self._submit(Finished(task.coordinator, task.number))
 
     # The host's side: see `Application`.
 
     def answered(self, request: Request, result: object) -> None:
-        """A transaction has ended, or the owner has something to do."""
+        """Handle the outcome or the name of a transaction, or a task for the resource manager."""
         if isinstance(request, Start):
             super().answered(request, result)
         elif isinstance(request, Latest):
@@ -316,30 +319,32 @@ class Participant(TransactionProcess):
                 asyncio.get_running_loop().call_soon(on_begin, f"{self.host.id}.{result}")
         elif isinstance(result, Task):
             key = result.transaction
-            doing = asyncio.get_running_loop().create_task(self._do(result, self._at.get(key)))
-            self._at[key] = doing
+            doing = asyncio.get_running_loop().create_task(
+                self._run_task(result, self._tasks.get(key))
+            )
+            self._tasks[key] = doing
             doing.add_done_callback(lambda done: self._done(key, done))
-            self._ask(Attend(next(self._tokens)))
+            self._submit(Attend(next(self._tokens)))
 
     def _done(self, key: tuple[int, int], done: asyncio.Task[None]) -> None:
-        if self._at.get(key) is done:
-            del self._at[key]
+        if self._tasks.get(key) is done:
+            del self._tasks[key]
         if not done.cancelled() and (error := done.exception()) is not None:
             self.host.fail(error)
 
     def refused(self, request: Request, reason: str) -> None:
-        """Nothing was begun.  Only a full disk refuses an owner's answer: it is then repeated."""
+        """Fail a refused start; postpone any other request, which only a full disk refuses."""
         if isinstance(request, Start):
             self._on_begin.pop(request.token, None)
             super().refused(request, reason)
         elif not isinstance(request, Latest):
-            self._put_off.append(request)
+            self._postponed.append(request)
 
     def write_refused(self, reason: str | None) -> None:
-        """Requests are refused one by one; the postponed ones may be taken again."""
-        put_off, self._put_off = self._put_off, []
-        for request in put_off:
-            self._ask(request)
+        """Submit the postponed requests again, because the state of the disk has changed."""
+        postponed, self._postponed = self._postponed, []
+        for request in postponed:
+            self._submit(request)
 
 
 class DataCentre(TransactionProcess):
@@ -355,44 +360,46 @@ class DataCentre(TransactionProcess):
         tls: Path | str | None = None,
         **options: Any,
     ) -> None:
-        """`members`: the addresses of all centres by number, the same everywhere; `directory`
-        holds the durable data of this one; `options` are those of `Consus`: patience_ms, tidy_ms.
+        """`members` are the addresses of all data centres by ID, and the same everywhere.
+
+        `directory` holds the durable data of this one.  `tls` is as for `Participant`.  `options`
+        are those of `Consus`: `patience_ms` and `tidy_ms`.
 
         Raises PortTaken, Locked, BookError, ValueError.
         """
         super().__init__(CONSUS, node, members, directory, cluster, tls, options)
 
     def begin(self) -> Transaction:
-        """Return a new transaction.  It holds nothing until it commits, so it may be dropped."""
+        """Return a new transaction.  It holds no locks before `commit`, so it may be abandoned."""
         return Transaction(self._answer_to, self._tokens)
 
 
 class Transaction:
-    """Reads a centre's copy, and collects writes.  Its reads are valid only if it commits."""
+    """Reads the local replica and buffers writes; its reads are valid only if it commits."""
 
     def __init__(
         self, ask: Callable[[Look | Transact], Awaitable[Any]], tokens: Iterator[int]
     ) -> None:
-        self._ask, self._tokens = ask, tokens
+        self._submit, self._tokens = ask, tokens
         self._read: dict[bytes, tuple[int, bytes | None]] = {}
         self._written: dict[bytes, bytes | None] = {}
-        self._over = False
+        self._ended = False
 
     async def get(self, key: bytes) -> bytes | None:
         """Return the value of `key`, or None if it has none.  Raises NotCommitted."""
-        self._admit(key)
+        self._check_usable(key)
         if key not in self._written and key not in self._read:
-            self._read.setdefault(key, await self._ask(Look(next(self._tokens), key)))
+            self._read.setdefault(key, await self._submit(Look(next(self._tokens), key)))
         return self._written[key] if key in self._written else self._read[key][1]
 
     def put(self, key: bytes, value: bytes) -> None:
         """Give `key` this value when the transaction commits."""
-        self._admit(key, value)
+        self._check_usable(key, value)
         self._written[key] = value
 
     def delete(self, key: bytes) -> None:
         """Remove `key` when the transaction commits."""
-        self._admit(key)
+        self._check_usable(key)
         self._written[key] = None
 
     async def commit(self) -> bool:
@@ -401,22 +408,22 @@ class Transaction:
         The call waits while no majority of the centres answers.  If it is cancelled, the outcome
         is unknown here.  Raises NotBegun, NotCommitted, and ValueError for too many bytes.
         """
-        self._admit()
-        self._over = True
+        self._check_usable()
+        self._ended = True
         size = sum(map(len, {*self._read, *self._written}))
         if size + sum(len(value or b"") for value in self._written.values()) > RECORD_BYTES:
             raise ValueError(f"a transaction of more than {RECORD_BYTES} bytes")
         reads = tuple((key, version) for key, (version, _) in self._read.items())
         try:
-            await self._ask(Transact(next(self._tokens), reads, tuple(self._written.items())))
+            await self._submit(Transact(next(self._tokens), reads, tuple(self._written.items())))
         except NotBegun as refusal:
             if refusal.args != (CONFLICT,):
                 raise
             return False
         return True
 
-    def _admit(self, *given: bytes) -> None:
-        if self._over:
+    def _check_usable(self, *given: bytes) -> None:
+        if self._ended:
             raise ValueError("this transaction is over: begin another")
         for each in given:
             if not isinstance(each, bytes):

@@ -158,7 +158,7 @@ def test_clients_cannot_tell_whether_members_use_it(seed: int, monkeypatch) -> N
     monkeypatch.setattr(FlowControl, "worked", lambda *_: None)  # how fast they are may not matter
     monkeypatch.setattr("comitia.service.input_scheduler.SLICE_S", 3600)
     monkeypatch.setattr("comitia.service.replicated.INITIAL_IN_FLIGHT_BYTES", 1 << 30)
-    monkeypatch.setattr(KeyExpiry, "_look_later", lambda self: None)
+    monkeypatch.setattr(KeyExpiry, "_check_later", lambda self: None)
     monkeypatch.setattr("comitia.service.proposals.ProposalQueue.answers_soon", lambda self: False)
     monkeypatch.setattr(
         "comitia.frontends.redis.commands.diagnostics.time", SimpleNamespace(time=lambda: 1.0)

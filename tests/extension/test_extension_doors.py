@@ -113,8 +113,8 @@ def test_packed_commands_reach_their_machine_and_are_logged_and_counted_alike(na
     measures = [CommandStats(MultiplexedNaming(CommandNaming(), names)) for _ in "12"]
     for step in range(1, 500):
         parts = {
-            b"etcd": of_etcd(random, machines[0].others[b"etcd"].store, writing=True),
-            b"zookeeper": of_zookeeper(random, machines[0].others[b"zookeeper"]),
+            b"etcd": of_etcd(random, machines[0].secondaries[b"etcd"].store, writing=True),
+            b"zookeeper": of_zookeeper(random, machines[0].secondaries[b"zookeeper"]),
             b"SET": [[b"k", b"v"]],
         }
         listed, gathered = [], PendingBatch()

@@ -25,7 +25,7 @@ def test_each_command_goes_to_the_machine_that_it_names_and_replies_keep_their_o
     )
     assert replies == told == [OK, 1, b"v", 2]
     assert machine.read([[b"LOCKS", b"SESSIONS"], [b"GET", b"k"]]) == [[[b"a", 2, 1000]], b"v"]
-    assert (machine.time_ms, machine.others[b"LOCKS"].time_ms) == (5, 5)
+    assert (machine.time_ms, machine.secondaries[b"LOCKS"].time_ms) == (5, 5)
 
 
 def test_while_only_the_first_machine_is_used_digest_and_snapshot_are_its_own() -> None:
@@ -86,9 +86,9 @@ def test_leases_of_each_machine_are_told_apart() -> None:
 
 def test_a_machine_is_found_alone_and_beside_others() -> None:
     machine = together()
-    assert find_machine(machine, Redis) is machine.first
-    assert find_machine(machine.first, Redis) is machine.first
-    assert find_machine(machine.first, LockMachine) is None
+    assert find_machine(machine, Redis) is machine.primary
+    assert find_machine(machine.primary, Redis) is machine.primary
+    assert find_machine(machine.primary, LockMachine) is None
 
 
 def test_the_multiplexer_keeps_time_and_level_and_the_primary_machine_stores_them() -> None:

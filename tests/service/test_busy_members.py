@@ -94,7 +94,7 @@ def test_the_leader_proposes_a_held_batch_when_another_comes_or_its_time_is_over
     async def main() -> None:
         cluster = Cluster()
         leader = cluster.hosts[1]
-        leader.service._outbox.pacing = after_rounds({1: 20, 2: 20})
+        leader.service._proposals.pacing = after_rounds({1: 20, 2: 20})
 
         def write(member: int) -> None:
             cluster.hosts[member].service.write(

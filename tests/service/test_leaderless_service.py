@@ -180,7 +180,7 @@ def test_expired_keys_are_removed_once_although_nobody_asks(
         asked.append([])
         for member in members:
             member.now += wait_ms
-            member.service.look()
+            member.service.expire_keys()
             member.take()
             asked[-1] += [request.key for request in member.asked]
             member.asked.clear()

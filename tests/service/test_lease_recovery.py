@@ -95,7 +95,7 @@ def test_an_answer_does_not_hold_for_a_lease_that_began_after_the_question() -> 
 
 
 def test_a_member_asks_again_if_nobody_could_answer(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("comitia.service.lease_recovery.AGAIN_S", 0)
+    monkeypatch.setattr("comitia.service.lease_recovery.RETRY_S", 0)
 
     async def scene() -> None:
         members = Members()

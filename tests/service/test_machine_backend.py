@@ -22,7 +22,7 @@ OPEN = [b"OPEN", b"a", b"1000", b"-"]
 
 def test_writes_wait_for_the_last_member_to_be_upgraded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(FlowControl, "_tick_later", lambda self: None)
-    monkeypatch.setattr(KeyExpiry, "_look_later", lambda self: None)
+    monkeypatch.setattr(KeyExpiry, "_check_later", lambda self: None)
 
     async def play() -> None:
         cluster, told = Cluster(lambda: Multiplexer(Redis(), {b"LOCKS": LockMachine})), []

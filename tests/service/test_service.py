@@ -26,7 +26,7 @@ from comitia.service.replicated import NO_ANSWER, NO_LEADER, UNKNOWN
 def no_timer(monkeypatch: pytest.MonkeyPatch) -> None:
     """The tests call `tick` themselves, and what a batch waits for is not the machine's speed."""
     monkeypatch.setattr(FlowControl, "_tick_later", lambda self: None)
-    monkeypatch.setattr(key_expiry.KeyExpiry, "_look_later", lambda self: None)
+    monkeypatch.setattr(key_expiry.KeyExpiry, "_check_later", lambda self: None)
     monkeypatch.setattr(coalescing, "SOON_S", 0.0)
 
 
@@ -129,9 +129,9 @@ def test_nothing_waits_for_a_batch_that_is_not_answered_soon(
     client.write("INCR n")
     cluster.run(1)
     if why == "batches take long":
-        client.service._outbox.coalescing.latency_s = 61.0
+        client.service._proposals.coalescing.latency_s = 61.0
     else:
-        client.service._outbox.batches[0].sent_s -= 61.0
+        client.service._proposals.batches[0].sent_s -= 61.0
     client.write("INCR n")
     cluster.run(1)
     assert len(cluster.slow) == 2
@@ -288,15 +288,15 @@ def test_keys_whose_time_is_over_go_although_nobody_asks_for_them() -> None:
     entries = len(cluster.log)
     for _ in range(3):
         for host in cluster.hosts.values():
-            host.service._expiry.look()
+            host.service._key_expiry.check()
         cluster.run()
     assert len(cluster.log) == entries  # nothing is due: nothing is written
     cluster.now_ms += 1000
     cluster.leader = None
-    cluster.hosts[1].service._expiry.look()
+    cluster.hosts[1].service._key_expiry.check()
     cluster.leader = 1
     for host in cluster.hosts.values():
-        host.service._expiry.look()
+        host.service._key_expiry.check()
     cluster.run(6)
     assert len(cluster.log) == entries + 3  # 500 keys each, by the leader only
     assert [h.service.sessions.machine.read([[b"DBSIZE"]]) for h in cluster.hosts.values()] == [
@@ -313,7 +313,7 @@ def test_until_clients_are_served_values_are_only_applied() -> None:
     assert waiting.requests() == []
     waiting.apply(1, cluster.log[0])
     waiting.after_turn()
-    waiting._expiry.look()
+    waiting._key_expiry.check()
     assert waiting.digest() == cluster.hosts[1].service.digest()
 
 

@@ -1,1 +1,1 @@
-"""Front doors, one folder each, and the choice of the service for each protocol."""
+"""The front ends that speak the protocols of Redis, etcd and ZooKeeper; `registry` lists them."""

@@ -85,12 +85,10 @@ def secondary_machines() -> dict[bytes, Callable[[], StateMachine]]:
 def server_factory(
     protocol: Protocol, reads: Reads = "lease", timeout_ms: int = TIMEOUT_MS
 ) -> tuple[Protocol, Callable[[], Server]]:
-    """Return `protocol` in the form that a host needs, and the function that makes its Redis
-    service.
+    """Return `protocol`, adapted for serving clients, and a function that makes its server.
 
-    A command that the cluster does not answer in `timeout_ms` is given up.
-
-    Raises LookupError if the protocol cannot serve clients.
+    A command that the cluster does not answer within `timeout_ms` times out.  Raises LookupError if
+    the protocol cannot serve clients.
     """
     # Every node starts here, so the code for other protocols is imported only for them.
     if protocol.name == "abd":
@@ -113,7 +111,7 @@ def server_factory(
         from comitia.bft.messages import LEVEL
 
         protocol = replace(protocol, make=partial(protocol.make, permits=is_authorized))
-        # A member that may lie must not decide that a session has ended.
+        # A Byzantine member must not be able to expire a session.
         machine = partial(Redis, LEVEL, timed=False)
         return protocol, lambda: RedisFrontend(ReplicaService(machine(), reads, timeout_ms))
     return protocol, lambda: _multiplexed_server(reads, timeout_ms)
@@ -128,7 +126,7 @@ def _multiplexed_server(reads: Reads, timeout_ms: int) -> Server:
         prefix = b"" if name == PRIMARY else name.encode()
         backend = MachineBackend(service, prefix, spec.needs, server.auth, server.quotas)
         server.listeners[name] = spec.door(backend, multiplexer.machine(prefix))
-    service.stats.naming = MultiplexedNaming(service.stats.naming, multiplexer.others)
+    service.stats.naming = MultiplexedNaming(service.stats.naming, multiplexer.secondaries)
     return server
 
 
@@ -143,20 +141,20 @@ def secondary_frontends(protocol: Protocol) -> tuple[str, ...]:
 
 
 def min_cluster_size(protocol: Protocol) -> int:
-    """Return the fewest members that tolerate the failure of one, or its lies if they may lie."""
+    """Return the fewest members that tolerate one crash, or one Byzantine node if BFT is used."""
     lies = protocol.lies
     return 3 if lies is None else next(n for n in itertools.count(3) if lies.borne(n))
 
 
 def keeps_log(protocol: Protocol) -> bool:
-    """Return whether members of `protocol` replicate a log, and so any machine, on a network."""
+    """Return whether `protocol` replicates a log, and so can run any state machine."""
     try:
         return isinstance(protocol.make(1, (1, 2, 3)), Replica)
-    except ValueError:  # impossible with three members: a theoretical problem, no service
+    except ValueError:  # it cannot run with three members, so it is only for study
         return False
 
 
 def servable_protocols() -> tuple[str, ...]:
-    """Return the names of the protocols that serve clients: Raft first, and logs before others."""
+    """Return the names of the protocols that can serve clients: Raft, other logs, registers."""
     logs = [name for name in protocols.names() if keeps_log(protocols.load(name))]
     return (*sorted(logs, key=lambda name: (name != "raft", name)), *REGISTERS[::-1])

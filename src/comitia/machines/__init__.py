@@ -1,2 +1,1 @@
-"""State machines: the pure, deterministic part that is replicated.  Read `state_machine.py`
-first."""
+"""The replicated state machines, which are pure and deterministic.  Read `state_machine` first."""

@@ -1,9 +1,10 @@
-"""Several machines beside each other on one log.
+"""Runs several state machines on one log, and owns their cluster time and feature level.
 
-A command whose first word names a machine goes to that machine, without the word.  All others go to
-the first machine, which keeps cluster time and the feature level that all members support.  A
-machine that was never used leaves no trace: digest and snapshot are then those of the first one
-alone, and so stay compatible with versions that had only that one.
+A command whose first word is the name of a secondary state machine goes to that machine, without
+the word.  All other commands go to the primary one, which also stores the shared state
+(`comitia.machines.cluster_state`).  A state machine that was never used leaves no trace: digest and
+snapshot are then those of the primary one alone, and so stay compatible with versions that had no
+other.
 """
 
 from __future__ import annotations
@@ -29,9 +30,9 @@ from comitia.machines.state_machine import (
 )
 
 MARK = b"\xc1"
-"""Begins the chunk that names the next machine in a snapshot; MessagePack never uses it."""
+"""Begins the chunk that names the next state machine in a snapshot; MessagePack never uses it."""
 _ESCAPED = MARK + b"\0"
-"""Replaces `MARK` where a machine's own chunk begins with it."""
+"""Replaces `MARK` at the start of a state machine's own chunk."""
 
 M = TypeVar("M")
 
@@ -40,35 +41,37 @@ _name, _rest = itemgetter(0), itemgetter(slice(1, None))
 
 @old_members("knows")
 class Multiplexer:
-    """The `first` machine, and others by name; see `comitia.machines.state_machine` for each
-    call."""
+    """A `StateMachine` that routes each command to a primary or a named secondary machine."""
 
     def __init__(
         self, first: StateMachine, others: Mapping[bytes, Callable[[], StateMachine]]
     ) -> None:
-        """The names must not contain a zero byte."""
+        """`first` is the primary machine; `others` make the secondary ones, by name.
+
+        A name must not be empty, nor contain a zero byte.
+        """
         assert not any(b"\0" in name or not name for name in others), others
         adapt(first, StateMachine, "knows")
         assert isinstance(first, ClusterStateStore), first
         self.cluster = ClusterState()
         """Cluster time and the feature level."""
         first.store_cluster_state(self.cluster)
-        self.first: StateMachine = first
+        self.primary: StateMachine = first
         self._make = dict(others)
-        self.others = {name: make() for name, make in others.items()}
+        self.secondaries = {name: make() for name, make in others.items()}
         self.used: set[bytes] = set()
-        """The names of the machines that have executed a command."""
+        """The names of the secondary machines that have executed a command."""
         self._names = frozenset(others)
-        self._leasing = [
+        self._lease_owners = [
             (name, machine)
-            for name, machine in ((b"", first), *self.others.items())
+            for name, machine in ((b"", first), *self.secondaries.items())
             if isinstance(machine, LeaseOwner)
         ]
 
     @property
     def supported_level(self) -> int:
         """The newest feature level that this version supports."""
-        return self.first.supported_level
+        return self.primary.supported_level
 
     @property
     def level(self) -> int:
@@ -77,24 +80,25 @@ class Multiplexer:
 
     @property
     def time_ms(self) -> Millis:
-        """The latest time that a batch carried."""
+        """Cluster time: the latest time that a batch has carried."""
         return self.cluster.time_ms
 
     def machine(self, name: bytes) -> StateMachine:
         """Return the state machine of this name; the primary one has the empty name."""
-        return self.others[name] if name else self.first
+        return self.secondaries[name] if name else self.primary
 
-    def _each(self) -> list[tuple[bytes, StateMachine]]:
-        """Return the machines that were used, always in the same order."""
-        return [(name, self.others[name]) for name in sorted(self.used)] if self.used else []
+    def _used_machines(self) -> list[tuple[bytes, StateMachine]]:
+        """Return the secondary machines that were used, sorted by name."""
+        return [(name, self.secondaries[name]) for name in sorted(self.used)] if self.used else []
 
-    def _all_for_first(self, commands: Sequence[Command]) -> bool:
+    def _all_for_primary(self, commands: Sequence[Command]) -> bool:
         names = commands.names() if type(commands) is Packed else map(_name, commands)
         return self._names.isdisjoint(names)
 
     def _runs(self, commands: Sequence[Command]) -> Sequence[tuple[bytes, Sequence[Command]]]:
-        """Return runs of consecutive commands for one machine, with its name; b"" is the
-        first machine.  Some of `commands` must be for another one.
+        """Split `commands` into runs for one state machine each: (name, unprefixed commands).
+
+        The primary machine has the empty name.  At least one command must be for another machine.
         """
         if type(commands) is Packed and len(commands.names()) == 1:
             return [(commands.last, commands.inner())]
@@ -117,18 +121,18 @@ class Multiplexer:
     ) -> list[Reply]:
         """Execute `commands` in order, each by its machine."""
         self.cluster.advance(time_ms)
-        if self._all_for_first(commands):
-            replies = self.first.apply(commands, time_ms, origin, told)
+        if self._all_for_primary(commands):
+            replies = self.primary.apply(commands, time_ms, origin, told)
         else:
             replies = []
-            self.first.apply((), time_ms, origin)  # every batch expires some of its data
+            self.primary.apply((), time_ms, origin)  # every batch expires some of its data
             for name, run in self._runs(commands):
                 if name:
                     self.used.add(name)
-                machine = self.others[name] if name else self.first
+                machine = self.secondaries[name] if name else self.primary
                 replies += machine.apply(run, time_ms, origin, told)
-        for name in self.used:  # in any order: they know nothing of each other
-            if (machine := self.others[name]).due(time_ms):
+        for name in self.used:  # in any order: they are independent
+            if (machine := self.secondaries[name]).due(time_ms):
                 machine.apply((), time_ms, origin)
         return replies
 
@@ -136,30 +140,32 @@ class Multiplexer:
         self, commands: Sequence[Command], now_ms: Millis = 0, told: OnReplies | None = None
     ) -> list[Reply]:
         """Execute `commands`, which only read, each by its machine."""
-        if self._all_for_first(commands):
-            return self.first.read(commands, now_ms, told)
+        if self._all_for_primary(commands):
+            return self.primary.read(commands, now_ms, told)
         replies: list[Reply] = []
         for name, run in self._runs(commands):
-            replies += (self.others[name] if name else self.first).read(run, now_ms, told)
+            replies += (self.secondaries[name] if name else self.primary).read(run, now_ms, told)
         return replies
 
     def due(self, now_ms: Millis) -> bool:
-        """Would any data expire by `now_ms`?"""
-        if self.first.due(now_ms):
+        """Return whether any data of any state machine expire by `now_ms`."""
+        if self.primary.due(now_ms):
             return True
         for name in self.used:  # noqa: SIM110 - each turn with reads asks, and a generator is slow
-            if self.others[name].due(now_ms):
+            if self.secondaries[name].due(now_ms):
                 return True
         return False
 
     def facts(self) -> Mapping[str, str]:
         """Return the amount of data stored by all machines."""
-        told = [machine.facts() for _, machine in self._each()]
-        return {name: fact for facts in (self.first.facts(), *told) for name, fact in facts.items()}
+        told = [machine.facts() for _, machine in self._used_machines()]
+        return {
+            name: fact for facts in (self.primary.facts(), *told) for name, fact in facts.items()
+        }
 
     def forget(self, origin: int) -> None:
-        """Release everything that clients of `origin` held open."""
-        for machine in (self.first, *self.others.values()):
+        """Release everything that the clients of member `origin` held open."""
+        for machine in (self.primary, *self.secondaries.values()):
             machine.forget(origin)
 
     # -- see `LeaseOwner`: the name of a lease begins with that of its machine --
@@ -168,66 +174,66 @@ class Multiplexer:
         """Return each lease that began or was renewed since the last call."""
         return [
             (b"%b\0%b" % (name, lease), renewal, ttl_ms)
-            for name, machine in self._leasing
+            for name, machine in self._lease_owners
             for lease, renewal, ttl_ms in machine.renewed()
         ]
 
     def expire(self, name: bytes, renewal: int) -> Command | None:
-        """Return the command that ends a lease which was not renewed again."""
+        """Return the command that expires a lease; None if it was renewed again or has ended."""
         of, _, lease = name.partition(b"\0")
-        machine = self.others[of] if of else self.first
+        machine = self.secondaries[of] if of else self.primary
         assert isinstance(machine, LeaseOwner)
         command = machine.expire(lease, renewal)
         return [of, *command] if of and command else command
 
     def renews(self, command: Command) -> bool:
         """Return whether `command` only keeps a lease alive: see `RenewalClassifier`."""
-        machine = self.first
+        machine = self.primary
         if command[0] in self._names:
-            machine, command = self.others[command[0]], command[1:]
+            machine, command = self.secondaries[command[0]], command[1:]
         # Not `isinstance`, which takes microseconds for a protocol.
         renews = getattr(machine, "renews", None)
         return bool(command and renews and renews(command))
 
-    # -- the whole --
+    # -- snapshots --
 
     def resume(self) -> None:
-        """Go on from a backup: see `Restorable`."""
-        for machine in (self.first, *(machine for _, machine in self._each())):
+        """Prepare a state from a backup for a new cluster: see `Restorable`."""
+        for machine in (self.primary, *(machine for _, machine in self._used_machines())):
             if isinstance(machine, Restorable):
                 machine.resume()
 
     def digest(self) -> bytes:
-        """Return 32 bytes that equal states share."""
-        digest = self.first.digest()
-        for name, machine in self._each():
+        """Return a 32-byte digest that is the same for identical states."""
+        digest = self.primary.digest()
+        for name, machine in self._used_machines():
             digest = blake2b(digest + machine.digest(), key=name[:64], digest_size=32).digest()
         return digest
 
     def snapshot(self) -> Iterator[bytes]:
-        """Return the present states, in chunks, while `apply` goes on."""
+        """Return the current states in chunks, which may be read while `apply` continues."""
         if not self.used:
-            return self.first.snapshot()
-        others = [(MARK + name, machine.snapshot()) for name, machine in self._each()]
+            return self.primary.snapshot()
+        others = [(MARK + name, machine.snapshot()) for name, machine in self._used_machines()]
         return chain(
-            map(_escaped, self.first.snapshot()),
+            map(_escaped, self.primary.snapshot()),
             chain.from_iterable(chain((mark,), map(_escaped, each)) for mark, each in others),
         )
 
     def restore(self, chunks: Iterable[bytes]) -> None:
-        """Replace the states; raises DecodeError if the chunks hold none, or lack a machine."""
+        """Replace all states.  Raises DecodeError for invalid chunks or an unknown machine."""
         parts = _SnapshotSections(chunks)
-        self.first.restore(parts.next())  # each reads its chunks to the end
+        self.primary.restore(parts.next())  # each reads its chunks to the end
         found = set()
         while parts.name:
-            if parts.name not in self.others:
+            if parts.name not in self.secondaries:
                 shown = parts.name.decode("utf-8", "backslashreplace")
                 raise DecodeError(f"this version has no {shown}, of which the snapshot has data")
             found.add(parts.name)
-            self.others[parts.name].restore(parts.next())
-        # reset in place, so that followers of the machine keep following
+            self.secondaries[parts.name].restore(parts.next())
+        # Reset them in place, so that subscribers to their changes stay subscribed.
         for name in self.used - found:
-            self.others[name].restore(self._make[name]().snapshot())
+            self.secondaries[name].restore(self._make[name]().snapshot())
         self.used = found
 
 
@@ -236,7 +242,7 @@ def _escaped(chunk: bytes) -> bytes:
 
 
 class _SnapshotSections:
-    """The chunks of a snapshot, machine by machine."""
+    """Splits the chunks of a snapshot into one section per state machine."""
 
     def __init__(self, chunks: Iterable[bytes]) -> None:
         self._chunks = iter(chunks)
@@ -257,11 +263,11 @@ class _SnapshotSections:
 
 
 def find_machine(machine: StateMachine, kind: type[M]) -> M | None:
-    """Return the machine of this `kind`: `machine` itself, or one inside it."""
+    """Return the machine of type `kind`: `machine` itself, one that it multiplexes, or None."""
     if isinstance(machine, kind):
         return machine
     if isinstance(machine, Multiplexer):
-        for each in (machine.first, *machine.others.values()):
+        for each in (machine.primary, *machine.secondaries.values()):
             if isinstance(each, kind):
                 return each
     return None

@@ -1,7 +1,7 @@
-"""How much each service held when its quota came into force: see `comitia.service.quota`.
+"""Records the size of each service when quotas were introduced: see `comitia.service.quota`.
 
-The only command is `HELD service bytes`.  The first one for a service counts, so that no restart,
-new member or backup makes a quota grow.
+The only command is `HELD service bytes`.  Only the first one for a service has an effect, so that
+no restart, new member or backup makes a default quota grow.
 """
 
 from __future__ import annotations
@@ -23,13 +23,13 @@ _MALFORMED: Final = Failure("ERR the machine knows no such command")
 
 
 class QuotaBaseline:
-    """See `comitia.machines.state_machine` for each call."""
+    """The `StateMachine` that stores one baseline size per service."""
 
-    supported_level = level = 0  # the first machine of the log keeps the level
+    supported_level = level = 0  # the multiplexer keeps the feature level
 
     def __init__(self) -> None:
         self.held: dict[bytes, int] = {}
-        """The bytes, by the name of the service's machine."""
+        """The baseline in bytes, by the name of the service's state machine."""
 
     def apply(
         self,
@@ -65,22 +65,22 @@ class QuotaBaseline:
         return False
 
     def facts(self) -> Mapping[str, str]:
-        """Return nothing: these are no data of clients."""
+        """Return nothing: this machine holds no data of clients."""
         return {}
 
     def forget(self, origin: int) -> None:
         """Do nothing: no state belongs to a connection."""
 
     def digest(self) -> bytes:
-        """Return 32 bytes that equal states share."""
+        """Return a 32-byte digest that is the same for identical states."""
         return blake2b(next(self.snapshot()), digest_size=32).digest()
 
     def snapshot(self) -> Iterator[bytes]:
-        """Return the present state, as one chunk."""
+        """Return the current state, as one chunk."""
         return iter([msgspec.msgpack.encode(self.held)])
 
     def restore(self, chunks: Iterable[bytes]) -> None:
-        """Replace the state; raises DecodeError if `chunks` hold none."""
+        """Replace the state by the one in `chunks`.  Raises DecodeError if they are invalid."""
         try:
             self.held = msgspec.msgpack.decode(b"".join(chunks), type=dict[bytes, int])
         except msgspec.MsgspecError as error:

@@ -1,9 +1,9 @@
-"""Replies of machines, as values: front doors turn them into bytes for their clients.
+"""The types of the replies that state machines return, and front ends encode for clients.
 
 `str` is a status such as OK, `bytes` is data, None is a missing value, a list is an array, a dict
-is a map, and a float is a number that is not whole.  The types below cover the rest.  A machine
-does not know which version of a protocol a client speaks: a reply that looks different in two
-versions has its own type here.
+is a map, and a float is a double.  The classes below cover the rest.  A state machine does not know
+which version of RESP a client speaks, so a reply that looks different in RESP2 and RESP3 has its
+own type here.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from msgspec.msgpack import Ext
 
 
 class Failure:
-    """The command had no effect; `text` begins with a code in capitals, as in Redis.
+    """An error reply: the command had no effect.  `text` begins with a code, as in Redis.
 
     Bytes from a client inside `text` are decoded as UTF-8 with "surrogateescape".
     """
@@ -43,7 +43,7 @@ class NullArray:
 
 
 class TypedReply:
-    """Several replies whose type some versions of a protocol show and others do not."""
+    """The base of the replies that have a type of their own in RESP3, but not in RESP2."""
 
     __slots__ = ("items",)
 
@@ -66,7 +66,7 @@ class SetReply(TypedReply):
 
 
 class PairsReply(TypedReply):
-    """Pairs in order, such as members with their scores: an array of twice as many in RESP2."""
+    """Ordered pairs, such as members with scores: nested arrays in RESP3, a flat one in RESP2."""
 
     __slots__ = ()
 
@@ -84,25 +84,25 @@ class Push(TypedReply):
 
 
 class MultiReply(TypedReply):
-    """The replies to a command that has several: SUBSCRIBE returns one for each channel."""
+    """Several replies to one command: SUBSCRIBE returns one for each channel."""
 
     __slots__ = ()
 
 
 class Verbatim(TypedReply):
-    """Text for people: three letters that name its format, such as txt, and the text."""
+    """RESP3's verbatim string: three letters that name a format, such as txt, and the text."""
 
     __slots__ = ()
 
 
 class BigNumber(TypedReply):
-    """The digits of a whole number of any size."""
+    """RESP3's big number: the digits of an integer of any size."""
 
     __slots__ = ()
 
 
 class Decimal(TypedReply):
-    """A number that is shown to people exactly as these bytes write it."""
+    """A number that is already formatted: clients get exactly these digits."""
 
     __slots__ = ()
 
@@ -139,7 +139,7 @@ _CODES = {shape: code for code, shape in _SHAPES.items()}
 
 
 def least_size(reply: Reply) -> int:
-    """Return a number of bytes that the encoded `reply` exceeds, without encoding it."""
+    """Return a lower bound of the encoded size of `reply`, without encoding it."""
     if isinstance(reply, bytes):
         return len(reply)
     if isinstance(reply, TypedReply):
@@ -170,7 +170,7 @@ def _from_extension(code: int, data: memoryview) -> Failure | NullArray | TypedR
 
 
 pack_replies = msgspec.msgpack.Encoder(enc_hook=_extension).encode
-"""Encode a value made of replies; equal replies give equal bytes."""
+"""Encodes replies as MessagePack; equal replies give equal bytes."""
 
 unpack_replies = msgspec.msgpack.Decoder(ext_hook=_from_extension).decode
-"""Decode a value from such bytes."""
+"""Decodes what `pack_replies` has encoded."""

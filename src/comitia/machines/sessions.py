@@ -1,6 +1,6 @@
-"""Exactly-once sessions around any machine.
+"""Exactly-once execution of batches, for any state machine.
 
-A member gathers its clients' commands into batches and numbers them.  If a leader dies, the member
+A member collects its clients' commands into batches and numbers them.  If a leader dies, the member
 may have to send a batch again, and the log may then hold it twice, or hold batches out of order.
 So every replica keeps a session for each member, and executes a batch only if it is the member's
 next one.  Thus each batch takes effect at most once, and a member's batches take effect in the
@@ -8,8 +8,9 @@ order of their numbers.  Replicas keep the replies until the member confirms tha
 that a member that learns of its batch from a snapshot can still answer its clients.
 
 Ongaro's thesis calls this linearizable semantics with client sessions (2014, section 6.3).
-**Differs**: the session belongs to a member, not to each client, whose connections end with it;
-and batches of one session are executed in order, which keeps the order of each client's commands.
+**Differs**: the session belongs to a member, not to each client, because a client's connection ends
+with its member; and the batches of one session are executed in order, which keeps the order of each
+client's commands.
 """
 
 from __future__ import annotations
@@ -31,7 +32,7 @@ _Command = Annotated[Sequence[bytes], msgspec.Meta(min_length=1)]
 
 
 class Batch(Record):
-    """Commands of one member's clients, in order: one value of the log."""
+    """One entry of the log: commands of one member's clients, in order."""
 
     origin: int
     """The member that sent the batch."""
@@ -40,25 +41,25 @@ class Batch(Record):
     sequence: int
     """The batch's number within an incarnation: 1, 2, 3 ..."""
     finished: int
-    """The member waits for no batch below this number: it has the replies or gave up."""
+    """The member waits for no batch below this number: they were answered or have timed out."""
     time_ms: int
-    """Cluster time when the leader took the batch: see `with_timestamp`."""
+    """Cluster time when the leader received the batch: see `with_timestamp`."""
     commands: Sequence[_Command]
 
 
-def _as_it_is(commands: object) -> msgspec.Raw:
-    """Return packed commands for the encoder, which does not know their type."""
+def _encode_packed(commands: object) -> msgspec.Raw:
+    """Give the MessagePack encoder the bytes of packed commands, a type that it does not know."""
     if type(commands) is not Packed:
         raise TypeError(f"a batch cannot hold {type(commands).__name__}")
     return msgspec.Raw(commands.encoded())
 
 
-_encode = msgspec.msgpack.Encoder(enc_hook=_as_it_is).encode
+_encode = msgspec.msgpack.Encoder(enc_hook=_encode_packed).encode
 _decode = msgspec.msgpack.Decoder(Batch).decode
 
 
 def encode_batch(batch: Batch | RawBatch) -> bytes:
-    """Return `batch` as a value of the log: a copy, because msgspec reserves up to half more."""
+    """Return `batch` as a log entry; copied, because msgspec over-allocates by up to half."""
     return bytes(memoryview(_encode(batch)))
 
 
@@ -105,19 +106,15 @@ def decode_raw_batch(value: bytes) -> RawBatch | None:
 
 
 RESTORED = b"restored from a backup"
-"""The value that replaces the whole log before it: the state comes from a backup,
-not from the log.
-"""
+"""The entry with which the log of a restored cluster begins; it stands for the backup's state."""
 
 
 class StateMissing(Exception):
-    """A member received the log of a restored cluster, but not the state that the
-    log begins with.
-    """
+    """A member has received the log of a restored cluster, but not the backup's state."""
 
 
 class BatchStatus(Enum):
-    """The treatment of a batch."""
+    """What the session table does with a decided batch."""
 
     NEXT = "the next one of its member: to be executed now"
     EXECUTED = "executed now"
@@ -129,7 +126,7 @@ class BatchStatus(Enum):
 
 
 class MemberSession:
-    """A member's batches that were executed so far."""
+    """The replies to one member's recent batches, by which duplicates are recognised."""
 
     __slots__ = ("first", "incarnation", "replies")
 
@@ -138,25 +135,21 @@ class MemberSession:
     ) -> None:
         self.incarnation = incarnation
         self.first = first
-        """The smallest sequence that the member may still wait for."""
+        """The lowest sequence number that the member may still wait for."""
         self.replies = list(replies)
-        """The replies to the executed batches from `first` on; the next batch to
-        execute follows them.
-        """
+        """The replies to the executed batches from `first` on; the next batch comes after them."""
 
     def finish(self, first: int) -> None:
-        """Forget the batches that the member no longer waits for; any not executed yet
-        never will be.
-        """
+        """Drop the batches below `first`; any of them that was not executed never will be."""
         if first > self.first:
             del self.replies[: first - self.first]
             self.first = first
 
 
 MAX_KEPT = 1 << 16
-"""If the replies to a batch are longer than about this many bytes, a snapshot leaves them out."""
+"""A snapshot omits the replies to a batch if they are longer than about this many bytes."""
 NOT_KEPT = Failure("UNKNOWN reply: the command was executed, but what it returned is not known")
-"""Replaces each reply that was left out."""
+"""Stands for each reply that a snapshot has omitted."""
 
 
 def _kept(replies: Sequence[Reply]) -> Sequence[Reply]:
@@ -181,7 +174,7 @@ class _Head(msgspec.Struct, array_like=True):
 
 
 class SessionTable:
-    """A machine that receives batches, some of them twice, late, or never."""
+    """Wraps a state machine, and filters out the batches that are duplicates or out of order."""
 
     def __init__(self, machine: StateMachine) -> None:
         self.machine = machine
@@ -189,7 +182,7 @@ class SessionTable:
         self._proposed: tuple[bytes, Batch | None] = (b"", None)  # the newest value and its batch
 
     def encode(self, batch: Batch) -> bytes:
-        """Return `batch`, which this member proposes, as a value of the log.
+        """Return `batch`, which this member proposes, as a log entry.
 
         A leader gets the same object back and does not decode it again.  So the batch must be valid
         for the others, who ignore a batch that contains an empty command.
@@ -200,18 +193,16 @@ class SessionTable:
         return value
 
     def apply(self, value: bytes) -> tuple[Batch | None, BatchStatus, Sequence[Reply]]:
-        """Execute the batch in `value` if it is the next; replies are empty unless
-        it was executed.
-        """
-        batch, fate, replies = self.judge(value)
-        if batch is not None and fate is BatchStatus.NEXT:
+        """Like `judge`, but also execute the batch in `value` if it is its member's next one."""
+        batch, status, replies = self.judge(value)
+        if batch is not None and status is BatchStatus.NEXT:
             return batch, BatchStatus.EXECUTED, self.execute(batch)
-        return batch, fate, replies
+        return batch, status, replies
 
     def judge(self, value: bytes) -> tuple[Batch | None, BatchStatus, Sequence[Reply]]:
-        """Return the batch in `value` and its fate, and replies if it was executed before.
+        """Return the batch in `value`, its status, and its replies if it was executed before.
 
-        If the fate is `NEXT`, execute the batch before you judge another one.
+        If the status is `NEXT`, call `execute` before you judge another batch.
         """
         proposed, batch = self._proposed
         if value is not proposed:
@@ -231,19 +222,17 @@ class SessionTable:
         elif batch.incarnation < session.incarnation:
             return batch, BatchStatus.OUTDATED, ()
         session.finish(batch.finished)
-        place = batch.sequence - session.first
-        if place < 0:
+        index = batch.sequence - session.first
+        if index < 0:
             return batch, BatchStatus.FINISHED, ()
-        if place < len(session.replies):
-            return batch, BatchStatus.REPEATED, session.replies[place]
-        if place > len(session.replies):
+        if index < len(session.replies):
+            return batch, BatchStatus.REPEATED, session.replies[index]
+        if index > len(session.replies):
             return batch, BatchStatus.EARLY, ()
         return batch, BatchStatus.NEXT, ()
 
     def execute(self, batch: Batch, told: OnReplies | None = None) -> Sequence[Reply]:
-        """Execute a batch that is the next one; `told` receives the replies as soon as
-        they are ready.
-        """
+        """Execute a batch whose status is `NEXT`; `told` receives the replies as they are ready."""
         replies = self.machine.apply(batch.commands, batch.time_ms, batch.origin, told)
         assert len(replies) == len(batch.commands), (len(replies), len(batch.commands))
         self._sessions[batch.origin].replies.append(replies)
@@ -251,7 +240,7 @@ class SessionTable:
 
     @property
     def time_ms(self) -> int:
-        """The latest time that the machine received; 0 if it keeps none."""
+        """The latest time that the state machine has received; 0 if it keeps none."""
         time_ms: int = getattr(self.machine, "time_ms", 0)
         return time_ms
 
@@ -265,8 +254,8 @@ class SessionTable:
         session = self._sessions.get(origin)
         if session is None or session.incarnation != incarnation:
             return None
-        place = sequence - session.first
-        return session.replies[place] if 0 <= place < len(session.replies) else None
+        index = sequence - session.first
+        return session.replies[index] if 0 <= index < len(session.replies) else None
 
     def _head(self) -> bytes:
         rows = [
@@ -276,17 +265,17 @@ class SessionTable:
         return msgspec.msgpack.encode(_Head(rows))
 
     def digest(self) -> bytes:
-        """Return 32 bytes that equal replicas share."""
+        """Return a 32-byte digest that is the same for identical replicas."""
         digest = blake2b(self._head(), digest_size=32)
         digest.update(self.machine.digest())
         return digest.digest()
 
     def snapshot(self) -> Iterator[bytes]:
-        """Return sessions and machine in their present state, in chunks, while `apply` goes on."""
+        """Return sessions and state machine in chunks, to be read while `apply` continues."""
         return chain((self._head(),), self.machine.snapshot())
 
     def restore(self, chunks: Iterable[bytes]) -> None:
-        """Replace sessions and machine; raises DecodeError when the chunks are no snapshot."""
+        """Replace sessions and state machine.  Raises DecodeError if the chunks are invalid."""
         rest = iter(chunks)
         try:
             head = msgspec.msgpack.decode(next(rest, b""), type=_Head)

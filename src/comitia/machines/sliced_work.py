@@ -1,7 +1,7 @@
-"""Work whose cost grows with the data, as generators that yield after about a millisecond.
+"""Long computations as generators that yield about once a millisecond.
 
-A machine runs such a generator to its end.  A front end lets other clients in between: see
-`comitia.service.sliced_reads`.
+A state machine runs such a generator to completion.  A front end serves other clients between the
+steps: see `comitia.service.sliced_reads`.
 """
 
 from __future__ import annotations
@@ -11,16 +11,16 @@ from typing import Any, TypeAlias, TypeVar
 
 T = TypeVar("T")
 SlicedWork: TypeAlias = Generator[None, None, T]
-"""Yields whenever it may be interrupted, and returns its result."""
+"""A generator that yields wherever it may be paused, and returns its result."""
 
 RUNS = 1 << 14, 1 << 17
-"""The lengths of the runs that `sorted_in_runs` sorts before the whole."""
+"""The lengths of the runs that `sorted_in_runs` sorts before it sorts the whole list."""
 
 
 def sorted_in_runs(
     items: Iterable[T], key: Callable[[T], Any] | None = None, reverse: bool = False
 ) -> list[T]:
-    """As `sorted`, in several calls into C: a member can ask its peers to wait between them."""
+    """Like `sorted`, but in several C calls, between which the heartbeat watchdog can run."""
     found: list[Any] = list(items)
     for size in RUNS:
         for at in range(0, len(found) if len(found) > size else 0, size):
@@ -30,7 +30,7 @@ def sorted_in_runs(
 
 
 def run_to_completion(steps: SlicedWork[T]) -> T:
-    """Return the result of `steps`, without an interruption."""
+    """Run the generator `steps` without a pause, and return its result."""
     try:
         while True:
             next(steps)

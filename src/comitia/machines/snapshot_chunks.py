@@ -1,4 +1,4 @@
-"""The encoding of a snapshot's chunks, which every machine needs."""
+"""Encodes one chunk of a state machine's snapshot, without crashing if memory runs out."""
 
 from __future__ import annotations
 
@@ -8,9 +8,9 @@ _encode_into = msgspec.msgpack.Encoder().encode_into
 
 
 def as_chunk(chunk: object) -> bytes:
-    """Return `chunk` as MessagePack.  Raises MemoryError, after which a member can go on.
+    """Return `chunk` as MessagePack.  Raises MemoryError, which a member survives.
 
-    msgspec's `encode` ends the process with SIGSEGV if it cannot enlarge its result.
+    msgspec's plain `encode` would end the process with SIGSEGV if it cannot enlarge its buffer.
     """
     buffer = bytearray()
     _encode_into(chunk, buffer)

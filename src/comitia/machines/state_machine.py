@@ -1,7 +1,8 @@
-"""The interface of a replicated state machine, which turns commands into replies.
+"""The interface of a replicated state machine, and the optional interfaces that it may add.
 
-Equal machines that apply the same batches in the same order stay equal, byte for byte, on every
-computer: a machine uses no clock (each batch carries the time), no random numbers and no `hash()`.
+Replicas that apply the same batches in the same order stay identical, byte for byte, on every
+computer.  So a state machine uses no clock (each batch carries the time), no random numbers and no
+`hash()`.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ Millis = int
 
 @old_members("knows")
 class StateMachine(Protocol):
-    """The interface that sessions, services and tests rely on, whatever the machine stores."""
+    """A deterministic state machine that turns commands into replies."""
 
     @property
     def supported_level(self) -> int:
@@ -35,9 +36,7 @@ class StateMachine(Protocol):
 
     @property
     def level(self) -> int:
-        """The newest feature level that commands may use: every member that runs the
-        machine supports it.
-        """
+        """The highest feature level that commands may use, because every member supports it."""
 
     def apply(
         self,
@@ -46,10 +45,11 @@ class StateMachine(Protocol):
         origin: int = 0,
         told: OnReplies | None = None,
     ) -> list[Reply]:
-        """Execute `commands` in order and return a reply for each; never raises for their content.
+        """Execute `commands` in order and return a reply for each; a bad command gets an error.
 
         The machine's time becomes the later of its own and `time_ms`.  `origin` is the member whose
-        clients sent them; `told`, if given, receives all replies before this returns.
+        clients sent the commands.  The callback `told`, if given, receives all replies before this
+        returns.
         """
 
     def read(
@@ -61,84 +61,85 @@ class StateMachine(Protocol):
         """
 
     def due(self, now_ms: Millis) -> bool:
-        """Would any data expire by `now_ms`?  If so, apply a batch first."""
+        """Return whether any data expire by `now_ms`; if so, apply a batch before you read."""
 
     def facts(self) -> Mapping[str, str]:
         """Return the amount of stored data, as text for people."""
 
     def forget(self, origin: int) -> None:
-        """Release everything that clients of `origin` held open: its process has ended."""
+        """Release everything that the clients of member `origin` held open: it has restarted."""
 
     def digest(self) -> bytes:
-        """Return 32 bytes that are equal for equal states and for no others."""
+        """Return a 32-byte digest that is the same for identical states, and for no others."""
 
     def snapshot(self) -> Iterator[bytes]:
-        """Return the state as it is now, in chunks, while `apply` goes on; one at a time.
+        """Return the current state in chunks, which may be read while `apply` continues.
 
-        An empty chunk is no part of the state: it means that the next one is not ready yet.
+        Only one snapshot is read at a time.  An empty chunk is not part of the state: it means that
+        the next one is not ready yet.
         """
 
     def restore(self, chunks: Iterable[bytes]) -> None:
-        """Replace the state by the one in `chunks`; raises DecodeError if they hold none."""
+        """Replace the state by the one in `chunks`.  Raises DecodeError if they are invalid."""
 
 
 @runtime_checkable
 class ChangeSource(Protocol):
-    """The further methods of a machine that reports its changes: see
-    `comitia.service.change_stream`."""
+    """Optional interface for state machines that publish their changes, for watches."""
 
     def follow(self, tell: Callable[[Sequence[Any] | None], None] | None) -> None:
-        """Call `tell` with the changes that commands make, in their order, before their replies.
+        """Pass the changes that commands make to the callback `tell`, in order, before the replies.
 
-        `tell` receives None when changes are missing because the state was restored.  Passing None
-        as `tell` ends the reports.  The state must not depend on whether anyone follows it.
+        `tell` receives None when changes were skipped because a snapshot was installed.  Passing
+        None as `tell` unsubscribes.  The state must not depend on whether there is a subscriber.
         """
 
 
 @runtime_checkable
 class MemoryReporter(Protocol):
-    """The further property of a machine whose data have a quota: see `comitia.service.quota`."""
+    """Optional interface for state machines with a quota: see `comitia.service.quota`."""
 
     @property
     def footprint(self) -> int:
-        """The approximate bytes of memory that the state takes here; it is asked after each turn.
+        """The approximate bytes of memory that the state takes; it is read after each turn.
 
-        Members may differ in it, so no command may depend on it.
+        The value may differ between members, so no command may depend on it.
         """
 
 
 @runtime_checkable
 class Restorable(Protocol):
-    """The further method of a machine whose clients remember numbers that it gave them."""
+    """Optional interface for state machines that issue numbers which clients remember."""
 
     def resume(self) -> None:
-        """The state comes from a backup, and a new cluster begins with it.
+        """Prepare a state from a backup for a new cluster, so that no number is issued twice.
 
-        Clients may have seen later states, so no number that they got there may come again.  Only
-        the time of the new cluster's batches can tell how far numbers must leap: the same backup
-        may have been restored before, and the clock of the restoring computer may be wrong.
+        Clients may have seen numbers that are newer than the backup.  Only the time in the new
+        cluster's batches can tell how far numbers must jump: the same backup may have been restored
+        before, and the clock of the restoring computer may be wrong.
         """
 
 
 @runtime_checkable
 class LeaseOwner(Protocol):
-    """The further methods of a machine that keeps leases: entries that end unless
-    they are renewed.
-    """
+    """Optional interface for state machines with leases, which expire unless they are renewed."""
 
     def renewed(self) -> Sequence[tuple[bytes, int, Millis]]:
-        """Return each lease that began or was renewed since the last call: its name, the number of
-        the renewal, and its time to live.  The first call, also after `restore`, returns all.
+        """Return (name, renewal number, time to live) of each lease renewed since the last call.
+
+        New leases count as renewed.  The first call, also after `restore`, returns all leases.
         """
 
     def expire(self, name: bytes, renewal: int) -> Command | None:
-        """Return the command that ends a lease unless it was renewed again; None if it was, or has
-        ended."""
+        """Return the command that expires a lease unless it has a later renewal than `renewal`.
+
+        Returns None if the lease already has one, or has ended.
+        """
 
 
 @runtime_checkable
 class RenewalClassifier(Protocol):
-    """The further method of a `LeaseOwner` machine whose renewals go ahead of other commands."""
+    """Optional interface for a `LeaseOwner` whose renewals have priority over other writes."""
 
     def renews(self, command: Command) -> bool:
         """Return whether `command` only keeps a session or lease alive.

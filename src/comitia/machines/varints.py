@@ -1,4 +1,4 @@
-"""The numbers and fields of protobuf, for machines that store their records as clients get them."""
+"""Protobuf's varints and fields, for state machines that store records in their wire format."""
 
 from __future__ import annotations
 
@@ -9,16 +9,16 @@ MASK = (1 << 64) - 1
 
 @lru_cache(4096)  # sizes, versions, leases and the high bits of revisions recur
 def varint(value: int) -> bytes:
-    """Return `value` in groups of seven bits; a negative one takes ten bytes."""
+    """Encode `value` as a varint; a negative one takes ten bytes."""
     if 0 <= value < 0x80:
         return b"%c" % value
     return b"%c%b" % (value & 0x7F | 0x80, varint((value & MASK) >> 7))
 
 
 def read_varint(data: bytes | memoryview, at: int) -> tuple[int, int]:
-    """Return the unsigned number that begins `at` this place, and the place behind it.
+    """Return the unsigned varint at offset `at` of `data`, and the offset after it.
 
-    Raises IndexError if the number does not end within `data`, or within ten bytes.
+    Raises IndexError if it does not end within `data`, or within ten bytes.
     """
     if (value := data[at]) < 0x80:
         return value, at + 1
@@ -35,15 +35,15 @@ def read_varint(data: bytes | memoryview, at: int) -> tuple[int, int]:
 
 
 def signed(value: int) -> int:
-    """Return the int64 that has the bits of `value`."""
+    """Interpret the unsigned 64-bit `value` as an int64."""
     return value - (1 << 64) if value >> 63 else value
 
 
 def number(field: int, value: int) -> bytes:
-    """Return a field with a number or a truth; nothing for zero, which readers assume."""
+    """Encode an integer or boolean field; zero, the default, is encoded as nothing."""
     return varint(field << 3) + varint(value) if value else b""
 
 
 def delimited(field: int, value: bytes) -> bytes:
-    """Return a field with bytes, text or a message."""
+    """Encode a length-delimited field: bytes, a string or a message."""
     return varint(field << 3 | 2) + varint(len(value)) + value

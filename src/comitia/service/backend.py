@@ -1,7 +1,7 @@
-"""The whole interface between a front door and its backend, kept small on purpose.
+"""The interface through which a front end executes commands; it is small on purpose.
 
 The backend may be a replicated log (`comitia.service.replicated`), a protocol without a leader
-(`comitia.service.leaderless_backend`), or replicas of which some may lie (`comitia.bft`).
+(`comitia.service.leaderless_backend`), or a gateway to Byzantine replicas (`comitia.bft`).
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ DEFAULT_SETTINGS = Config()
 
 
 def ignore_replies(replies: Sequence[Reply] | FailedOutcomes) -> None:
-    """A `ReplyCallback` for commands whose replies no client awaits."""
+    """A `ReplyCallback` for commands that no client waits for."""
 
 
 NO_MEMBER = NotExecuted(
@@ -43,31 +43,31 @@ class Backend(Protocol):
     """Executes commands; the commands of one call take effect together, in order."""
 
     def write(self, commands: Sequence[Command], size: int, done: ReplyCallback) -> None:
-        """Execute `commands`, which arrived as roughly `size` bytes."""
+        """Execute `commands`, which took about `size` bytes, and pass the replies to `done`."""
 
     def read(self, commands: Sequence[Command], size: int, done: ReplyCallback) -> None:
-        """Execute `commands`, all of which only read."""
+        """Like `write`, for commands that only read."""
 
     def sync(self, done: ReplyCallback) -> None:
-        """Call `done`, without replies, once reads show all that was decided before this call."""
+        """Call `done`, without replies, once reads see everything decided before this call."""
 
     @property
     def level(self) -> int:
-        """Return the feature level that reads may use."""
+        """The feature level that reads may use."""
 
     @property
     def usable(self) -> int:
-        """Return the feature levels that writes may use, and the commands behind the next write."""
+        """The feature level that the next write, and the commands after it, may use."""
 
     @property
     def intake(self) -> FlowControl:
-        """Return the clients' commands under way: while it is `full`, no more are read."""
+        """The count of commands in flight; while it is `full`, listeners apply backpressure."""
 
     def facts(self) -> Mapping[str, str | int]:
-        """Return important facts about the state of the service, by name."""
+        """Return the main figures of the service, such as the leader's ID, by name."""
 
     def stored(self) -> Mapping[str, str]:
-        """Return how much this member stores, as far as it knows, by database."""
+        """Return how much data this member holds, as a text for each database."""
 
 
 class RefusingBackend:
@@ -96,35 +96,35 @@ class RefusingBackend:
 
 
 class BaseService(Application):
-    """The common part of services: an `Application` for the host, a `Backend` for front doors."""
+    """The base of services: an `Application` for the host, and a `Backend` for front ends."""
 
     def __init__(self, deadline_ms: int = TIMEOUT_MS) -> None:
-        """A command that cannot be served in `deadline_ms` is given up."""
+        """A command that the cluster does not answer within `deadline_ms` times out."""
         super().__init__(FlowControl(deadline_ms))
         self.intake.give_up = lambda: self.tick(self.host.now_ms())
         self.polling = ClientPolling(self.intake)
         self.settings = Config()
-        """The node's settings: the defaults, until a member sets its own before it starts."""
+        """The node's settings; the defaults until the member sets them, before it starts."""
         self.stats = CommandStats()
-        """Counts the clients' commands, and their durations."""
+        """Counts the clients' commands and measures their durations."""
         self.no_writes: NotExecuted | None = None
-        """The error for clients that write while the disk accepts no more data."""
+        """The error for writes while the disk is full; None otherwise."""
         self.idle: Callable[[], None] = lambda: None
-        """Called after each turn, even without any commands: frees a little memory."""
+        """Called after each turn of the host, even an empty one, to free a little memory."""
 
     def attach(self, host: HostAPI) -> None:
-        """Set the host, before any client is served; until then values are only applied."""
+        """Set the host, before clients are served; until then the service only applies the log."""
         self.host = host
 
     def detach(self) -> None:
-        """The host has ended, and no client is served any more: stop all checks."""
+        """Stop all timers; called when the member no longer serves clients."""
 
     @property
     def usable(self) -> int:
         return self.level
 
     def sync(self, done: ReplyCallback) -> None:
-        """Call `done` soon: without a log, every read asks a quorum by itself."""
+        """Call `done` soon: without a log, every read asks a quorum anyway."""
         asyncio.get_running_loop().call_soon(done, ())
 
     def stored(self) -> Mapping[str, str]:
@@ -140,5 +140,5 @@ class BaseService(Application):
         self.no_writes = None if reason is None else NotExecuted(Reason.DISK_FULL, reason)
 
     def tick(self, now_ms: int) -> None:
-        """Give up the commands that have waited too long."""
+        """Time out the commands that have waited too long."""
         raise NotImplementedError

@@ -1,8 +1,8 @@
-"""The changes made by a machine's commands, as one ordered stream for watches and notifications.
+"""Distributes the changes of a state machine, in order, to watches and notifications.
 
-A reader receives a change before any client of this member has a reply that shows it.  The machine
-defines the form of a change, and the name of its place in the order: a revision or a transaction's
-number, as in its replies.
+A subscriber receives a change before any client of this member gets a reply that shows it.  The
+state machine defines what a change looks like, and how it is numbered: by revision in etcd, by zxid
+in ZooKeeper.
 """
 
 from __future__ import annotations
@@ -13,29 +13,29 @@ from typing import Any
 from comitia.machines.state_machine import ChangeSource
 
 ChangeCallback = Callable[[Sequence[Any] | None], None]
-"""Receives changes in order, or None if some are missing because the state came as a snapshot.  It
-must neither raise nor change the machine.
+"""Receives changes in order, or None if some were skipped because a snapshot was installed.  It
+must neither raise nor modify the state machine.
 """
 
 
 class ChangeStream:
-    """The changes of one machine at this member, for any number of readers."""
+    """Passes the changes of one state machine at this member to any number of subscribers."""
 
     def __init__(self, machine: ChangeSource) -> None:
         self._machine = machine
         self._readers: dict[ChangeCallback, None] = {}
 
     def read(self, reader: ChangeCallback) -> None:
-        """Send `reader` all changes from now on."""
+        """Subscribe `reader` to all changes from now on."""
         if not self._readers:
-            self._machine.follow(self._tell)
+            self._machine.follow(self._publish)
         self._readers[reader] = None
 
     def leave(self, reader: ChangeCallback) -> None:
-        """Send `reader` no further changes."""
+        """Unsubscribe `reader`."""
         if self._readers.pop(reader, self) is None and not self._readers:
             self._machine.follow(None)
 
-    def _tell(self, changes: Sequence[Any] | None) -> None:
+    def _publish(self, changes: Sequence[Any] | None) -> None:
         for reader in [*self._readers]:
             reader(changes)

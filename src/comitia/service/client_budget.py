@@ -1,13 +1,14 @@
-"""One budget per member for what clients make it hold: files, unfinished requests, unread replies.
+"""Limits the descriptors and buffers that the clients of a member can make it hold.
 
-A limit per connection or per port does not bound a process, so all ports share these.  While a pool
-of memory has room, it disconnects nobody.  Beyond its limit it disconnects the clients that have
-not authenticated, and those that have stopped sending or reading.  Clients that make progress go
-only at twice the limit, when the alternative is that the member runs out of memory.  The largest
-of them does not count for that, and stays: a single reply may have any size.
+A limit per connection or per listener does not bound a process, so all listeners share one budget.
+It has two pools of memory: unfinished requests, and unread replies.  A pool within its limit
+disconnects nobody.  Above the limit it disconnects unauthenticated clients, and those that have
+stopped sending or reading.  Active clients are disconnected only above twice the limit, when the
+member would otherwise run out of memory.  The largest of them is exempt and does not count, because
+a single reply may have any size.
 
-Ordinary requests cost nothing here: a connection tells a pool only when it begins to hold much, and
-the pool then measures it regularly until it holds nothing.
+Ordinary requests cost nothing here: a connection registers with a pool only when its buffer becomes
+large, and the pool then measures it regularly until the buffer is empty.
 """
 
 from __future__ import annotations
@@ -26,28 +27,29 @@ from comitia.system.logging import Logger
 from comitia.system.memory import memory_limit
 
 SHARE, LEAST, MOST = 16, 32 << 20, 1 << 30
-"""Each pool gets this fraction of the process's memory, within these bounds in bytes."""
+"""A pool's limit is the process's memory divided by `SHARE`, but between `LEAST` and `MOST` bytes.
+"""
 UNAUTHENTICATED_BYTES = 16 << 20
-"""The bytes of a pool that clients may hold together before they have authenticated."""
+"""The most bytes that all unauthenticated clients together may hold in one pool."""
 CHECK_S = 0.25
-"""How often a pool measures the connections that hold anything."""
+"""How often a pool measures the connections that are registered with it."""
 STALLED_S = 2.0
-"""A client that has made no progress for this long has stopped."""
+"""A client that has neither sent nor read for this long counts as stalled."""
 
 log = Logger("comitia")
 
 
 class BufferHolder(Protocol):
-    """A connection: see `comitia.service.connection.ClientConnection`."""
+    """What a pool needs from a `comitia.service.connection.ClientConnection`."""
 
     address: str
 
     @property
     def stranger(self) -> bool:
-        """Return whether the client has yet to authenticate."""
+        """Whether the client has not authenticated yet."""
 
     def abort(self) -> None:
-        """Close at once."""
+        """Close the connection at once."""
 
 
 @dataclass(slots=True)
@@ -58,7 +60,7 @@ class _BufferUsage:
 
 
 class BufferPool:
-    """The bytes of one kind that connections hold."""
+    """Limits the total size of one kind of buffer, over all connections of a member."""
 
     def __init__(
         self,
@@ -67,39 +69,41 @@ class BufferPool:
         measure: Callable[[BufferHolder], int],
         progress: Callable[[int, int], bool],
     ) -> None:
-        """`progress` tells from an earlier size and the present one whether a client is active."""
+        """`measure` returns the size of a connection's buffer.  `progress` gets the previous and
+        the current size, and returns whether the change shows an active client.
+        """
         self.what, self.limit = what, limit
         self._measure, self._progress = measure, progress
         self.size = 0
         """The bytes that all connections hold, as last measured."""
         self.disconnected = 0
         """The number of clients that were disconnected to keep the limit."""
-        self._strange = 0  # the part of `size` that strangers hold
+        self._unauthenticated = 0  # the part of `size` that unauthenticated clients hold
         self._held: dict[BufferHolder, _BufferUsage] = {}
         self._timer: asyncio.TimerHandle | None = None
 
     @property
     def has_room(self) -> bool:
-        """Return whether connections may hold more than they must: at most half of the limit."""
+        """Whether the pool is less than half full, so that connections may read ahead."""
         return self.size < self.limit // 2
 
     def note(self, holder: BufferHolder) -> None:
-        """`holder` holds more than before; this call may abort it, or other connections."""
+        """Record that the buffer of `holder` has grown; this may abort it, or other connections."""
         self._update(holder, monotonic())
-        if self.size > 2 * self.limit or self._strange > 2 * UNAUTHENTICATED_BYTES:
+        if self.size > 2 * self.limit or self._unauthenticated > 2 * UNAUTHENTICATED_BYTES:
             self._enforce()
-        self._look_later()
+        self._check_later()
 
     def progressed(self, holder: BufferHolder) -> None:
-        """The client of `holder` is active, although the size may not show it."""
+        """Record that the client of `holder` is active, even if its buffer has the same size."""
         if (held := self._held.get(holder)) is not None:
             held.progress_s = monotonic()
 
     def forget(self, holder: BufferHolder) -> None:
-        """`holder` holds nothing any more."""
+        """Stop counting the buffer of `holder`."""
         if (held := self._held.pop(holder, None)) is not None:
             self.size -= held.size
-            self._strange -= held.size * held.stranger
+            self._unauthenticated -= held.size * held.stranger
 
     def _update(self, holder: BufferHolder, now_s: float) -> None:
         before, size = self._held.get(holder), self._measure(holder)
@@ -109,25 +113,25 @@ class BufferPool:
                 now_s = before.progress_s
             held = self._held[holder] = _BufferUsage(size, now_s, holder.stranger)
             self.size += size
-            self._strange += size * held.stranger
+            self._unauthenticated += size * held.stranger
 
-    def _look_later(self) -> None:
+    def _check_later(self) -> None:
         if self._timer is None and self._held:
-            self._timer = asyncio.get_running_loop().call_later(CHECK_S, self._look)
+            self._timer = asyncio.get_running_loop().call_later(CHECK_S, self._check)
 
-    def _look(self) -> None:
+    def _check(self) -> None:
         self._timer = None
         self._enforce()
-        self._look_later()
+        self._check_later()
 
     def _enforce(self) -> None:
         """Measure all connections, and abort as many as the limits demand."""
         now_s = monotonic()
         for holder in [*self._held]:
             self._update(holder, now_s)
-        if self.size <= self.limit and self._strange <= UNAUTHENTICATED_BYTES:
+        if self.size <= self.limit and self._unauthenticated <= UNAUTHENTICATED_BYTES:
             return
-        # Well below twice the limit afterwards, so that the next request does not measure again.
+        # Shrink to well below twice the limit, so that the next request does not measure again.
         tolerated = self.limit * 3 // 2 if self.size > 2 * self.limit else 2 * self.limit
         order = sorted(self._held.items(), key=lambda e: (not e[1].stranger, e[1].progress_s))
         active = [held for _, held in order if now_s - held.progress_s <= STALLED_S]
@@ -137,11 +141,11 @@ class BufferPool:
             if held is largest:
                 continue
             if held.stranger:
-                goes = self.size > self.limit or self._strange > UNAUTHENTICATED_BYTES
+                evict = self.size > self.limit or self._unauthenticated > UNAUTHENTICATED_BYTES
             else:
                 stalled = now_s - held.progress_s > STALLED_S
-                goes = self.size > (self.limit if stalled else tolerated)
-            if goes:
+                evict = self.size > (self.limit if stalled else tolerated)
+            if evict:
                 reason = f"it holds {held.size:,} of {self.size:,} bytes of {self.what}"
                 log.warning("client disconnected", client=holder.address, reason=reason)
                 self.disconnected += 1
@@ -150,7 +154,7 @@ class BufferPool:
 
 
 class ClientBudget:
-    """The resources that all ports of a member share."""
+    """The descriptors, memory and processor time that all listeners of a member share."""
 
     def __init__(self) -> None:
         limit = min(max(memory_limit() // SHARE, LEAST), MOST)
@@ -160,6 +164,6 @@ class ClientBudget:
         self.unfinished = BufferPool(
             "unfinished requests", limit, attrgetter("unfinished"), int.__ne__
         )
-        """Input that clients have sent and the member has not handed in yet."""
+        """Input that was received from clients, but not yet passed to the backend."""
         self.unread = BufferPool("unread replies", limit, attrgetter("unread"), int.__gt__)
-        """Replies and events that wait until their clients read."""
+        """Replies and events that are buffered until their clients read them."""

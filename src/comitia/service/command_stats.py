@@ -1,8 +1,8 @@
-"""Counts the commands of clients and their durations, measured by batch, not by command.
+"""Command statistics and the slow log, measured per batch rather than per command.
 
-A batch is executed in pieces of a few commands (`Machine`), and each piece is timed: so the
-measurement costs almost nothing per command.  The time of a slow piece is divided equally among
-those of its commands that can take long.
+A state machine executes a batch in pieces of a few commands, and only the pieces are timed, which
+costs almost nothing per command.  The time of a slow piece is divided equally among those of its
+commands that can take long.
 """
 
 from __future__ import annotations
@@ -23,37 +23,37 @@ if TYPE_CHECKING:
 
 SLOW_US: Final = 10_000
 SLOW_LOG_LENGTH: Final = 128
-"""The number of slow commands that are kept, as in redis-server."""
+"""The default number of entries in the slow log, as in redis-server."""
 SPIKES: Final = 160
 NEVER: Final = 1 << 62
 EVERY_S: Final = 0.1
-"""The time between two samples of the rate."""
+"""The time between two samples for the rate of commands."""
 ARGUMENTS, BYTES = 32, 128
-"""The number and size of a slow command's arguments that are kept."""
+"""The slow log keeps this many arguments of a command, and this many bytes of each."""
 
 _name, _word = itemgetter(0), itemgetter(1)
 
 
 class CommandNaming:
-    """Tells measures how to read commands; a front door may have its own."""
+    """Finds the name under which a logged command is counted; a front end may subclass it."""
 
     prefixes: frozenset[bytes] = frozenset()
-    """First words that are not names of commands."""
+    """Words that may precede the name of a command, such as the number of a database."""
     machines: frozenset[bytes] = frozenset()
-    """Those of them that name a further machine: see `MultiplexedNaming`."""
+    """The prefixes that name a secondary state machine: see `MultiplexedNaming`."""
     bundle = b""
-    """The name of a command that carries others."""
+    """The name of the command that wraps others, such as EXEC."""
     hidden: frozenset[str] = frozenset()
-    """Names of internal commands between members, which are never shown."""
+    """The names of the members' internal commands, which the slow log leaves out."""
     short: frozenset[str] = frozenset()
-    """Names of commands that never take long: others in a slow piece of a batch get its time."""
+    """The names of commands that are always fast: the time of a slow piece goes to the others."""
 
     def bare(self, command: Command) -> Command:
-        """Return `command` from its name on."""
+        """Return `command` without its prefixes."""
         return command
 
     def carried(self, command: Command) -> Sequence[Command]:
-        """Return the commands inside `command`, a `bundle`, from their names on."""
+        """Return the commands that `command`, a `bundle`, wraps, without their prefixes."""
         return ()
 
     def name(self, command: Command) -> str:
@@ -62,10 +62,10 @@ class CommandNaming:
 
 
 class MultiplexedNaming(CommandNaming):
-    """With several machines, a command of a further one is counted as MACHINE.COMMAND."""
+    """Counts a command of a secondary state machine under the name MACHINE.COMMAND."""
 
     def __init__(self, first: CommandNaming, further: Collection[bytes]) -> None:
-        """`first` reads the commands that begin with none of the `further` machines' names."""
+        """`first` names the primary machine's commands; `further` are the names of the others."""
         self._first, self.machines = first, frozenset(further)
         self.prefixes = first.prefixes | self.machines
         self.bundle, self.hidden, self.short = first.bundle, first.hidden, first.short
@@ -80,7 +80,7 @@ class MultiplexedNaming(CommandNaming):
 
 
 class CommandCounters:
-    """The figures of one command."""
+    """The calls, failures and latency histogram of one command."""
 
     __slots__ = ("buckets", "calls", "failed", "seconds")
 
@@ -88,7 +88,7 @@ class CommandCounters:
         self.calls = self.failed = 0
         self.seconds = 0.0
         self.buckets: Counter[int] = Counter()
-        """Numbers of calls, by the next power of two above their microseconds."""
+        """The number of calls for each bit length of their duration in microseconds."""
 
     def add(self, calls: int, each_s: float) -> None:
         """Count `calls` that took `each_s` on average."""
@@ -97,7 +97,7 @@ class CommandCounters:
         self.buckets[int(each_s * 1e6).bit_length()] += calls
 
     def below_us(self, percent: float) -> int:
-        """Return the power of two, in microseconds, below which this percentage of calls stayed."""
+        """Return this percentile of the latency, rounded up to a power of two of microseconds."""
         calls = 0
         for power, count in sorted(self.buckets.items()):
             calls += count
@@ -107,39 +107,39 @@ class CommandCounters:
 
 
 class SlowLogEntry(NamedTuple):
-    """A command that took long."""
+    """A command that took long: one entry of the slow log."""
 
     id: int
     at_s: float
     took_us: int
     args: tuple[bytes, ...]
     sender: object
-    """The client that sent it."""
+    """The connection that sent it."""
 
 
 class TimedBatch:
-    """A batch being executed: `tell` passes on the replies, and the time around that is noted."""
+    """Times the pieces of a batch: the state machine calls `on_replies` after each piece."""
 
-    __slots__ = ("gathered", "sizes", "tell", "times")
+    __slots__ = ("on_replies", "pending", "sizes", "times")
 
-    def __init__(self, gathered: PendingBatch, tell: OnReplies) -> None:
-        self.gathered = gathered
+    def __init__(self, pending: PendingBatch, on_replies: OnReplies) -> None:
+        self.pending = pending
         self.times = [perf_counter()]
-        """The times when each piece began and when it was executed, in turn."""
+        """The start and the end of each piece's execution, alternating."""
         self.sizes: list[int] = []
         """The number of commands in each piece."""
         note, note_size = self.times.append, self.sizes.append
 
-        def telling(replies: Sequence[Reply]) -> None:
+        def timed_replies(replies: Sequence[Reply]) -> None:
             note(perf_counter())
             note_size(len(replies))
-            tell(replies)
+            on_replies(replies)
             note(perf_counter())
 
-        self.tell = telling
+        self.on_replies = timed_replies
 
     def pieces(self) -> Iterator[tuple[int, int, float]]:
-        """Yield the beginning, end and duration of each piece."""
+        """Yield the start index, the end index and the duration of each piece."""
         first, begins, ends = 0, self.times[::2], self.times[1::2]
         for begin_s, end_s, size in zip(begins, ends, self.sizes, strict=False):
             yield first, first + size, end_s - begin_s
@@ -147,55 +147,55 @@ class TimedBatch:
 
 
 class CommandStats:
-    """The figures of one member, since its start or the last reset."""
+    """The command statistics of one member, since its start or the last reset."""
 
-    def __init__(self, vocabulary: CommandNaming | None = None) -> None:
-        self.naming = vocabulary or CommandNaming()
+    def __init__(self, naming: CommandNaming | None = None) -> None:
+        self.naming = naming or CommandNaming()
         self.slow_us = SLOW_US
-        """A command is slow from this many microseconds on; if negative, none is."""
+        """The threshold of the slow log, in microseconds; a negative one turns the log off."""
         self.slow_log: deque[SlowLogEntry] = deque(maxlen=SLOW_LOG_LENGTH)
         self.spike_ms = 0
-        """A command counts for LATENCY from this many milliseconds on; if 0, none does."""
+        """The threshold of the latency monitor (LATENCY), in milliseconds; 0 turns it off."""
         self.spikes: dict[str, deque[tuple[int, int]]] = {}
-        """By event: the time in s, and the duration in ms."""
+        """For each kind of event: the Unix time and the milliseconds of its latest spikes."""
         self.highest: dict[str, int] = {}
         self.monitor: Callable[[Sequence[tuple[Command, object]]], None] | None = None
-        """Receives all commands with their senders, while somebody wants to see them."""
+        """Receives every executed command with its sender, while a client uses MONITOR."""
         self._last_id = 0
         self.reset()
 
     def reset(self) -> None:
-        """Reset all figures."""
+        """Reset all counters."""
         self.commands: dict[bytes, CommandCounters] = {}
         self.errors: Counter[str] = Counter()
         self.total = self.reads = self.misses = 0
         self._samples: deque[tuple[float, int]] = deque([(monotonic(), 0)], maxlen=16)
 
-    def timed(self, gathered: PendingBatch, tell: OnReplies) -> TimedBatch:
-        """`gathered` is about to be executed: return what passes its replies to `tell`."""
-        return TimedBatch(gathered, tell)
+    def timed(self, pending: PendingBatch, on_replies: OnReplies) -> TimedBatch:
+        """Start to time `pending`, which is about to be executed; replies go to `on_replies`."""
+        return TimedBatch(pending, on_replies)
 
     def executed(self, batch: TimedBatch, replies: Sequence[Reply], reads: bool) -> None:
-        """`batch` was executed."""
-        if not batch.gathered.commands:
+        """Count the commands of an executed `batch`, and add the slow ones to the slow log."""
+        if not batch.pending.commands:
             return
         times = batch.times
         took_s = sum(times[1::2]) - sum(times[:-1:2])
-        self.answered(batch.gathered.commands, replies, took_s, reads)
+        self.answered(batch.pending.commands, replies, took_s, reads)
         limit_s = 1e-6 * min(
             self.slow_us if self.slow_us >= 0 else NEVER, 1000 * self.spike_ms or NEVER
         )
         if took_s >= limit_s and (slow := [each for each in batch.pieces() if each[2] >= limit_s]):
-            asked = [*batch.gathered.asked()]
+            sent = [*batch.pending.with_senders()]
             for begin, end, piece_s in slow:
-                self._blame(asked[begin:end], piece_s)
+                self._log_slow(sent[begin:end], piece_s)
         if self.monitor is not None:
-            self.monitor(list(batch.gathered.asked()))
+            self.monitor(list(batch.pending.with_senders()))
 
     def answered(
         self, commands: Sequence[Command], replies: Sequence[Reply], took_s: float, reads: bool
     ) -> None:
-        """Count `commands`, at least one, that took `took_s` together."""
+        """Count `commands`, at least one, which took `took_s` together, and their errors."""
         each_s = took_s / len(commands)
         if type(commands) is not Packed:
             self._count_each(commands, each_s)
@@ -220,29 +220,29 @@ class CommandStats:
             self.misses += misses
 
     def _count_each(self, commands: Sequence[Command], each_s: float) -> None:
-        """Count `commands` and those that they carry."""
-        names, vocabulary = set(map(_name, commands)), self.naming
-        if len(names) == 1 and names <= vocabulary.machines:
+        """Count `commands`, and the commands that they wrap."""
+        names, naming = set(map(_name, commands)), self.naming
+        if len(names) == 1 and names <= naming.machines:
             words = [*map(_word, commands)]
             for word in set(words):
                 self.count(b"%b.%b" % (commands[0][0], word), words.count(word), each_s)
             return
-        if not names.isdisjoint(vocabulary.prefixes):
-            commands = list(map(vocabulary.bare, commands))
+        if not names.isdisjoint(naming.prefixes):
+            commands = list(map(naming.bare, commands))
             names = set(map(_name, commands))
         if len(names) == 1:
             self.count(commands[0][0], len(commands), each_s)
         else:
             for name, calls in Counter(map(_name, commands)).items():
                 self.count(name, calls, each_s)
-        if vocabulary.bundle in names:
+        if naming.bundle in names:
             for command in commands:
-                carried = vocabulary.carried(command) if command[0] == vocabulary.bundle else ()
+                carried = naming.carried(command) if command[0] == naming.bundle else ()
                 for each in carried:
                     self.count(each[0], 1, each_s / len(carried))
 
     def count(self, name: bytes, calls: int, each_s: float) -> None:
-        """Count `calls` of a command."""
+        """Count `calls` of the command `name`, each of which took `each_s`."""
         figures = self.commands.get(name)
         if figures is None:
             figures = self.commands[name] = CommandCounters()
@@ -253,13 +253,13 @@ class CommandStats:
             self._samples.append((now_s, self.total))
 
     def failed(self, name: bytes, failure: Failure) -> None:
-        """Count an error in the reply to a command already counted."""
+        """Count an error reply of the command `name`, whose call was counted before."""
         self.commands[name].failed += 1
         self.errors[failure.text.partition(" ")[0]] += 1
 
     @property
     def rate(self) -> float:
-        """Return the commands per second, over the last one and a half seconds."""
+        """The commands per second, over about the last one and a half seconds."""
         now_s = monotonic()
         since_s, before = next(
             (each for each in self._samples if now_s - each[0] < 16 * EVERY_S), (now_s, self.total)
@@ -267,7 +267,7 @@ class CommandStats:
         return (self.total - before) / max(now_s - since_s, EVERY_S)
 
     def by_name(self) -> Iterator[tuple[str, CommandCounters]]:
-        """Yield the figures of each command by name, in whatever case clients wrote it."""
+        """Yield the counters of each command by lower-case name, however clients spelt it."""
         found: dict[str, CommandCounters] = {}
         for name, figures in self.commands.items():
             lower = name.decode("latin-1").lower()
@@ -279,28 +279,28 @@ class CommandStats:
             before.buckets += figures.buckets
         return iter(sorted(found.items()))
 
-    def _blame(self, asked: Sequence[tuple[Command, object]], took_s: float) -> None:
-        """Note these slow commands, with their senders."""
-        vocabulary = self.naming
-        asked = [each for each in asked if vocabulary.name(each[0]) not in vocabulary.hidden]
-        if not asked:
+    def _log_slow(self, sent: Sequence[tuple[Command, object]], took_s: float) -> None:
+        """Record the commands of a piece that took `took_s` in the slow log and latency monitor."""
+        naming = self.naming
+        sent = [each for each in sent if naming.name(each[0]) not in naming.hidden]
+        if not sent:
             return
-        short = vocabulary.short
-        suspects = [each for each in asked if vocabulary.name(each[0]) not in short] or asked
+        short = naming.short
+        suspects = [each for each in sent if naming.name(each[0]) not in short] or sent
         took_us = int(took_s * 1e6 / len(suspects))
         if 0 <= self.slow_us <= took_us:
-            for command, asker in suspects:
+            for command, sender in suspects:
                 self._last_id += 1
-                kept = self._trimmed(vocabulary.bare(command))
+                kept = self._trimmed(naming.bare(command))
                 self.slow_log.appendleft(
-                    SlowLogEntry(self._last_id - 1, time(), took_us, kept, asker)
+                    SlowLogEntry(self._last_id - 1, time(), took_us, kept, sender)
                 )
         if self.spike_ms and took_us >= 1000 * self.spike_ms:
-            quick = vocabulary.name(suspects[0][0]) in short
+            quick = naming.name(suspects[0][0]) in short
             self.spiked("fast-command" if quick else "command", took_us // 1000)
 
     def spiked(self, event: str, took_ms: int) -> None:
-        """An event took `took_ms`; of each second, the longest counts."""
+        """Record a latency spike; only the longest one of each second is kept."""
         now_s = int(time())
         spikes = self.spikes.setdefault(event, deque(maxlen=SPIKES))
         if spikes and spikes[-1][0] == now_s:
@@ -309,7 +309,7 @@ class CommandStats:
         self.highest[event] = max(self.highest.get(event, 0), took_ms)
 
     def _trimmed(self, command: Command) -> tuple[bytes, ...]:
-        """Return the part of `command` to keep, in the format of redis-server."""
+        """Return `command` shortened for the slow log, as redis-server shortens it."""
         if command[0] == self.naming.bundle:
             carried = self.naming.carried(command)
             command = [command[0], *(word for each in carried for word in each)]

@@ -1,12 +1,13 @@
-"""One client of a port: when its input is read, when it has to wait, and how it leaves.
+"""A client connection with backpressure and graceful shutdown.
 
-All input that a client has sent by its turn is handled together, or a slice of it if the member is
-busy.  Nothing more is taken until that is answered.  This single rule keeps commands and replies in
-order and limits the commands that a client can have under way.
+A connection handles all input that has arrived as one unit, or a slice of it if the member is busy,
+and takes no more until that is answered.  This single rule keeps commands and replies in order, and
+limits the commands that a client can have in flight.
 
-A front door derives its connection from this one.  Its `take` receives bytes.  It sets `busy` while
-an answer is due, and calls `proceed` once it has written that answer.  If it keeps bytes of its
-own, it adds them to `unfinished` or `unread`, and tells that pool of `port.budget` when they grow.
+A front end subclasses `ClientConnection` and implements `take`, which receives the bytes.  It sets
+`busy` while a reply is outstanding, and calls `proceed` once it has written that reply.  If it has
+buffers of its own, it adds their sizes to `unfinished` or `unread`, and notifies that pool of
+`port.budget` when they grow.
 """
 
 from __future__ import annotations
@@ -21,47 +22,47 @@ from comitia.service.client_budget import ClientBudget
 from comitia.service.input_scheduler import BULK
 
 BACKLOG = 256 << 10
-"""The bytes that a client may send ahead of its replies before the port stops reading; but see
+"""Reading from a client pauses when this many bytes wait for earlier replies; but see
 `ClientConnection.pipelines`.
 """
 UNREAD = 32 << 20
-"""The bytes of unrequested messages that may wait for a client to read them."""
+"""A client is disconnected if this many bytes are unread when an event is pushed to it."""
 BUDGETED_BYTES = 16 << 10
-"""A connection that holds more bytes than this counts for the member's budget."""
+"""A connection registers with the member's budget once it buffers more input than this."""
 LINGER_S = 1.0
-"""How long a client may take, at the end, to read its last replies and disconnect."""
+"""How long a closing connection waits for its client to read the last replies and disconnect."""
 
 
 class ListenerAPI(Protocol):
-    """The interface of a port for its connections: see `comitia.service.listener`."""
+    """What a connection needs from its `comitia.service.listener.Listener`."""
 
     @property
     def intake(self) -> FlowControl:
-        """Return the commands that clients have under way."""
+        """The count of the member's commands in flight."""
 
     @property
     def budget(self) -> ClientBudget:
-        """Return the files and memory that all clients of the member share."""
+        """The descriptors and memory that all clients of the member share."""
 
     @property
     def strangers(self) -> Mapping[int, Any]:
-        """Return the clients that have yet to authenticate, by number."""
+        """The connections that have not authenticated yet, by ID."""
 
     def welcome(self, connection: Any, transport: asyncio.Transport) -> None:
-        """A client has connected."""
+        """Register a new connection."""
 
     def goodbye(self, connection: Any) -> None:
-        """A client has gone."""
+        """Unregister a closed connection."""
 
     def stalled(self, connection: Any) -> None:
-        """`connection` has input, and waits for its turn."""
+        """Queue `connection`, whose input has to wait for its turn."""
 
 
 class ClientConnection(asyncio.Protocol):
-    """The state of a client in the event loop."""
+    """The base class for the connections of all front ends."""
 
-    # Between two requests of a client, the kernel and other clients displace its state from the
-    # processor's caches.  So the fields that every request reads are slots of one object.
+    # Between two requests, the kernel and other clients evict this object from the processor's
+    # caches.  Slots keep the fields that every request reads on few cache lines.
     __slots__ = (
         "__weakref__", "_backlog", "_choked", "_cut", "_deferred", "_ended", "_kept", "_paused",
         "_taking", "_transport", "address", "busy", "closing", "id", "intake", "last_s",
@@ -72,67 +73,66 @@ class ClientConnection(asyncio.Protocol):
         self.port = port
         self.id = 0
         self.intake: FlowControl = port.intake
-        """While it is `full`, the client waits for its turn: see
-        `comitia.service.input_scheduler`."""
+        """While it is `full`, input waits for its turn: see `comitia.service.input_scheduler`."""
         self.address = self.local_address = ""
         self.since_s = self.last_s = 0.0
         """The time when the client connected, and when it last sent data."""
         self.closing = False
-        """Whether the connection takes no more commands, and ends once all replies are written."""
+        """Whether the connection takes no more commands, and closes after its last reply."""
         self.busy = False
-        """Whether an answer is due."""
+        """Whether a reply is outstanding."""
         self._transport: asyncio.Transport | None = None
         self._choked = False  # the client does not read its replies
-        self._deferred = False  # it is only choked until the scheduler lets it write
-        self._paused = False  # the port does not read from the client
+        self._deferred = False  # writing is only blocked until the scheduler allows it again
+        self._paused = False  # reading from the client is paused
         self._ended = False  # the client will send no more, but may still read
-        self._cut = False  # it sent more than the port will take
-        self._taking = False  # `take` may call `proceed`, which then leaves the next slice alone
+        self._cut = False  # the client sent more after `closing` was set
+        self._taking = False  # inside `take`: a nested `proceed` must not take the next slice
         self._backlog: list[bytes] = []
         self._kept = 0  # bytes in `_backlog`
 
-    # -- for each front door --
+    # -- what a front end overrides --
 
     def take(self, data: bytes) -> None:
-        """Begin to handle the client's input: part of a command, or many."""
+        """Handle input of the client, which may be part of a command or many commands."""
         raise NotImplementedError
 
     def resume(self) -> bool:
-        """Continue with input that was taken and not begun; return whether there was any."""
+        """Continue with input that `take` has put aside; return whether there was any."""
         return False
 
     @property
     def lacks(self) -> bool:
-        """Return whether some input will get no answer, because the connection ends."""
+        """Whether some input that was taken stays unanswered, because the connection is closing."""
         return False
 
     @property
     def unfinished(self) -> int:
-        """Return the bytes of input that the connection holds and has not handed in."""
+        """The bytes of buffered input that were not passed to the backend yet."""
         return self._kept
 
     @property
     def unread(self) -> int:
-        """Return the bytes of output that the connection holds until its client reads."""
+        """The bytes of buffered output that the client has not read yet."""
         return 0 if self._transport is None else self._transport.get_write_buffer_size()
 
     @property
     def stranger(self) -> bool:
-        """Return whether the client has yet to authenticate."""
+        """Whether the client has not authenticated yet."""
         return self.id in self.port.strangers
 
     @property
     def pipelines(self) -> bool:
-        """Return whether the client may send all its requests before it reads the first reply."""
+        """Whether the client may send all its requests before it reads the first reply."""
         return False
 
     def flush(self) -> None:
-        """Write replies that have waited for the client to read."""
+        """Write the replies that were held back while the client did not read."""
 
     def left(self) -> None:
-        """The client has gone, or will send no more: cancel everything it waits for."""
+        """Cancel the client's blocking commands: it has disconnected, or will send nothing more."""
 
-    # -- the transport's side --
+    # -- callbacks of the transport --
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
@@ -161,7 +161,7 @@ class ClientConnection(asyncio.Protocol):
             self.take(data)
 
     def _keep(self, data: bytes) -> None:
-        """Store `data` until the connection can take it."""
+        """Buffer `data` until the connection can take it; drop it if the connection is closing."""
         if self.closing:
             self._cut = True
         else:
@@ -170,7 +170,7 @@ class ClientConnection(asyncio.Protocol):
             self._hold(BACKLOG)
 
     def _hold(self, most: int) -> None:
-        """Input has to wait; if it exceeds `most` bytes, the port stops reading from the client."""
+        """Report the buffered input to the budget; pause reading if it exceeds `most` bytes."""
         if self._kept > BUDGETED_BYTES:
             self.port.budget.unfinished.note(self)
         if self._kept > most and not self._reads_ahead:
@@ -178,12 +178,12 @@ class ClientConnection(asyncio.Protocol):
 
     @property
     def _reads_ahead(self) -> bool:
-        """Return whether the port reads on, since the client may read no reply until it has."""
+        """Whether to keep reading from a client that sends its whole pipeline before it reads."""
         pool = self.port.budget.unfinished
         return self._choked and not self._deferred and self.pipelines and pool.has_room
 
     def eof_received(self) -> bool:
-        """The client sends no more, as with `nc -N`: its commands are still executed and answered.
+        """Handle a half-close, as of `nc -N`: the commands received are still answered.
 
         Returns whether the transport must stay open.
         """
@@ -208,7 +208,7 @@ class ClientConnection(asyncio.Protocol):
         self.port.budget.scheduler.write(self._write_again, at_once=True)
 
     def defer(self) -> None:
-        """Write no more in this pass of the loop, even if the client reads fast: others wait."""
+        """Stop writing until a later pass of the loop, so that a fast reader starves nobody."""
         if not self._choked:
             self._choked = self._deferred = True
             self.port.budget.scheduler.write(self._write_again)
@@ -229,12 +229,12 @@ class ClientConnection(asyncio.Protocol):
                 self._transport.resume_reading()
 
     def write(self, data: bytes) -> None:
-        """Send a reply, if the client is still there."""
+        """Send a reply, unless the connection is closed."""
         if self._transport is not None:
             self._transport.write(data)
 
     def push(self, messages: bytes) -> None:
-        """Send an unrequested message; a client that does not read these is disconnected."""
+        """Send events that the client did not request; abort it if too much output is unread."""
         if self._transport is not None:
             if self._transport.get_write_buffer_size() > UNREAD:
                 self._transport.abort()
@@ -242,7 +242,7 @@ class ClientConnection(asyncio.Protocol):
                 self._transport.write(messages)
 
     def proceed(self) -> None:
-        """Take the input that the client has sent meanwhile, if nothing prevents it."""
+        """Take the buffered input, unless a reply is outstanding or the client does not read."""
         while not (self.busy or self._choked):
             if self.closing:
                 self._hang_up()
@@ -257,7 +257,7 @@ class ClientConnection(asyncio.Protocol):
                 return
 
     def _take_kept(self) -> bool:
-        """Take as much of the stored input as the scheduler allows; return whether that is any."""
+        """Take as much buffered input as the scheduler allows; return whether that was any."""
         if self._taking:
             return False
         scheduler = self.port.budget.scheduler
@@ -274,7 +274,7 @@ class ClientConnection(asyncio.Protocol):
         return True
 
     def _unkeep(self, most: int) -> bytes:
-        """Remove and return the first bytes of the stored input, without a copy of all others."""
+        """Remove and return up to `most` bytes of buffered input, without copying the rest."""
         count = size = 0
         while size < most and count < len(self._backlog):
             size, count = size + len(self._backlog[count]), count + 1
@@ -283,35 +283,35 @@ class ClientConnection(asyncio.Protocol):
         self._kept -= min(size, most)
         return data[:most]
 
-    # -- the end --
+    # -- closing --
 
     def close(self) -> None:
-        """Close at once, whatever commands are under way."""
+        """Close without waiting for the commands in flight; buffered output is still sent."""
         self.closing = True
         if self._transport is not None:
             self._transport.close()
 
     def abort(self) -> None:
-        """Close at once, and drop the replies that the client has not read."""
+        """Close at once, and discard the output that the client has not read."""
         if self._transport is not None:
             self._transport.abort()
 
     def finish(self) -> None:
-        """Take no more commands, and close once those under way are answered."""
+        """Take no more commands, and close once those in flight are answered."""
         self.closing = True
         self.left()
         if not self.busy:
             self.proceed()
 
     def _hang_up(self) -> None:
-        """No answer is due any more: write the waiting replies, and close."""
+        """Write the remaining replies and close; called when no reply is outstanding."""
         self.flush()
         if self._choked or self._transport is None or self._transport.is_closing():
             return
         if self._ended or not (self._cut or self._backlog or self.lacks):
             self._transport.close()
             return
-        # If the socket were closed with unread bytes, TCP would discard replies on their way.
+        # If the socket were closed with unread bytes, TCP would discard replies in flight.
         self._pause(False)
         if self._transport.can_write_eof():  # otherwise, with TLS, the client waits a moment
             self._transport.write_eof()

@@ -1,4 +1,4 @@
-"""The open files of a member's process: all its ports share them, and some stay reserved."""
+"""Divides the process's file descriptors among its listeners, and reserves some for the node."""
 
 from __future__ import annotations
 
@@ -8,44 +8,46 @@ from collections.abc import Mapping
 from typing import Any, Protocol
 
 RESERVED = 400
-"""File descriptors for the log, the peers and the operators; half of all if there are few."""
+"""Descriptors kept for the log, the peers and the operators; half of all if the limit is low."""
 OPEN_MAX = 10_240
-"""The limit that macOS grants in any case, although it reports no hard limit."""
+"""The highest limit that macOS always grants, although it reports no hard limit."""
 GUARANTEED = 4
-"""One file in this many is divided among the ports: a flood at one cannot close the others."""
+"""One descriptor in this many is divided equally among the listeners, so that a flood of
+connections at one cannot lock clients out of the others.
+"""
 
 
 class DescriptorUser(Protocol):
-    """A port for clients: see `comitia.service.listener.Listener`."""
+    """What the budget needs from a `comitia.service.listener.Listener`."""
 
     @property
     def max_clients(self) -> int:
-        """Return how many clients the port would take if it had the files."""
+        """The most clients that the listener accepts if there are enough descriptors."""
 
     @property
     def open_files(self) -> int:
-        """Return the number of its connections, including those in a TLS handshake."""
+        """The number of its connections, including those in a TLS handshake."""
 
     @property
     def strangers(self) -> Mapping[int, Any]:
-        """Return the connections that have yet to authenticate, the oldest first."""
+        """The connections that have not authenticated yet, the oldest first."""
 
 
 class DescriptorBudget:
-    """Divides the process's file descriptors among the ports that listen."""
+    """Decides how many connections each listener of a member may open."""
 
     def __init__(self) -> None:
         self.ports: list[DescriptorUser] = []
         self.limit = sys.maxsize
-        """The number of connections that all ports may have together."""
+        """The most connections that all listeners together may have."""
 
     @property
     def used(self) -> int:
-        """Return the number of connections at all ports."""
+        """The number of connections at all listeners."""
         return sum(port.open_files for port in self.ports)
 
     def request(self, port: DescriptorUser, clients: int) -> int:
-        """Raise the process's limit for `clients` at `port`; return how many the system allows."""
+        """Raise the process's limit so that `port` can have `clients`; return how many it can."""
         if port not in self.ports:
             self.ports.append(port)
         others = sum(each.max_clients for each in self.ports if each is not port)

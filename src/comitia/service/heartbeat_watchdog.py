@@ -1,12 +1,11 @@
-"""Keeps a leader in office while a long command holds up its event loop, and so its heartbeats.
+"""Prevents elections while a long command blocks a member's event loop and so its heartbeats.
 
-Some commands must be atomic however much data they touch, such as a deletion of a million keys.
-None of them needs code of its own for that: a timer of the processor time interrupts the process
-with a signal, and the handler tells the peers to wait (`NodeState.at_work`).  An idle process gets
-no signal.
+Some commands must be atomic however much data they touch, such as the deletion of a million keys.
+They need no special code: a timer of processor time interrupts the process with a signal, and the
+handler asks the peers to extend their timeouts (`Host.at_work`).  An idle process gets no signal.
 
-Python runs the handler between two bytecodes.  So the handler acts only if it has interrupted a
-state machine or a front end, when the protocol and the links to the peers are at rest.
+Python runs the handler between any two bytecodes.  So the handler acts only if it has interrupted a
+state machine or a front end, because the protocol and the peer connections are then not running.
 """
 
 from __future__ import annotations
@@ -22,24 +21,25 @@ from types import FrameType
 TICK_S = 0.01
 """The processor time between two signals."""
 LONG_S = 0.03
-"""The processor time after which one turn of the loop counts as long."""
+"""The peers are notified once one pass of the loop has taken this much processor time."""
 HUNG_S = 60.0
-"""After this much processor time in one turn the peers are told no more, and elect a new leader."""
+"""After this much processor time in one pass the notifications stop, so the peers elect a leader.
+"""
 
 _APPLICATION = ("comitia.machines.", "comitia.frontends.", "comitia.wire.")
 
 
 class HeartbeatWatchdog:
-    """Calls `at_work` again and again during each long turn of the running loop."""
+    """Calls `at_work` repeatedly while one pass of the running event loop takes long."""
 
     def __init__(self, at_work: Callable[[], None]) -> None:
         self._at_work, self._loop = at_work, asyncio.get_running_loop()
         self._ticked_s = time.thread_time()
-        self._began_s: float | None = None  # of the present turn, once a signal has interrupted it
+        self._began_s: float | None = None  # the start of this pass, once a signal has hit it
 
     @contextmanager
     def running(self) -> Iterator[None]:
-        """Own the signal SIGVTALRM and its timer; only the main thread can."""
+        """Install the handler and the timer of SIGVTALRM; only the main thread can do so."""
         before = signal.signal(signal.SIGVTALRM, self._tick)
         signal.siginterrupt(signal.SIGVTALRM, False)
         signal.setitimer(signal.ITIMER_VIRTUAL, TICK_S, TICK_S)
@@ -47,7 +47,7 @@ class HeartbeatWatchdog:
             yield
         finally:
             signal.setitimer(signal.ITIMER_VIRTUAL, 0)
-            # Another thread may still have a signal to take, which by default ends the process.
+            # A signal may still be pending for another thread, and its default ends the process.
             signal.signal(signal.SIGVTALRM, before or signal.SIG_IGN)
 
     def _tick(self, number: int, frame: FrameType | None) -> None:
@@ -56,11 +56,11 @@ class HeartbeatWatchdog:
             return
         if self._began_s is None:
             self._began_s = before_s  # a long call into C may have delayed this signal
-            self._loop.call_soon(self._turned)
+            self._loop.call_soon(self._turn_ended)
         if LONG_S <= self._ticked_s - self._began_s < HUNG_S:
             self._at_work()
 
-    def _turned(self) -> None:
+    def _turn_ended(self) -> None:
         self._began_s = None
 
 

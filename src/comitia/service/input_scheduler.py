@@ -1,13 +1,13 @@
-"""Decides whose input a busy member takes next, so that no client starves the others.
+"""Schedules the input of clients fairly while a member is busy, so that no client starves.
 
-A member is busy while its commands in flight are as much work as it does in a moment
-(`comitia.node.flow_control`), or when reading input has taken a slice of the loop's time.  Then:
+A member is busy while it has reached its limit of commands in flight (`comitia.node.flow_control`),
+or when parsing input has used up a time slice of the event loop.  Then:
 
 - Short input goes first, without waiting: pings, renewals, new sessions, single commands.
-- The ports take turns, so each service gets an equal share, however many clients flood another.
-- The connections of one port take turns too, each with a slice of its input.
+- The listeners take turns, so a flood at one front end leaves the others an equal share.
+- The connections of one listener take turns too, each with a slice of its input.
 
-Connections with long replies take turns in the same way, with a slice of time of their own.
+Connections that write long replies take turns in the same way, with a time slice of their own.
 """
 
 from __future__ import annotations
@@ -21,32 +21,32 @@ from typing import Protocol
 from comitia.node.flow_control import MAX_IN_FLIGHT_BYTES, FlowControl
 
 SHORT = 512
-"""Input of at most this many bytes goes first."""
+"""Input of at most this many bytes does not wait for its turn."""
 BULK = 4 << 10
-"""Input of more bytes is timed, and may be cut into slices of at least this size."""
+"""Longer input counts against the time slice, and may be cut into slices of at least this size."""
 FIRST = 32 << 10
-"""The largest first slice of a turn; each further one is twice as large."""
+"""The most bytes in the first slice of a connection's turn; each further slice doubles."""
 SLICE_S = 0.01
-"""How long connections may take input before the loop does its other work."""
+"""How long connections may parse input before the loop does its other work."""
 
 
 class QueuedConnection(Protocol):
-    """A connection with input: see `comitia.service.connection.ClientConnection`."""
+    """What the scheduler needs from a `comitia.service.connection.ClientConnection`."""
 
     @property
     def port(self) -> object:
-        """Return its port."""
+        """The connection's listener."""
 
     @property
     def intake(self) -> FlowControl:
-        """Return the member's commands in flight."""
+        """The count of the member's commands in flight."""
 
     def proceed(self) -> None:
-        """Take the input, as far as the scheduler allows."""
+        """Take as much buffered input as the scheduler allows."""
 
 
 class InputScheduler:
-    """The connections of all ports that wait for their turn."""
+    """Round-robin queues of the connections that wait to read or write, for all listeners."""
 
     def __init__(self) -> None:
         self._ports: dict[object, deque[QueuedConnection]] = {}  # the next one first
@@ -72,7 +72,7 @@ class InputScheduler:
         return 0
 
     def enqueue(self, connection: QueuedConnection) -> None:
-        """Let `connection` proceed when it is its turn."""
+        """Call `connection.proceed` when its turn comes."""
         if connection not in self._queued:
             self._queued.add(connection)
             self._ports.setdefault(connection.port, deque()).append(connection)
@@ -80,13 +80,13 @@ class InputScheduler:
             self.wake()
 
     def spent(self, since_s: float) -> None:
-        """A connection has been taking input since this value of `perf_counter`."""
+        """Charge the time since `since_s`, a value of `perf_counter`, to the slice for input."""
         self._spent_s += perf_counter() - since_s
         if self._spent_s >= SLICE_S:
             self.wake()
 
     def write(self, writer: Callable[[], None], at_once: bool = False) -> None:
-        """Call `writer` when it is its turn; with `at_once`, that may be now."""
+        """Call `writer` when its turn comes; with `at_once`, immediately if the slice allows it."""
         if at_once and not self._writers and self._written_s < SLICE_S:
             self._timed(writer)
         else:
@@ -99,7 +99,7 @@ class InputScheduler:
         self._written_s += perf_counter() - since_s
 
     def wake(self) -> None:
-        """There may be room for more commands: go on in the next pass of the loop."""
+        """Serve the queues in the next pass of the loop, because there may be room again."""
         if not self._scheduled:
             self._scheduled = True
             asyncio.get_running_loop().call_soon(self._run)

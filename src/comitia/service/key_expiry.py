@@ -1,8 +1,8 @@
-"""Removes expired keys even if no client asks for them, so that only live keys use memory.
+"""Active expiry: removes expired keys that no client touches, so that they free their memory.
 
-Every batch of the log removes some keys whose deadline has passed.  For the others the leader adds
-batches without commands: one per second when any key is due, and the next at once if that one left
-some behind.  So there is one entry for some hundreds of keys, and none while nothing expires.
+Every batch in the log removes some keys whose deadline has passed.  For the rest, the leader
+proposes empty batches: one per second while any key is due, and the next at once if that one left
+some behind.  So one log entry removes hundreds of keys, and nothing is written while none expires.
 """
 
 from __future__ import annotations
@@ -13,45 +13,45 @@ from collections.abc import Callable
 from comitia.machines.state_machine import Millis, StateMachine
 
 CHECK_S = 1.0
-"""How often the machine is asked whether any key has expired."""
+"""How often a member checks whether any key has expired."""
 EVER_MS = 1 << 62
-"""Later than any deadline."""
+"""A time after every deadline."""
 
 
 class KeyExpiry:
-    """Checks `machine` regularly while any of its keys has a deadline."""
+    """Checks a state machine for expired keys, as long as any of its keys has a deadline."""
 
-    def __init__(self, machine: StateMachine, move_time: Callable[[], None]) -> None:
-        """`move_time` orders a batch that removes expired keys, if that is this member's task."""
-        self._machine, self._move_time = machine, move_time
+    def __init__(self, machine: StateMachine, advance_time: Callable[[], None]) -> None:
+        """`advance_time` proposes an empty batch, if this member leads and some key is due."""
+        self._machine, self._advance_time = machine, advance_time
         self._watching = False
         self._timer: asyncio.TimerHandle | None = None
-        self._moved_ms: Millis | None = None
+        self._advanced_ms: Millis | None = None
 
-    def moved(self, time_ms: Millis) -> None:
-        """A batch without commands, made at `time_ms`, is about to be executed."""
-        self._moved_ms = time_ms
+    def advanced(self, time_ms: Millis) -> None:
+        """Record that an empty batch of this member, made at `time_ms`, is about to be executed."""
+        self._advanced_ms = time_ms
 
     def watch(self) -> None:
-        """Continue with the keys that the last batch has left, and check again later."""
-        if self._moved_ms is not None:
-            moved_ms, self._moved_ms = self._moved_ms, None
-            if self._machine.due(moved_ms):
-                self._move_time()
+        """After a change: go on if the last empty batch left expired keys, and set the timer."""
+        if self._advanced_ms is not None:
+            advanced_ms, self._advanced_ms = self._advanced_ms, None
+            if self._machine.due(advanced_ms):
+                self._advance_time()
         if not self._watching and self._machine.due(EVER_MS):
             self._watching = True
-            self._look_later()
+            self._check_later()
 
-    def _look_later(self) -> None:
-        self._timer = asyncio.get_running_loop().call_later(CHECK_S, self.look)
+    def _check_later(self) -> None:
+        self._timer = asyncio.get_running_loop().call_later(CHECK_S, self.check)
 
     def stop(self) -> None:
         """Stop checking."""
         if self._timer is not None:
             self._timer.cancel()
 
-    def look(self) -> None:
-        """Check whether any key is due."""
+    def check(self) -> None:
+        """Propose an empty batch if any key is due, and set the timer again."""
         self._watching = False
-        self._move_time()
+        self._advance_time()
         self.watch()

@@ -1,11 +1,10 @@
-"""The backend for a protocol without leader and log: every command is a request.
+"""The backend for protocols without a leader and a log, in which each command is one request.
 
-Any member serves any command by itself, so the loss of one only affects its own clients.  Commands
-that a client sends together are requested at once, each independently; those for one key keep their
-order.  The client gets each reply as soon as all earlier ones are there, since some clients close a
-connection that is silent for some seconds.  A command without an answer in `deadline_ms` is given
-up, and its outcome is unknown; later commands of the same client that were not requested yet are
-refused.
+Any member serves any command by itself, so the loss of one affects only its own clients.  The
+commands of a pipeline are requested concurrently; those for the same key keep their order.  The
+client gets each reply as soon as all earlier ones are ready, because some clients close a
+connection that is silent for a few seconds.  A command that times out has an unknown outcome, and
+the later commands of its pipeline that were not requested yet are refused.
 """
 
 from __future__ import annotations
@@ -31,13 +30,13 @@ from comitia.service.outcome import (
 from comitia.system.periodic import PeriodicTimer
 
 MAX_REQUESTS = 200
-"""The most requests under way at a time: few enough for a slow machine to answer in time, and fewer
-than protocols accept for one key, since commands behind a refused one must not be executed.
+"""The most requests in flight.  A slow computer can answer this many in time.  It is also less than
+a protocol queues for one key, because commands after a refused one must not be executed.
 """
 SHARE = 10
-"""The commands requested for one client before it is another's turn."""
+"""How many commands of one client are requested before the next client has its turn."""
 LATE_MS = 60_000
-"""A request that was given up counts as under way for this long, if it is never answered."""
+"""A request that has timed out and is never answered still counts as in flight for this long."""
 CHECK_S = 0.25
 """How often the member searches for expired keys."""
 
@@ -49,89 +48,91 @@ NO_QUORUM = NotExecuted(Reason.NO_QUORUM, "no quorum answers; try again")
 
 
 class RegisterAdapter(Protocol):
-    """Turns commands into requests; see `comitia.frontends.redis.leaderless_commands`."""
+    """Translates commands into requests: see `comitia.frontends.redis.leaderless_commands`."""
 
     @property
     def supported_level(self) -> int:
-        """Return the feature level of this version."""
+        """The highest feature level that this version supports."""
 
     @property
     def level(self) -> int:
-        """Return the feature level that the registers may need."""
+        """The feature level that the stored registers may require."""
 
     def usable(self, known: int) -> int:
-        """Return the feature level that commands may use when all members have reported `known`."""
+        """Return the feature level that commands may use if all members support `known`."""
 
     def request(self, token: int, args: Command, now_ms: int) -> Request | Reply:
         """Return the request for `args`, or the reply if no request is needed."""
 
     def reply(self, request: Request, result: Any) -> Reply:
-        """Return the reply for the client."""
+        """Return the client's reply for the `result` of `request`."""
 
     def expired(self, node: Node, now_ms: int, most: int) -> list[Command]:
-        """Return at most this many commands that remove expired keys."""
+        """Return up to `most` commands that remove expired keys."""
 
 
 class PendingReply:
-    """Stands for a reply that is still to come."""
+    """The placeholder for a reply that has not arrived yet."""
 
 
 PENDING: Final = PendingReply()
 
 
 class PendingCall:
-    """The commands of one call: `begun` were requested, and `told` have sent their replies."""
+    """The commands of one call: how many were `requested`, and how many replies were `sent`."""
 
-    __slots__ = ("begun", "behind", "commands", "done", "replies", "since_ms", "size", "told")
+    __slots__ = ("behind", "commands", "done", "replies", "requested", "sent", "since_ms", "size")
 
     def __init__(
         self, commands: Sequence[Command], size: int, done: ReplyCallback, since_ms: int
     ) -> None:
         self.commands, self.size, self.done, self.since_ms = commands, size, done, since_ms
         self.replies: list[Outcome | PendingReply] = [PENDING] * len(commands)
-        self.begun = self.told = 0
+        self.requested = self.sent = 0
         self.behind: NotExecuted | None = None
-        """After a command was given up: the reason why the others will not be requested."""
+        """Once a command has failed: the refusal for those that were not requested yet."""
 
-    def next_told(self) -> list[Reply] | FailedOutcomes:
-        """Return the replies to send at this point: those before the first missing one."""
-        first, count = self.told, len(self.replies)
-        while self.told < count and self.replies[self.told] is not PENDING:
-            self.told += 1
-        outcomes = cast(list[Reply], self.replies[first : self.told])
+    def next_replies(self) -> list[Reply] | FailedOutcomes:
+        """Return the unsent replies up to the first missing one, and count them as sent."""
+        first, count = self.sent, len(self.replies)
+        while self.sent < count and self.replies[self.sent] is not PENDING:
+            self.sent += 1
+        outcomes = cast(list[Reply], self.replies[first : self.sent])
         return outcomes if self.behind is None else FailedOutcomes(outcomes, self.behind)
 
 
 class LeaderlessBackend(BaseService):
-    """One member's part."""
+    """Executes each command of this member's clients as a request to a register protocol."""
 
     def __init__(self, registers: RegisterAdapter, deadline_ms: int = TIMEOUT_MS) -> None:
         super().__init__(deadline_ms)
         self.registers = registers
         self._waiting: deque[PendingCall] = deque()  # those with commands not requested yet
-        self._asked: dict[int, tuple[PendingCall, int, int]] = {}  # by token: (call, place, since)
-        self._late: dict[int, int] = {}  # given up, by token, with the time
+        self._in_flight: dict[
+            int, tuple[PendingCall, int, int]
+        ] = {}  # by token: (call, index, since)
+        self._timed_out: dict[int, int] = {}  # by token: when the request was made
         self._answered: list[PendingCall] = []  # calls whose next reply has arrived
         self._token = 0
         self._answer_ms = 0  # the time of the protocol's last answer
-        self._looking = PeriodicTimer(lambda: CHECK_S, self.look)
+        self._expiring = PeriodicTimer(lambda: CHECK_S, self.expire_keys)
 
     def attach(self, host: HostAPI) -> None:
         super().attach(host)
-        self._looking.start()
+        self._expiring.start()
 
     def detach(self) -> None:
-        self._looking.stop()
+        self._expiring.stop()
 
-    # -- the front door's side: see `Backend` --
+    # -- the front end's side: see `Backend` --
 
     def write(self, commands: Sequence[Command], size: int, done: ReplyCallback) -> None:
-        """Make requests for `commands`."""
+        """Queue `commands`; the next turns make a request of each."""
         self._waiting.append(PendingCall(commands, size, done, self.host.now_ms()))
         self.intake.came(len(commands), size)
         self.host.wake()
 
-    read = write  # a read is a change that changes nothing: it needs its quorum, too
+    read = write  # a read needs a quorum like any write
 
     @property
     def supported_level(self) -> int:
@@ -146,133 +147,133 @@ class LeaderlessBackend(BaseService):
         return self.registers.usable(self.host.known)
 
     def facts(self) -> Mapping[str, str | int]:
-        """Return the facts that operators need first."""
+        """Return the member's ID and the load in flight."""
         return {
             "member": self.host.node.id,
             "bytes_in_flight": self.intake.size,
-            "requests_in_flight": len(self._asked),
+            "requests_in_flight": len(self._in_flight),
         }
 
-    def _settle(self, together: PendingCall, place: int, reply: Outcome) -> None:
-        together.replies[place] = reply
-        if place == together.told:
-            self._answered.append(together)
+    def _settle(self, call: PendingCall, index: int, reply: Outcome) -> None:
+        call.replies[index] = reply
+        if index == call.sent:
+            self._answered.append(call)
 
-    def _cut(self, together: PendingCall, behind: NotExecuted) -> None:
-        """One of its commands was given up: refuse those that were not requested yet."""
-        if together.behind is None:
-            together.behind = behind
-            for place in range(together.begun, len(together.commands)):
-                self._settle(together, place, behind)
-            self.intake.waiting -= len(together.commands) - together.begun
-            together.begun = len(together.commands)
+    def _refuse_rest(self, call: PendingCall, behind: NotExecuted) -> None:
+        """Refuse the commands of `call` that were not requested yet, after one has failed."""
+        if call.behind is None:
+            call.behind = behind
+            for index in range(call.requested, len(call.commands)):
+                self._settle(call, index, behind)
+            self.intake.waiting -= len(call.commands) - call.requested
+            call.requested = len(call.commands)
 
-    def _tell(self) -> None:
+    def _send_replies(self) -> None:
         answered, self._answered = self._answered, []
-        for together in answered:
-            replies = together.next_told()
-            if together.told == len(together.replies):
-                self.intake.answered(len(together.replies), together.size)
-                self._count(together)
-            together.done(replies)
+        for call in answered:
+            replies = call.next_replies()
+            if call.sent == len(call.replies):
+                self.intake.answered(len(call.replies), call.size)
+                self._count(call)
+            call.done(replies)
 
-    def _count(self, together: PendingCall) -> None:
-        """Count the answered commands of `together`, whose time cannot be divided among members."""
-        replies = cast(list[Reply], together.replies)
-        self.stats.answered(together.commands, replies, 0, reads=False)
+    def _count(self, call: PendingCall) -> None:
+        """Add the commands of `call` to the statistics; their duration is not measured."""
+        replies = cast(list[Reply], call.replies)
+        self.stats.answered(call.commands, replies, 0, reads=False)
         if self.stats.monitor is not None:
-            asker = getattr(together.done, "__self__", None)
-            self.stats.monitor([(command, asker) for command in together.commands])
+            sender = getattr(call.done, "__self__", None)
+            self.stats.monitor([(command, sender) for command in call.commands])
 
     # -- the host's side: see `Application` --
 
     def requests(self) -> list[Request]:
-        """Return the requests made since the last turn, as far as there is room.
+        """Return requests for the queued commands, up to the limit in flight.
 
-        Each request has a timestamp: until the time is known, all of them wait.
+        Each request carries a timestamp, so all of them wait until cluster time is known.
         """
         requests: list[Request] = []
         while self._waiting and self._has_room():
             now_ms = self.host.now_ms()
-            together = self._waiting.popleft()
+            call = self._waiting.popleft()
             if self.no_writes is not None:
-                self._cut(together, self.no_writes)
-            for _ in range(min(SHARE, len(together.commands) - together.begun)):
-                if (request := self._next(together, now_ms)) is not None:
+                self._refuse_rest(call, self.no_writes)
+            for _ in range(min(SHARE, len(call.commands) - call.requested)):
+                if (request := self._next(call, now_ms)) is not None:
                     requests.append(request)
-            if together.begun < len(together.commands):
-                self._waiting.append(together)
+            if call.requested < len(call.commands):
+                self._waiting.append(call)
         return requests
 
     def _has_room(self) -> bool:
-        return self.host.timed and len(self._asked) + len(self._late) < MAX_REQUESTS
+        return self.host.timed and len(self._in_flight) + len(self._timed_out) < MAX_REQUESTS
 
-    def _next(self, together: PendingCall, now_ms: int) -> Request | None:
-        """Return the request for the next command of `together`, if it needs one."""
-        place = together.begun
-        together.begun += 1
+    def _next(self, call: PendingCall, now_ms: int) -> Request | None:
+        """Return the request for the next command of `call`, if it needs one."""
+        index = call.requested
+        call.requested += 1
         self.intake.waiting -= 1
         self._token += 1
-        request = self.registers.request(self._token, together.commands[place], now_ms)
+        request = self.registers.request(self._token, call.commands[index], now_ms)
         if not isinstance(request, Request):
-            self._settle(together, place, request)
+            self._settle(call, index, request)
             return None
-        self._asked[self._token] = (together, place, now_ms)
+        self._in_flight[self._token] = (call, index, now_ms)
         return request
 
     def answered(self, request: Request, result: object) -> None:
-        """A command has its result."""
+        """Record the reply to the command of `request`."""
         if (waiting := self._take(request)) is not None:
-            together, place, _ = waiting
-            self._settle(together, place, self.registers.reply(request, result))
+            call, index, _ = waiting
+            self._settle(call, index, self.registers.reply(request, result))
 
     def refused(self, request: Request, reason: str) -> None:
-        """A command had no effect."""
+        """Refuse the command of `request`, and the rest of its call."""
         if (waiting := self._take(request)) is not None:
-            together, place, _ = waiting
+            call, index, _ = waiting
             refusal = NotExecuted(Reason.BUSY, reason)
             if not is_member(self.host):
                 refusal = NO_MEMBER
-            self._settle(together, place, refusal)
-            self._cut(together, refusal)
+            self._settle(call, index, refusal)
+            self._refuse_rest(call, refusal)
 
     def _take(self, request: Request) -> tuple[PendingCall, int, int] | None:
-        """Return the call that waits for `request`; None if it was given up."""
+        """Remove and return the entry of `request` in flight; None if it has timed out."""
         token = getattr(request, "token", 0)
         self._answer_ms = self.host.now_ms()
-        self._late.pop(token, None)
-        return self._asked.pop(token, None)
+        self._timed_out.pop(token, None)
+        return self._in_flight.pop(token, None)
 
     def after_turn(self) -> None:
         """Send the available replies."""
         super().after_turn()
         if self._answered:
-            self._tell()
+            self._send_replies()
         if self._waiting and self._has_room():
             self.host.wake()
 
     # -- time --
 
     def tick(self, now_ms: int) -> None:
-        """Give up the commands that have waited too long."""
+        """Time out the commands that have waited too long."""
         too_old = now_ms - self.intake.deadline_ms
-        for token, (together, place, since_ms) in list(self._asked.items()):
+        for token, (call, index, since_ms) in list(self._in_flight.items()):
             if since_ms > too_old:
                 break  # tokens are ordered by time
-            del self._asked[token]
-            self._late[token] = since_ms
-            self._settle(together, place, UNKNOWN)
-            self._cut(together, NO_QUORUM)
+            del self._in_flight[token]
+            self._timed_out[token] = since_ms
+            self._settle(call, index, UNKNOWN)
+            self._refuse_rest(call, NO_QUORUM)
         if self._answer_ms < too_old:  # otherwise there will be room soon
-            for together in self._waiting:
-                if together.since_ms < too_old:
-                    self._cut(together, NO_QUORUM)
-        for token in [token for token, ms in self._late.items() if ms < now_ms - LATE_MS]:
-            del self._late[token]
-        self._tell()
+            for call in self._waiting:
+                if call.since_ms < too_old:
+                    self._refuse_rest(call, NO_QUORUM)
+        for token in [token for token, ms in self._timed_out.items() if ms < now_ms - LATE_MS]:
+            del self._timed_out[token]
+        self._send_replies()
 
-    def look(self) -> None:
-        """Remove expired keys even if no client asks for them."""
+    def expire_keys(self) -> None:
+        """Remove expired keys that no client touches."""
         if self.no_writes is None and not self._waiting:
             commands = self.registers.expired(self.host.node, self.host.now_ms(), MAX_REQUESTS)
             if commands:

@@ -1,12 +1,12 @@
-"""When leases end, by a clock that counts only the time in which their owners could renew them.
+"""The deadlines of leases, on a clock that runs only while their owners could renew them.
 
-The cluster's own trouble never counts against its clients.  Three rules follow from that:
+An outage of the cluster must not expire the leases of its clients.  Three rules follow from that:
 
-1. The clock stands still while the member knows no leader, cannot write, or is paused.
-2. After such a gap, or a change of leader, clients need time to come back: they reconnect, and have
-   lengthened their pauses between attempts.  So every lease has a grace period, which grows with
-   the gap, up to the lease's whole time to live.
-3. All grace periods together add at most one time to live to a renewal.  So frequent elections
+1. The clock stops while the member knows no leader, cannot write, or is paused.
+2. After such a gap, or a change of leader, clients need time to come back: they must reconnect, and
+   their backoff has grown.  So every lease gets a grace period, which grows with the gap, up to the
+   lease's whole time to live.
+3. All grace periods together extend one renewal by at most one time to live.  So frequent elections
    cannot keep the lease of a dead client alive for ever.
 
 Each rule only makes a lease live longer, which is always safe.
@@ -20,42 +20,42 @@ from itertools import islice
 from math import inf
 
 SPARE, MOST_SPARE_MS = 8, 3000
-"""See `spare_ms`."""
+"""The margin of a lease is its time to live divided by `SPARE`, up to this cap: see `spare_ms`."""
 RETRY_MS = 1000
-"""An expired lease whose end was not decided is ended again within this time."""
+"""If the command that expires a lease is not decided, it is proposed again within this time."""
 PAUSE_MS = 1000
-"""A member that made no check for this long was paused itself: renewals may be on their way."""
+"""A member that made no check for this long was paused, and may have missed renewals."""
 GRACE_MS, GRACE_PER_GAP = 3000, 2
-"""The grace period is this long, and twice the gap more: clients double their pauses."""
+"""The grace period is `GRACE_MS` plus twice the gap, because clients double their backoff."""
 GRACE = b"\0"
-"""No lease has this name: under it, a member tells others how long its grace period lasts."""
+"""The pseudo-name under which a member reports the rest of its grace period to another."""
 
 RemainingTime = tuple[bytes, int, int]
-"""The name and renewal of a lease, and the milliseconds until it expires without any grace."""
+"""A lease's name, its renewal number, and the milliseconds until it expires without grace."""
 KnownLeases = dict[bytes, tuple[int, int, int]]
-"""The leases of one moment: see `LeaseDeadlines.known`."""
+"""A copy of the table of leases: see `LeaseDeadlines.known`."""
 
 
 def spare_ms(ttl_ms: int) -> int:
-    """Return how much longer than its time to live a lease lasts.
+    """Return the safety margin by which a lease outlives its time to live.
 
-    Its owner, which counts from before it sent the renewal, then knows of the end before any other
-    client can take over.
+    The owner counts from before it sent the renewal.  With the margin, it knows that the lease has
+    expired before any other client can take over.
     """
     return min(ttl_ms // SPARE, MOST_SPARE_MS)
 
 
 class LeaseDeadlines:
-    """The ends of the leases, as one member times them."""
+    """Tracks when each lease expires, as measured by one member."""
 
     def __init__(self, now_ms: int) -> None:
         self._last_ms, self._running_ms = now_ms, 0
-        self._leases: dict[bytes, tuple[int, int, int]] = {}  # renewal, time to live, and end
-        self._order: list[tuple[int, bytes]] = []  # a heap with the present or a former end of each
-        self._gap_ms = 0  # the length of the present gap
-        self._resumed_ms = self._grace_ms = 0  # the beginning and the end of the last grace period
+        self._leases: dict[bytes, tuple[int, int, int]] = {}  # renewal, time to live, deadline
+        self._order: list[tuple[int, bytes]] = []  # a heap of deadlines, some of them outdated
+        self._gap_ms = 0  # the length of the current gap
+        self._resumed_ms = self._grace_ms = 0  # start and end of the last grace period
         self.upgrading = False
-        """Whether older members may serve clients: they count on an eighth more for every lease."""
+        """Whether older members may be serving; their clients rely on a margin without a cap."""
 
     def __len__(self) -> int:
         return len(self._leases)
@@ -63,9 +63,9 @@ class LeaseDeadlines:
     def renew(
         self, leases: Iterable[tuple[bytes, int, int]], now_ms: int, served: bool = True
     ) -> None:
-        """The time is `now_ms`, and `leases` were renewed: by name, renewal and time to live.
+        """Advance the clock to `now_ms`, and restart `leases`: (name, renewal, time to live).
 
-        `served` says whether clients could renew leases all the time since the last call.
+        `served` is true if clients could renew their leases all the time since the last call.
         """
         passed_ms, self._last_ms = now_ms - self._last_ms, now_ms
         if not self._leases:
@@ -83,7 +83,7 @@ class LeaseDeadlines:
             self._leases[name] = renewal, ttl_ms, end_ms
 
     def disturbed(self) -> None:
-        """Some renewals may have failed, although time goes on: begin a grace period."""
+        """Begin a grace period without stopping the clock: some renewals may have failed."""
         self._grant(GRACE_MS)
 
     def _grant(self, grace_ms: int) -> None:
@@ -97,7 +97,7 @@ class LeaseDeadlines:
         return self._running_ms + ttl_ms + self._spare_ms(ttl_ms)
 
     def _due(self, name: bytes) -> int:
-        """Return the end of a lease, with its grace."""
+        """Return the deadline of a lease, including the grace period."""
         _, ttl_ms, end_ms = self._leases[name]
         if end_ms >= self._grace_ms:
             return end_ms
@@ -105,9 +105,10 @@ class LeaseDeadlines:
         return max(end_ms, min(self._grace_ms, whole_ms, end_ms + ttl_ms))
 
     def over(self, most: float = inf) -> list[tuple[bytes, int]]:
-        """Return name and renewal of the expired leases: at `most` so many, the earliest first.
+        """Return name and renewal of up to `most` expired leases, the earliest first.
 
-        Each is returned again soon, in case its end is not decided, unless it is forgotten.
+        Until `forget` is called for a lease, it is returned again soon, in case its expiry was
+        lost.
         """
         found: list[tuple[bytes, int]] = []
         while self._order and self._order[0][0] < self._running_ms and len(found) < most:
@@ -122,7 +123,7 @@ class LeaseDeadlines:
         return found
 
     def rest_ms(self, most_ms: int) -> int:
-        """Return the time until `over` has something to return, but at most `most_ms`."""
+        """Return the time until the next lease expires, but at most `most_ms`."""
         order, until_ms = self._order, self._running_ms + most_ms
         while order and order[0][0] < until_ms:
             noted_ms, name = order[0]
@@ -135,41 +136,41 @@ class LeaseDeadlines:
         return most_ms
 
     def left_ms(self, name: bytes) -> int | None:
-        """Return how long a lease lives unless it is renewed; None if there is none."""
+        """Return the remaining time to live of a lease; None if there is no such lease."""
         if name not in self._leases:
             return None
         ttl_ms = self._leases[name][1]
         return min(max(0, self._due(name) - self._spare_ms(ttl_ms) - self._running_ms), ttl_ms)
 
     def forget(self, name: bytes) -> None:
-        """A lease has ended."""
+        """Remove a lease that has ended."""
         self._leases.pop(name, None)
         if len(self._order) > 2 * len(self._leases) + 100:
             self._order = [(end_ms, each) for each, (_, _, end_ms) in self._leases.items()]
             heapify(self._order)
 
     def in_turn(self, count: int) -> list[tuple[bytes, int]]:
-        """Return name and renewal of `count` leases; the next call goes on with the others."""
+        """Return name and renewal of the next `count` leases, in round-robin order."""
         found = [*islice(self._leases.items(), count)]
         for name, _ in found:
             self._leases[name] = self._leases.pop(name)
         return [(name, renewal) for name, (renewal, _, _) in found]
 
     def known(self) -> KnownLeases:
-        """Return the present leases; a renewal replaces a lease's entry by another object."""
+        """Return a copy of the table for `shorten`; a renewal replaces an entry's object."""
         return dict(self._leases)
 
     def left(self, most: int) -> list[RemainingTime]:
-        """Return the time that leases have left, for another member."""
+        """Return the remaining times of up to `most` leases and of the grace, for a peer."""
         names = dict.fromkeys(name for _, name in self._order[:most] if name in self._leases)
         found = ((name, self._leases[name]) for name in names)
         left = [(name, renewal, end_ms - self._running_ms) for name, (renewal, _, end_ms) in found]
         grace_ms = self._grace_ms - self._running_ms
         return [*left, (GRACE, 0, grace_ms)] if grace_ms > 0 else left
 
-    def shorten(self, told: Iterable[RemainingTime], known: KnownLeases) -> None:
-        """Adopt the earlier ends that others have `told`, for leases that are still as `known`."""
-        for name, renewal, left_ms in told:
+    def shorten(self, reported: Iterable[RemainingTime], known: KnownLeases) -> None:
+        """Adopt earlier deadlines that peers `reported`, for leases not renewed since `known`."""
+        for name, renewal, left_ms in reported:
             lease, end_ms = self._leases.get(name), self._running_ms + left_ms
             if name == GRACE:
                 self._grant(left_ms)

@@ -1,15 +1,15 @@
-"""Ends sessions, locks and other leases of a machine that are no longer renewed.
+"""Expires the sessions, locks and other leases of a state machine that are no longer renewed.
 
-Every member measures, by its own elapsed clock, how long it has seen the same renewal of a lease.
-When this exceeds the lease's time to live, the leader writes the end into the log, where an earlier
-entry with a new renewal takes precedence.  So no clock is compared with another: a wrong clock, a
-change of leader or a restart of all members can only make a lease live longer.
+Every member measures, on its own monotonic clock, how long ago it saw the last renewal of a lease.
+When that exceeds the time to live, the leader proposes a command that expires the lease; the
+command has no effect if a newer renewal precedes it in the log.  No clock is compared with another,
+so a wrong clock, a change of leader or a restart of all members can only make a lease live longer.
 `comitia.service.lease_deadlines` says which time counts.
 
-Members only look at renewed leases and those about to end: leases at rest cost nothing.  They look
-when the machine has changed and when a lease ends, so a member without leases never wakes for them.
-For each new lease they also look at two older ones, which their owners may have ended long before
-their time.
+A check visits only the leases that were renewed or are about to expire, so idle leases cost
+nothing.  It runs after a change of the state machine and at the next deadline; a member without
+leases sets no timer.  For each new lease it also visits two older ones, to drop those that their
+owners have revoked long before the deadline.
 """
 
 from __future__ import annotations
@@ -24,63 +24,63 @@ from comitia.service.replicated import ReplicatedService
 from comitia.system.periodic import aligned_delay
 
 CHECK_S = 0.25
-"""How often a member with leases notes whether it runs, and whether its clients are served."""
+"""How often a member with leases checks that it was not paused, and that clients can write."""
 GAP_MS = 25
-"""The least time between two checks; a lease may begin and end this much late."""
+"""The least time between two checks; a lease may start and expire this much late."""
 MAX_EXPIRING = 500
-"""The most ends in flight: when many leases expire together, clients' writes pass between them."""
+"""The most expiry commands in flight, so that a mass expiry leaves room for clients' writes."""
 
 
 class LeaseExpiry:
-    """Ends the leases of the machine that `service` replicates."""
+    """Times the leases of the state machine that `service` replicates, and expires them."""
 
     def __init__(self, service: ReplicatedService, machine: LeaseOwner) -> None:
         self._service, self._machine = service, machine
         self._deadlines = LeaseDeadlines(elapsed_ms())
         self._timer: asyncio.TimerHandle | None = None
-        self._looked_ms = 0
-        self._heeds = False  # whether a change is a reason for a check: none is planned soon
-        self._served = True  # at the last check
+        self._checked_ms = 0
+        self._awaits_change = False  # true unless a check is scheduled soon anyway
+        self._served = True  # whether clients could write at the last check
         self._disturbances = 0
-        self._ending = 0  # the ends in flight
+        self._expiring = 0  # expiry commands in flight
         service.leases = self
 
     def start(self) -> None:
-        """Begin the checks, in the loop of the service."""
-        self._look()
+        """Start the checks; call this in the service's event loop."""
+        self._check()
 
     def changed(self) -> None:
-        """The machine may have new renewals."""
-        if not self._heeds:
+        """Check soon, because the state machine may have new renewals."""
+        if not self._awaits_change:
             return
-        if (wait_ms := self._looked_ms + GAP_MS - elapsed_ms()) > 0:
+        if (wait_ms := self._checked_ms + GAP_MS - elapsed_ms()) > 0:
             self.stop()
-            self._timer = asyncio.get_running_loop().call_later(wait_ms / 1000, self._look)
+            self._timer = asyncio.get_running_loop().call_later(wait_ms / 1000, self._check)
         else:
-            self._look()
+            self._check()
 
     def left_ms(self, name: bytes) -> int | None:
-        """Return how long a lease lives unless it is renewed; None if there is none."""
+        """Return the remaining time to live of a lease; None if there is no such lease."""
         return self._deadlines.left_ms(name)
 
     def present(self) -> LeaseDeadlines:
-        """Return the deadlines after a check, so that they have the time and all renewals."""
-        self._look()
+        """Run a check, and return the deadlines, which are then up to date."""
+        self._check()
         return self._deadlines
 
     def stop(self) -> None:
         """Stop checking."""
-        self._heeds = False
+        self._awaits_change = False
         if self._timer is not None:
             self._timer.cancel()
 
-    def _look(self) -> None:
+    def _check(self) -> None:
         self.stop()
-        deadlines, self._looked_ms, self._heeds = self._deadlines, elapsed_ms(), True
+        deadlines, self._checked_ms, self._awaits_change = self._deadlines, elapsed_ms(), True
         service, older = self._service, len(deadlines)
         deadlines.upgrading = service.level < service.supported_level
         served, self._served = self._served, service.takes_writes
-        deadlines.renew(self._machine.renewed(), self._looked_ms, served and self._served)
+        deadlines.renew(self._machine.renewed(), self._checked_ms, served and self._served)
         if self._disturbances != service.disturbances:
             self._disturbances = service.disturbances
             if older:
@@ -88,16 +88,16 @@ class LeaseExpiry:
         for name, renewal in deadlines.in_turn(min(2 * (len(deadlines) - older), older)):
             if self._machine.expire(name, renewal) is None:
                 deadlines.forget(name)
-        for name, renewal in deadlines.over(MAX_EXPIRING - self._ending):
+        for name, renewal in deadlines.over(MAX_EXPIRING - self._expiring):
             command = self._machine.expire(name, renewal)
             if command is None:
                 deadlines.forget(name)
             elif service.leads and self._served:
-                self._ending += 1
-                service.write([command], sum(map(len, command)), self._ended)
+                self._expiring += 1
+                service.write([command], sum(map(len, command)), self._expired)
         if deadlines:
             wait_ms = max(deadlines.rest_ms(math.ceil(1000 * aligned_delay(CHECK_S))), GAP_MS)
-            self._timer = asyncio.get_running_loop().call_later(wait_ms / 1000, self._look)
+            self._timer = asyncio.get_running_loop().call_later(wait_ms / 1000, self._check)
 
-    def _ended(self, outcome: object) -> None:
-        self._ending -= 1  # after a failure, `LeaseDeadlines.over` returns the lease again
+    def _expired(self, outcome: object) -> None:
+        self._expiring -= 1  # after a failure, `LeaseDeadlines.over` returns the lease again

@@ -1,11 +1,11 @@
-"""A member that has started asks the others how long the leases have left.
+"""Lets a restarted member learn from the others how much time each lease has left.
 
-It would otherwise time every lease anew, and the locks of a dead program would never be freed while
-members restart one after the other.  The others tell durations, so no clock is compared.
+It would otherwise restart every lease's timer, and the locks of a dead program would never be freed
+during a rolling restart.  The others report durations, so no clock is compared with another.
 
-A name and a renewal may recur after a lease has ended.  So the answer must not be about an earlier
-lease: only a member that has applied as much as the asker gives one, and it holds only for leases
-that the asker has not seen renewed meanwhile.
+A lease's name and renewal number may be reused after it has ended, so an answer must not refer to
+an earlier lease.  Therefore a member answers only if it has applied as much of the log as the
+asking one, which ignores the answer for leases that were renewed in the meantime.
 """
 
 from __future__ import annotations
@@ -20,45 +20,45 @@ import msgspec
 from comitia.service.lease_deadlines import KnownLeases, LeaseDeadlines, RemainingTime
 from comitia.service.replicated import ReplicatedService
 
-TRIES, AGAIN_S = 10, 0.5
-"""The others may lag behind, have no link to this member yet, or run a version that is silent."""
+TRIES, RETRY_S = 10, 0.5
+"""The query is repeated, because the others may lag, be unconnected, or run an older version."""
 MAX_LEASES: Final = 20_000
-"""An answer names at most this many leases, preferring those that end soon."""
+"""An answer lists at most this many leases, preferring those that expire soon."""
 
 _decode: Final = msgspec.msgpack.Decoder(list[RemainingTime]).decode
 
 
 class LeaseRecovery:
-    """Both sides of the question."""
+    """Asks other members for the remaining times of leases, and answers their queries."""
 
     def __init__(self, service: ReplicatedService, present: Callable[[], LeaseDeadlines]) -> None:
-        """`present` returns the deadlines, with the time and all renewals up to its call."""
+        """`present` returns this member's deadlines, brought up to date."""
         self._service, self._present = service, present
         self._running = False
 
     def start(self) -> None:
-        """The member times its leases, and has caught up with the log."""
+        """Begin to ask and to answer; call this once the member has caught up with the log."""
         self._running = True
-        self._service.recalls.answer = self._answer
+        self._service.lease_queries.answer = self._answer
         self._ask(TRIES)
 
     def stop(self) -> None:
-        """Neither ask nor answer any more."""
+        """Stop asking and answering."""
         self._running = False
 
     def _ask(self, tries: int) -> None:
         if self._running and tries and (known := self._present().known()):
             question = self._service.host.applied.to_bytes(8)
-            self._service.recalls.ask(question, partial(self._told, known, tries))
+            self._service.lease_queries.ask(question, partial(self._on_answers, known, tries))
 
     def _answer(self, question: bytes) -> bytes:
         if not self._running or self._service.host.applied < int.from_bytes(question):
             return b""
         return msgspec.msgpack.encode(self._present().left(MAX_LEASES))
 
-    def _told(self, known: KnownLeases, tries: int, answers: list[bytes]) -> None:
+    def _on_answers(self, known: KnownLeases, tries: int, answers: list[bytes]) -> None:
         if not any(answers):
-            asyncio.get_running_loop().call_later(AGAIN_S, self._ask, tries - 1)
+            asyncio.get_running_loop().call_later(RETRY_S, self._ask, tries - 1)
         elif self._running:
-            told = [each for answer in answers if answer for each in _decode(answer)]
-            self._present().shorten(told, known)
+            reported = [each for answer in answers if answer for each in _decode(answer)]
+            self._present().shorten(reported, known)

@@ -1,4 +1,4 @@
-"""A port for clients: it accepts and limits connections, by TLS or not, and ends them."""
+"""The base class of all listeners: accepts clients, limits their number, and drains them."""
 
 from __future__ import annotations
 
@@ -24,42 +24,42 @@ if TYPE_CHECKING:
 C = TypeVar("C", bound=ClientConnection)
 
 QUEUED, AT_ONCE = 1024, 16
-"""The connections that may wait in the kernel, and those that a port accepts in one pass of the
-loop: they take reserved files until the port has counted them.
+"""The length of the kernel's accept queue, and the most connections accepted in one pass of the
+loop.  Those use reserved descriptors until the listener has counted them.
 """
 FEW_FILES = (
     "this process may open {:,} files, one a client: raise ulimit -n, or LimitNOFILE= of systemd"
 )
 KEEP_ALIVE_S = 300
-"""A client that is silent for this long is tested by keep-alive, as in redis-server."""
+"""TCP keep-alive probes a client after this much silence, as in redis-server."""
 DRAIN_S = 5.0
-"""How long a clean stop waits for the answers to commands under way."""
+"""How long a clean stop waits for the replies to commands in flight."""
 
 log = Logger("comitia")
 
 
 class Listener(Reporter, Generic[C]):
-    """Accepts clients; each front door derives its own, with connections of its kind."""
+    """Accepts clients, with or without TLS; each front end subclasses it for its connections."""
 
     full = b""
-    """The error for clients when there are too many."""
+    """The error that a client receives if there are too many clients."""
 
     def __init__(self, intake: FlowControl, max_clients: int = 10_000) -> None:
-        """Clients are read while `intake` is not full."""
+        """The listener reads from its clients only while `intake` is not full."""
         self.intake = intake
         self.max_clients: int = max_clients
         self.budget = ClientBudget()
-        """The files and memory for clients; a member gives all its ports the same."""
+        """The descriptors and memory for clients; a server gives all its listeners the same."""
         self.tls: ssl.SSLContext | None = None
-        """The TLS settings of connections, if they are encrypted."""
+        """The TLS context for connections; None if they are not encrypted."""
         self.tls_optional = False
         """Whether clients may also connect without TLS."""
         self.connections: dict[int, C] = {}
         self.strangers: dict[int, C] = {}
-        """Clients that have yet to authenticate: they go first when others need the room."""
+        """The unauthenticated connections, which are closed first when others need their place."""
         self.accepted = self.rejected = 0
         self.failures = 0
-        """The number of requests that the cluster could not serve; each front door counts them."""
+        """The number of requests that the cluster could not serve; the subclass counts them."""
         self.port = 0
         self.since_s = time.monotonic()
         self._server: asyncio.Server | TlsListener | None = None
@@ -81,11 +81,11 @@ class Listener(Reporter, Generic[C]):
         return {}
 
     def encrypt(self, tls: ssl.SSLContext, optional: bool = False) -> None:
-        """Clients speak TLS from the start; if it is `optional`, they may also connect without."""
+        """Use TLS for new connections; if it is `optional`, clients may also connect without."""
         self.tls, self.tls_optional = tls, optional
 
     async def wait(self, listen: socket.socket) -> None:
-        """The member does not serve yet: clients on `listen` wait until `open`."""
+        """Called while the member starts; by default, clients queue on `listen` until `open`."""
 
     @property
     def cluster(self) -> ClusterInfo:
@@ -94,7 +94,7 @@ class Listener(Reporter, Generic[C]):
         return self._cluster
 
     def join(self, cluster: ClusterInfo) -> None:
-        """The member begins to serve, whether this listener gets a socket or not."""
+        """Called when the member begins to serve, whether this listener gets a socket or not."""
         self._cluster = cluster
         self.start_maintenance()
 
@@ -115,7 +115,7 @@ class Listener(Reporter, Generic[C]):
         await self.start(listen)
 
     async def start(self, listen: socket.socket) -> None:
-        """Serve the clients of `listen`, a bound socket."""
+        """Begin to accept clients on `listen`, a bound socket."""
         loop = asyncio.get_running_loop()
         if (possible := self.possible(self.max_clients)) < self.max_clients:
             self.max_clients = possible
@@ -142,21 +142,21 @@ class Listener(Reporter, Generic[C]):
 
     @property
     def open_files(self) -> int:
-        """Return the number of connections, including those in a TLS handshake."""
+        """The number of connections, including those in a TLS handshake."""
         return len(self.connections) + self._handshakes
 
     def _room(self) -> int:
-        """Return how many more connections this port may open."""
+        """Return how many more connections this listener may open."""
         return min(self.max_clients - self.open_files, self.budget.files.room(self))
 
     def possible(self, clients: int) -> int:
-        """Return how many of this many clients the system allows."""
+        """Try to get descriptors for this many `clients`; return for how many there are enough."""
         return self.budget.files.request(self, clients)
 
     async def close(self) -> None:
-        """Accept no new clients or commands, and answer the commands under way.
+        """Stop accepting clients and commands, answer the commands in flight, and disconnect.
 
-        Clients repeat the commands that a closed connection has not answered.
+        Commands that a closed connection has not answered are left for the clients to repeat.
         """
         if self._server is None:
             return
@@ -177,8 +177,8 @@ class Listener(Reporter, Generic[C]):
             await asyncio.sleep(0.01)
 
     def welcome(self, connection: C, transport: asyncio.Transport) -> None:
-        """A client has connected."""
-        if self._closed:  # the loop accepted it just before
+        """Register a new connection, or reject it if there are too many."""
+        if self._closed:  # the loop accepted it just before the listener closed
             connection.close()
             return
         if not self._makes_room():
@@ -195,9 +195,9 @@ class Listener(Reporter, Generic[C]):
         self.connections[connection.id] = connection
 
     def _makes_room(self) -> bool:
-        """Return whether there is room for a client, if need be in place of a stranger."""
+        """Return whether another client fits; to make it fit, drop an unauthenticated one."""
         own = len(self.connections) >= self.max_clients
-        # A client with TLS has had a file since its handshake, and others have theirs still.
+        # A TLS client got its descriptor before the handshake: do not count handshakes again.
         if not own and self.budget.files.room(self) + self._handshakes > 0:
             return True
         ports = [self] if own else self.budget.files.ports
@@ -209,27 +209,27 @@ class Listener(Reporter, Generic[C]):
         return True
 
     def note_stranger(self, id: int, strange: bool) -> None:
-        """Note whether the client of this number still has to authenticate."""
+        """Record whether the connection `id` is unauthenticated (`strange`) or has logged in."""
         if strange and id in self.connections:
             self.strangers.setdefault(id, self.connections[id])
         elif not strange:
             self.strangers.pop(id, None)
 
     def goodbye(self, connection: C) -> None:
-        """A client has gone."""
+        """Unregister a closed connection."""
         self.connections.pop(connection.id, None)
         self.strangers.pop(connection.id, None)
 
     def stalled(self, connection: C) -> None:
-        """`connection` has input, and waits for its turn."""
+        """Queue `connection`, whose input has to wait for its turn."""
         self.budget.scheduler.enqueue(connection)
 
 
 def _keep_alive(listen: socket.socket) -> None:
-    """Let the system test silent clients on `listen` by keep-alive.
+    """Turn on TCP keep-alive for the clients of `listen`.
 
     Accepted sockets inherit the setting from the listening one.  A system without these options
-    uses its own times.
+    uses its own intervals.
     """
     listen.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     for name, value in (
@@ -242,7 +242,7 @@ def _keep_alive(listen: socket.socket) -> None:
 
 
 def address_of(name: object) -> str:
-    """Return host:port for one end of a socket, as [::1]:7001 with IPv6."""
+    """Format a socket address as host:port, or as [::1]:7001 with IPv6."""
     if not isinstance(name, tuple):
         return str(name or "")
     host, port = name[:2]

@@ -1,4 +1,4 @@
-"""The backend of a front door whose machine shares a log with others."""
+"""The backend of a front end whose state machine shares a log with others."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ OUTDATED = NotExecuted(
 
 @old_members("glance")
 class MachineBackend:
-    """A `Backend` for one machine of `comitia.machines.multiplexer`."""
+    """A `Backend` for one state machine of a `comitia.machines.multiplexer.Multiplexer`."""
 
     def __init__(
         self,
@@ -53,8 +53,8 @@ class MachineBackend:
         self.quota = (quotas and quotas.by_name.get(name.decode())) or Quota(name.decode())
         """The size of this state machine's data, and its limit."""
         self.when_full: Callable[[Sequence[Command], int, ReplyCallback], None] = self.write_anyway
-        """Takes all writes while the quota is full: the front door refuses those that need
-        memory, in its own words, and passes the others to `write_anyway`.
+        """Replaces `write` while the quota is full.  The front end sets a function that refuses the
+        commands that need memory, with its own error, and passes the others to `write_anyway`.
         """
 
     def write(self, commands: Sequence[Command], size: int, done: ReplyCallback) -> None:
@@ -75,12 +75,12 @@ class MachineBackend:
             self.service.read(self._named(commands), size, done)
 
     def _named(self, commands: Sequence[Command]) -> Sequence[Command]:
-        """Return `commands` behind the name of their machine."""
+        """Return `commands`, each prefixed with the name of the state machine."""
         packed = USED and self._prefix and native.pack(self._name, commands)
         return packed or [[*self._prefix, *each] for each in commands]
 
     def _admits(self, commands: Sequence[Command], done: ReplyCallback) -> bool:
-        """Return whether all members have the machine; if not, `commands` are refused."""
+        """Return whether all members have the state machine; if not, refuse `commands`."""
         self._known = self.service.level >= self._needs
         if self.service.usable >= self._needs:
             return True
@@ -91,13 +91,14 @@ class MachineBackend:
 
     @property
     def outdated(self) -> bool:
-        """Return whether commands are refused because some member lacks the machine."""
+        """Whether commands are refused because some member is too old to have the state machine."""
         return self.service.usable < self._needs
 
     def report(self, summary: service_reports.Summary, listens: bool) -> None:
-        """Add to `summary` what all such machines have: size, quota, and the wait for an upgrade.
+        """Add the size of the data and the quota to `summary`.
 
-        That wait concerns nobody unless the front door `listens`.
+        If the front end `listens`, also add an alarm while it waits for an upgrade of other
+        members.
         """
         summary.stored["size_bytes"] = self.quota.size
         if self.quota.limit:
@@ -110,53 +111,50 @@ class MachineBackend:
             )
 
     def read_local(self, command: Command) -> Reply:
-        """Return the answer of this member's copy to a read, at once, however old it is.
+        """Execute a read on this member's replica at once; the result may be stale.
 
-        Do not call this while a batch is executed, and so not from callbacks for replies or
-        changes.
+        Do not call this during a batch, and so not from callbacks for replies or changes.
         """
         return self.service.read_local([*self._prefix, *command])
 
     def left_ms(self, lease: bytes) -> int | None:
-        """Return how long a lease lives unless it is renewed, as this member times it; None for an
-        unknown name.
-        """
+        """Return the remaining time to live of `lease` at this member; None if it is unknown."""
         leases = self.service.leases
         return None if leases is None else leases.left_ms(b"%b\0%b" % (self._name, lease))
 
     @property
     def settings(self) -> Config:
-        """Return the node's settings; a front door reads them when it opens, or later."""
+        """The node's settings; they are final once the member starts."""
         return self.service.settings
 
     @property
     def leads(self) -> bool:
-        """Return whether this member leads, and so proposes all commands that are due by time."""
+        """Whether this member is the leader, which proposes the commands that time triggers."""
         return self.service.leads
 
     def sync(self, done: ReplyCallback) -> None:
-        """Call `done`, without replies, once reads show all that was decided before this call."""
+        """Call `done`, without replies, once reads see everything decided before this call."""
         self.service.sync(done)
 
     @property
     def level(self) -> int:
-        """Return the feature level that reads may use."""
+        """The feature level that reads may use."""
         return self.service.level
 
     @property
     def usable(self) -> int:
-        """Return the feature level that writes may use."""
+        """The feature level that writes may use."""
         return self.service.usable
 
     @property
     def intake(self) -> FlowControl:
-        """Return the commands under way of clients at all front doors."""
+        """The count of commands in flight, over all front ends."""
         return self.service.intake
 
     def facts(self) -> Mapping[str, str | int]:
-        """Return important facts about the state of the service, by name."""
+        """Return the main figures of the service, such as the leader's ID, by name."""
         return self.service.facts()
 
     def stored(self) -> Mapping[str, str]:
-        """Return how much this member stores, by machine."""
+        """Return how much data this member holds, for all state machines."""
         return self.service.stored()

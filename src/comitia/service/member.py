@@ -154,7 +154,7 @@ def _build_host(
 
 
 def options(config: Config, protocol: Protocol) -> dict[str, Any]:
-    """Return the protocol's options, with text from variables and flags converted to values."""
+    """Return the protocol's options, converting digits, `true` and `false` from text to values."""
     found: dict[str, Any] = {}
     given: Mapping[str, Any] = config.options
     for name, value in given.items():

@@ -1,4 +1,4 @@
-"""One node as a process: it assembles a host and runs until a signal or a failure."""
+"""Runs a member as a server process, until a signal stops it or it fails."""
 
 from __future__ import annotations
 
@@ -26,17 +26,20 @@ from comitia.system.memory import share_heap, trim_heap
 from comitia.system.systemd import StatusNotifier, notify
 
 TIME_S = 2.0
-"""How long clients wait for a member to learn the time from the first other member it meets."""
+"""How long a starting member waits to learn cluster time from a peer before it serves clients."""
 log = structlog.get_logger("comitia")
 
 
 class ServerMember:
-    """The parts of a node, from the sockets to the disk."""
+    """A `ClusterMember` with a `Server`, its sockets and its password file."""
 
     def __init__(
         self, config: Config, protocol: KernelProtocol, front: Callable[[], Server]
     ) -> None:
-        """Raises PortTaken, Locked, BookError, KeysError (and CertificateError), ConfigError."""
+        """Bind all sockets, and build the server by calling `front`.
+
+        Raises PortTaken, and what `ClusterMember` raises.
+        """
         self.config, self.protocol = config, protocol
         self.server = front()
         self.server.application.settings = config
@@ -56,7 +59,7 @@ class ServerMember:
         self._events = EventLog(self.host, Path(config.data) / "events")
 
     async def open(self) -> None:
-        """Restore, join and serve.  Raises the exceptions of `Host.start`."""
+        """Restore the state, join the cluster and serve.  Raises what `Host.start` raises."""
         self._member.serve_operators(self._http_at, self.doors, self.server.admits, self._events)
         self._reloading = asyncio.create_task(self._passwords.keep_renewed())
         await self.server.wait(self.sockets)
@@ -69,7 +72,7 @@ class ServerMember:
         log.info("serving", node=self.host.id, http=self.config.http, **self.doors)
 
     async def close(self) -> None:
-        """Stop cleanly; clients are served until another member leads, and find it at once."""
+        """Stop cleanly.  A leader serves its clients until another member has taken over."""
         await self._member.close(self._drain)
 
     async def _drain(self) -> None:
@@ -82,17 +85,20 @@ class ServerMember:
 
 
 def stop_signal_event() -> asyncio.Event:
-    """Return an event that is set once this process is to stop."""
+    """Return an event that SIGTERM, SIGINT or SIGHUP sets."""
     stopped = asyncio.Event()
     loop = asyncio.get_running_loop()
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
-        if signal.getsignal(number) is not signal.SIG_IGN:  # as nohup has it
+        if signal.getsignal(number) is not signal.SIG_IGN:  # nohup ignores SIGHUP
             loop.add_signal_handler(number, stopped.set)
     return stopped
 
 
 async def run(config: Config, protocol: KernelProtocol, front: Callable[[], Server]) -> None:
-    """Serve until a signal says to stop.  Raises the exception that stopped the node otherwise."""
+    """Serve until a signal arrives, restarting the member when it asks for that.
+
+    Raises the exception that stopped the node, if one did.
+    """
     stopped = stop_signal_event()
     collector.disable_full_collections()
     share_heap()
@@ -108,25 +114,25 @@ async def run(config: Config, protocol: KernelProtocol, front: Callable[[], Serv
 
 
 async def _run(member: ServerMember, stopped: asyncio.Event) -> None:
-    """Serve until `stopped`, or until the node must start again, perhaps with another number."""
+    """Serve until `stopped` is set, or until the node must restart, perhaps with another ID."""
     gate = member.host.links.gate
     assert gate is not None
     waiting: asyncio.Future[Any] = asyncio.ensure_future(stopped.wait())
-    again = [
+    restart = [
         asyncio.ensure_future(event.wait()) for event in (gate.renumbered, member.host.outgrown)
     ]
     opening: asyncio.Future[Any] = asyncio.ensure_future(member.open())
-    ends = {waiting, *again, member.host.failure}
-    telling = StatusNotifier(member.host)
-    telling.start()
+    ends = {waiting, *restart, member.host.failure}
+    notifier = StatusNotifier(member.host)
+    notifier.start()
     try:
         await asyncio.wait({opening, *ends}, return_when=asyncio.FIRST_COMPLETED)
         if opening.done():
             opening.result()
             await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)
     finally:
-        telling.stop()
-    if not any(event.done() for event in again):
+        notifier.stop()
+    if not any(event.done() for event in restart):
         notify("STOPPING=1")
     if not member.host.failure.done():
         log.info("stopping", node=member.host.id)
@@ -135,5 +141,5 @@ async def _run(member: ServerMember, stopped: asyncio.Event) -> None:
         await member.close()
     else:
         member.host.failure.result()
-    for event in (waiting, *again):
+    for event in (waiting, *restart):
         event.cancel()

@@ -1,8 +1,8 @@
-"""The outcomes of commands, as types: no front door has to parse a sentence.
+"""Typed outcomes of commands, so that no front end has to parse an error message.
 
-An executed command has the reply of its machine.  A command that was given up has `NotExecuted` or
-`Unknown` in its place, and each front door turns these into errors of its protocol, in one table.
-Their texts are for people.
+An executed command has the reply of its state machine.  A command that was refused or has timed out
+has `NotExecuted` or `Unknown` instead.  Each front end maps these to the errors of its protocol, in
+one table; their texts are only for people.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ class Reason(Enum):
 
     @property
     def passes(self) -> bool:
-        """Return whether the same member may be able to execute the same command in a moment."""
+        """Whether the reason is transient, so that a retry at the same member may soon succeed."""
         return self not in _LASTING
 
 
@@ -58,10 +58,10 @@ Outcome: TypeAlias = Union[Reply, NotExecuted, Unknown]  # noqa: UP007 - as `Rep
 
 @final
 class FailedOutcomes(list[Outcome]):
-    """The outcomes of commands of which some were given up.
+    """The outcomes of a call in which some command was refused or has timed out.
 
-    The client may repeat everything that it had sent, so none of its later commands may take
-    effect: a front door answers those with `behind`.
+    The client may repeat everything that it has sent, so none of its later commands may take
+    effect: the front end answers those with the refusal `behind`.
     """
 
     def __init__(self, outcomes: Sequence[Outcome], behind: NotExecuted) -> None:
@@ -70,6 +70,6 @@ class FailedOutcomes(list[Outcome]):
 
 
 ReplyCallback = Callable[[Sequence[Reply] | FailedOutcomes], None]
-"""Called with the replies, one for each command, in order, in one piece or several; never before
-the call that names it returns.
+"""Receives the replies to a call, one per command, in order, in one piece or several.  It is never
+invoked before that call has returned.
 """

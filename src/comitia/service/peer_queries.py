@@ -1,4 +1,4 @@
-"""Questions between members about facts that are in no log: their clients' subscriptions, say."""
+"""Queries between members about state that is not in the log, such as clients' subscriptions."""
 
 from __future__ import annotations
 
@@ -9,23 +9,23 @@ from comitia.kernel import NodeId
 from comitia.node.application import HostAPI
 
 TIMEOUT_S = 0.5
-"""How long the others may take: a member that hangs is left out."""
+"""How long a query waits for answers; a member that hangs is left out."""
 _TOKEN = 8
 
 AnswersCallback = Callable[[list[bytes]], None]
 
 
 class PeerQueries:
-    """Questions under way, by their tokens."""
+    """One channel of queries: broadcasts questions, collects the answers, and answers others."""
 
-    def __init__(self, asked: bytes, told: bytes) -> None:
-        """Questions begin with the byte `asked`, and answers with `told`.
+    def __init__(self, query_tag: bytes, answer_tag: bytes) -> None:
+        """Questions begin with the byte `query_tag`, and answers with `answer_tag`.
 
-        A member whose version does not know these bytes ignores the messages.
+        A member whose version does not know these tags ignores the messages.
         """
-        self._asked, self._told = asked, told
+        self._query_tag, self._answer_tag = query_tag, answer_tag
         self.answer: Callable[[bytes], bytes] = lambda question: b""
-        """Answers the questions of other members, which may know newer features than this one."""
+        """Returns the answer to another member's question; that member may run a newer version."""
         self._host: HostAPI | None = None
         self._token = 0
         self._open: dict[bytes, tuple[set[NodeId], list[bytes], AnswersCallback]] = {}
@@ -35,16 +35,14 @@ class PeerQueries:
         self._host = host
 
     def ask(self, question: bytes, done: AnswersCallback) -> None:
-        """Ask all other members that are up; pass their answers to `done` once, after this call has
-        returned.
-        """
+        """Send `question` to all connected members; later, call `done` once with their answers."""
         assert self._host is not None
         others = set(self._host.reachable)
         self._token += 1
         token = self._token.to_bytes(_TOKEN)
         self._open[token] = (others, [], done)
         for member in others:
-            self._host.send_application(member, self._asked + token + question)
+            self._host.send_application(member, self._query_tag + token + question)
         loop = asyncio.get_running_loop()
         if others:
             loop.call_later(TIMEOUT_S, self._close, token)
@@ -60,8 +58,8 @@ class PeerQueries:
         """Handle another member's question or answer."""
         assert self._host is not None
         kind, token, text = payload[:1], payload[1 : 1 + _TOKEN], payload[1 + _TOKEN :]
-        if kind == self._asked:
-            self._host.send_application(src, self._told + token + self.answer(text))
+        if kind == self._query_tag:
+            self._host.send_application(src, self._answer_tag + token + self.answer(text))
         elif token in self._open and src in self._open[token][0]:
             others, answers, _ = self._open[token]
             others.remove(src)
@@ -69,6 +67,6 @@ class PeerQueries:
             if not others:
                 self._close(token)
 
-    def takes(self, payload: bytes) -> bool:
-        """Return whether this is one of these questions or answers."""
-        return payload[:1] in (self._asked, self._told)
+    def handles(self, payload: bytes) -> bool:
+        """Return whether `payload` belongs to this query channel."""
+        return payload[:1] in (self._query_tag, self._answer_tag)

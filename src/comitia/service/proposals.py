@@ -1,11 +1,11 @@
-"""This member's batches on their way through the log, in the order of their numbers.
+"""Sends a member's batches to the leader, retries them, and lets the leader propose them.
 
 A batch without an answer is sent again unchanged: sessions ensure that it cannot take effect twice
 (`comitia.machines.sessions`).
 
-Heartbeats and votes share disks and connections with batches.  So two limits hold for the batches
-under way: one at the member that sends them, and one at the leader for those of all members.  More
-batches would not be decided sooner, and could cost the leader its office.
+Heartbeats and votes share disks and connections with batches.  So the bytes in flight are limited
+twice: at each member for its own batches, and at the leader for those of all members.  More batches
+would not be decided sooner, and could delay heartbeats until the leader is replaced.
 """
 
 from __future__ import annotations
@@ -27,17 +27,17 @@ from comitia.service.batching.pending import RESEND_MS, InFlightBatch, PendingBa
 from comitia.service.batching.proposal_rule import ProposalRule
 
 MAX_SENT = 2 << 20
-"""With this many bytes of unanswered batches, this member sends no more."""
+"""A member sends no further batch while this many bytes of its batches are unanswered."""
 MAX_PROPOSED = 4 << 20
-"""The most bytes that the leader has under way, unless a single batch is longer."""
+"""The most bytes of undecided proposals at the leader, unless a single batch is longer."""
 STUCK_S = 1.0
-"""When nothing was decided for this long, proposed batches may be lost, and no longer count."""
+"""After this long without a decision, proposals may be lost, and stop counting for the limit."""
 
 _FORWARD, _REFUSED = b"F", b"R"  # the first byte of messages between services
 
 
 class _BatchRefusal(Record):
-    """Tells the member that sent a batch: this copy of it was certainly not appended."""
+    """Notifies the sender of a batch that this copy was certainly not appended to the log."""
 
     incarnation: int
     sequence: int
@@ -47,7 +47,7 @@ _decode_refused = msgspec.msgpack.Decoder(_BatchRefusal).decode
 
 
 class ProposalQueue:
-    """Batches without a reply; `leader` is the member that receives them, if any."""
+    """This member's unanswered `batches`, and at the leader the batches `held` for proposal."""
 
     def __init__(
         self, sessions: SessionTable, coalescing: Coalescing, pacing: ProposalRule
@@ -56,51 +56,52 @@ class ProposalQueue:
         self.member: NodeId = 0
         self.leader: NodeId | None = None
         self.batches: deque[InFlightBatch] = deque()
-        self.again = False
-        """Whether all batches must be sent again in the next turn."""
+        self.resend_all = False
+        """Whether all unanswered batches must be sent again in the next turn."""
         self._incarnation = 0  # chosen when the first batch is made
-        self._next = 1  # sequence
-        self._patience_ms = 0  # not before this moment
+        self._next = 1  # the sequence number of the next batch
+        self._resend_after_ms = 0  # the earliest time for the next `resend_all`
         self._sent = 0  # bytes in `batches`
         self._proposed = 0  # bytes proposed here for all members, and not decided yet
         self.held: deque[bytes] = deque()
-        """The batches of all members that wait here, at the leader, to be proposed."""
-        self._moved_s = 0.0  # the time of the last proposal or decision
+        """The encoded batches of all members that this member, as the leader, has yet to propose.
+        """
+        self._progress_s = 0.0  # the time of the last proposal or decision
         self.for_others = False
-        """Whether other members wait for the decision of batches that were handed in here."""
-        self._timer: asyncio.TimerHandle | None = None  # until the next round begins
+        """Whether batches that other members forwarded to this one are held or undecided."""
+        self._timer: asyncio.TimerHandle | None = None  # ends the wait that `pacing` has asked for
 
     def attach(self, host: HostAPI) -> None:
         """Set the host, before anything is sent."""
         self._host, self.member = host, host.node.id
 
     def answers_soon(self) -> bool:
-        """Return whether the newest batch is answered in less time than a batch costs members."""
+        """Return whether the next batch should wait for the one in flight: see `Coalescing`."""
         return bool(self.batches) and self.coalescing.answers_soon(self.batches[-1].sent_s)
 
     def follow(self, leader: NodeId | None) -> None:
-        """Send the batches under way to `leader`, if it is new or has asked for them."""
-        if leader != self.leader or self.again:
+        """Send batches to `leader` from now on; resend them if it is new, or on `resend_all`."""
+        if leader != self.leader or self.resend_all:
             if leader != self.leader:
                 self._proposed = 0
                 if self.leader == self.member:
                     self.held.clear()  # every member sends its batches to the next leader
-            self.leader, self.again = leader, False
+            self.leader, self.resend_all = leader, False
             for outgoing in self.batches:
                 self._send(outgoing)
 
     @property
     def has_room(self) -> bool:
-        """Return whether another batch may be sent."""
+        """Whether this member may send another batch."""
         return self._sent < MAX_SENT
 
-    def send(self, gathered: PendingBatch) -> None:
-        """Make a batch of `gathered`."""
-        self._sent += gathered.size
+    def send(self, pending: PendingBatch) -> None:
+        """Give `pending` the next sequence number, and send it to the leader."""
+        self._sent += pending.size
         if not self._incarnation:
             heard_of = self.sessions.incarnation(self.member)
             self._incarnation = max(self._host.now_ms(), heard_of + 1)
-        outgoing = InFlightBatch(self._next, gathered)
+        outgoing = InFlightBatch(self._next, pending)
         self._next += 1
         self.batches.append(outgoing)
         self._send(outgoing)
@@ -116,7 +117,7 @@ class ProposalQueue:
                 outgoing.sequence,
                 self.batches[0].sequence,
                 now_ms,
-                outgoing.gathered.commands,
+                outgoing.pending.commands,
             )
         )
         if leader == self.member:
@@ -126,7 +127,7 @@ class ProposalQueue:
             self._host.send_application(leader, _FORWARD + value)
 
     def proposals(self) -> list[Propose]:
-        """Return the batches for which there is room, in order: an overtaking one arrives early."""
+        """Remove and return the held batches that may be proposed now, in order of arrival."""
         if not self.has_proposals:
             return []
         found: list[Propose] = []
@@ -134,8 +135,8 @@ class ProposalQueue:
             value = self.held.popleft()
             self._proposed += len(value)
             found.append(Propose(value))
-        self._moved_s = time.monotonic()
-        self.pacing.proposed(len(found), self._moved_s)
+        self._progress_s = time.monotonic()
+        self.pacing.proposed(len(found), self._progress_s)
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
@@ -147,7 +148,7 @@ class ProposalQueue:
         if not self.held:
             return False
         now_s = time.monotonic()
-        undecided = self._proposed > 0 and now_s <= self._moved_s + STUCK_S
+        undecided = self._proposed > 0 and now_s <= self._progress_s + STUCK_S
         if wait_s := self.pacing.wait_s(len(self.held), undecided, now_s):
             if self._timer is None and wait_s < math.inf:
                 self._timer = asyncio.get_running_loop().call_later(wait_s, self._waited)
@@ -164,30 +165,29 @@ class ProposalQueue:
         self._host.wake()
 
     def decided(self, size: int, batch: Batch | None = None) -> None:
-        """A value of `size` bytes was decided, or refused: there may be room for another."""
+        """Stop counting a proposal of `size` bytes as in flight: it was decided or refused."""
         if self._proposed:
             self._proposed = max(0, self._proposed - size)
-            self._moved_s = time.monotonic()
+            self._progress_s = time.monotonic()
             if batch is not None:
-                self.pacing.decided(batch.origin, len(batch.commands), self._moved_s)
+                self.pacing.decided(batch.origin, len(batch.commands), self._progress_s)
             if not self._proposed:
-                self.pacing.drained(len(self.held), self._moved_s)
+                self.pacing.drained(len(self.held), self._progress_s)
         if not (self._proposed or self.held):
             self.for_others = False
 
     def send_late(self, now_ms: int) -> None:
-        """Send the refused batches again, and the first of those without an answer for long."""
+        """Resend the batches that were refused, and the oldest one if its answer is overdue."""
         for outgoing in list(self.batches):
             if outgoing.refused:
                 self._send(outgoing)
-        # Of the batches without an answer, the first is enough: if it was lost, it makes the
-        # members ask for the others (they arrive early); if the cluster is only slow, more copies
-        # would make it slower.
+        # Resending the oldest is enough.  If it was lost, the later ones are rejected as EARLY,
+        # which resends them; if the cluster is only slow, more copies would make it slower.
         if self.batches and self.batches[0].resend_ms < now_ms:
             self._send(self.batches[0])
 
     def on_message(self, src: NodeId, payload: bytes) -> None:
-        """Handle another member's batch to propose, or its message about one of ours."""
+        """Handle a batch that another member forwards, or its refusal of one of ours."""
         if payload.startswith(_FORWARD):
             self.held.append(with_timestamp(payload[1:], self._host.now_ms()))
             self.pacing.came(src, time.monotonic())
@@ -200,7 +200,7 @@ class ProposalQueue:
             self._on_refused(refused.incarnation, refused.sequence)
 
     def refused(self, value: bytes) -> None:
-        """The protocol did not accept a batch: inform the member that sent it."""
+        """Notify the sender of the batch in `value` that the protocol has refused it."""
         self.decided(len(value))
         if (batch := decode_batch(value)) is None:
             return
@@ -212,53 +212,54 @@ class ProposalQueue:
 
     def _on_refused(self, incarnation: int, sequence: int) -> None:
         if incarnation == self._incarnation and self.batches:
-            place = sequence - self.batches[0].sequence
-            if 0 <= place < len(self.batches):
-                self.batches[place].copies -= 1
-                self.batches[place].refused = True
+            index = sequence - self.batches[0].sequence
+            if 0 <= index < len(self.batches):
+                self.batches[index].copies -= 1
+                self.batches[index].refused = True
 
     def take(self, batch: Batch) -> PendingBatch | None:
-        """Return and forget the commands of `batch`, if clients wait for its replies."""
+        """If `batch` is this member's oldest one in flight, remove it and return its commands."""
         if batch.origin != self.member or batch.incarnation != self._incarnation:
             return None  # from another member, or from an earlier process of this one
-        # In order: earlier batches were executed too, or given up.
+        # In order: earlier batches were executed too, or have timed out.
         if not self.batches or self.batches[0].sequence != batch.sequence:
             return None
         first = self.pop()
         self.coalescing.answered(first.sent_s)
-        return first.gathered
+        return first.pending
 
     def pop(self) -> InFlightBatch:
-        """Remove and return the first batch, which is done or given up."""
+        """Remove and return the oldest batch, which was answered or has timed out."""
         first = self.batches.popleft()
-        self._sent -= first.gathered.size
+        self._sent -= first.pending.size
         return first
 
-    def settle(self, batch: Batch, fate: BatchStatus) -> None:
-        """A batch of this member was not executed at its turn: make sure that it will be."""
+    def settle(self, batch: Batch, status: BatchStatus) -> None:
+        """Arrange to resend a batch of this member that was decided, but not executed."""
         if batch.incarnation != self._incarnation:
             return
-        if fate is BatchStatus.EARLY and self._host.now_ms() >= self._patience_ms:
-            # An earlier batch is lost: send all again, in order, once for all that arrive early.
-            self._patience_ms = self._host.now_ms() + RESEND_MS
-            self.again = True
-        elif fate is BatchStatus.OUTDATED:
+        if status is BatchStatus.EARLY and self._host.now_ms() >= self._resend_after_ms:
+            # An earlier batch is lost: send all again, in order, but not for each early one.
+            self._resend_after_ms = self._host.now_ms() + RESEND_MS
+            self.resend_all = True
+        elif status is BatchStatus.OUTDATED:
             self._renumber()
 
     def _renumber(self) -> None:
-        """A later incarnation than ours is known: the clock was set back before we started.
+        """Move the unanswered batches to a new incarnation, because the log has a later one.
 
-        No batch of ours will ever be executed under this number, so each may get another.
+        That happens if the clock was set back before this process started.  No batch can ever be
+        executed under the old incarnation, so renumbering executes none twice.
         """
         self._incarnation = self.sessions.incarnation(self.member) + 1
         for sequence, outgoing in enumerate(self.batches, 1):
             outgoing.sequence = sequence
             outgoing.copies = outgoing.sends = 0
         self._next = len(self.batches) + 1
-        self.again = True
+        self.resend_all = True
 
     def restored(self) -> Iterator[tuple[PendingBatch, Sequence[Reply]]]:
-        """Sessions came with a snapshot: yield the batches executed by then, with their replies."""
+        """Remove and yield the batches that a new snapshot shows as executed, with replies."""
         if self._incarnation and self.sessions.incarnation(self.member) > self._incarnation:
             self._renumber()
         while self.batches:
@@ -266,4 +267,4 @@ class ProposalQueue:
             replies = self.sessions.replies(self.member, self._incarnation, sequence)
             if replies is None:
                 break
-            yield self.pop().gathered, replies
+            yield self.pop().pending, replies

@@ -1,13 +1,13 @@
 """Quotas: how much memory the data of each service may take.
 
-A member checks its own clients' writes before they reach the log, so no machine knows of a quota,
-and members with different settings or versions stay equal.  Writes that are under way when a quota
-is reached still take effect.
+A member checks its own clients' writes before they reach the log.  So no state machine knows of a
+quota, and members with different settings or versions stay identical.  Writes that are in flight
+when a quota is reached still take effect.
 
-A quota is the least that any member has set.  Without a setting, the services in use get equal
-shares of what the member with the least memory can hold.  That default is at least `GROWTH` times
-what the service held when all members first knew of quotas, which the log records once
-(`comitia.machines.quota_baseline`); until then there is no default.
+A quota is the lowest value that any member has configured.  Without a setting, the services in use
+get equal shares of what the member with the least memory can hold.  That default is at least
+`GROWTH` times the service's size at the upgrade that introduced quotas.  The log records this size
+once (`comitia.machines.quota_baseline`); until then there is no default.
 """
 
 from __future__ import annotations
@@ -31,9 +31,9 @@ from comitia.system.periodic import PeriodicTimer
 GROWTH: Final = 2
 CHECK_S: Final = 1.0
 MARGIN, MARGIN_PART = 96 << 20, 16
-"""Data without a quota leave this much memory free, or one in so many bytes if that is more, ..."""
+"""Data without a quota must leave `MARGIN` bytes free, or a sixteenth of the memory if more."""
 MAX_RESERVED: Final = 256 << 20
-"""... and up to this much of the quotas that services with data have not used up."""
+"""Data without a quota must also leave the unused quotas of services free, up to this total."""
 
 log = Logger("comitia")
 
@@ -44,27 +44,29 @@ class Quota:
     def __init__(self, name: str, machine: MemoryReporter | None = None) -> None:
         self.name, self._machine = name, machine
         self.limit = 0
-        """The most bytes; 0 while there is no limit."""
+        """The quota in bytes; 0 while there is none."""
         self.safe = 0
-        """The usual default, if the limit is above it because the data are older than the quota."""
+        """The usual default, if the limit was raised above it for data older than quotas; else 0.
+        """
         self.full = False
         """Whether writes that need memory are refused, as of the end of the last turn."""
-        self._told_full = False
+        self._logged_full = False
         self.alarmed: Callable[[], bool] = lambda: False
-        """Returns whether the service refuses such writes until an operator has acted."""
+        """Returns whether an alarm, such as etcd's NOSPACE, refuses writes regardless of the size.
+        """
 
     @property
     def size(self) -> int:
-        """Return the bytes of memory that the service's data take."""
+        """The bytes of memory that the service's data take."""
         return 0 if self._machine is None else self._machine.footprint
 
     @property
     def exceeded(self) -> bool:
-        """Return whether the data are beyond the limit."""
+        """Whether the data are larger than the limit."""
         return 0 < self.limit < self.size
 
     def use_default(self, share: int, held: int) -> None:
-        """No member sets the limit; the service `held` this much when quotas came."""
+        """Set the default limit: `share`, or more if the service `held` much when quotas came."""
         self.limit = max(share, GROWTH * held)
         if self.limit > share and not self.safe:
             log.warning(
@@ -77,14 +79,14 @@ class Quota:
         self.safe = share if self.limit > share else 0
 
     def check(self) -> None:
-        """The data or the limit may have changed."""
+        """Update `full`, after a change of the data or the limit."""
         self.full = self.exceeded or self.alarmed()
 
-    def tell_operator(self) -> None:
-        """Log a change of `full`; not at each check, since a size may hover at the limit."""
-        if self.full == self._told_full:
+    def log_change(self) -> None:
+        """Log a change of `full`; called once a second, because a size may hover at the limit."""
+        if self.full == self._logged_full:
             return
-        self._told_full = self.full
+        self._logged_full = self.full
         figures = {"service": self.name, "bytes": self.size, "quota": self.limit}
         if self.full:
             log.error("out of quota: writes that need memory are refused", **figures)
@@ -93,7 +95,7 @@ class Quota:
 
 
 class QuotaManager:
-    """The quotas of all services that share the log of one member."""
+    """Computes and checks the quotas of all services that share one member's log."""
 
     def __init__(self, service: ReplicatedService) -> None:
         self._service, machine = service, service.machine
@@ -101,17 +103,17 @@ class QuotaManager:
         self._multiplexer = shared
         self._quotas = {
             name: Quota(name.decode(), each)
-            for name, each in (shared.others.items() if shared else ())
+            for name, each in (shared.secondaries.items() if shared else ())
             if isinstance(each, MemoryReporter)
         }
         self.by_name = {quota.name: quota for quota in self._quotas.values()}
-        """The quota of each service whose machine knows its size."""
+        """The quota of each service whose state machine reports its size."""
         self.memory = 0
-        """The least memory of any member."""
-        self._record = find_machine(machine, QuotaBaseline) or QuotaBaseline()
-        self._seen = (0, 0)  # the numbers of used machines and of records, at the last look
+        """The memory limit of the member that has the least."""
+        self._baseline = find_machine(machine, QuotaBaseline) or QuotaBaseline()
+        self._seen = (0, 0)  # the numbers of used machines and of baselines, at the last check
         self._recording = False
-        self._looking = PeriodicTimer(lambda: CHECK_S, self.look)
+        self._checking = PeriodicTimer(lambda: CHECK_S, self.check)
 
     @property
     def _used(self) -> Set[bytes]:
@@ -119,7 +121,7 @@ class QuotaManager:
         return self._multiplexer.used if self._multiplexer else frozenset()
 
     def announce(self) -> MemoryReport:
-        """Tell the other members, with each report, about this one's memory and settings."""
+        """Put this member's memory and quota settings into its status reports, and return them."""
         settings = self._service.settings
         given = {name: getattr(settings, f"{name}_quota_bytes", 0) for name in self.by_name}
         served = tuple(name for name in settings.listens() if name in self.by_name)
@@ -130,18 +132,18 @@ class QuotaManager:
         return own
 
     def start(self) -> None:
-        """The member serves clients."""
+        """Start to check the quotas, after each change and once a second."""
         self._service.on_change = self._changed
-        self._looking.start()
-        self.look()
+        self._checking.start()
+        self.check()
 
     def stop(self) -> None:
-        """The member serves no more clients."""
-        self._looking.stop()
+        """Stop the regular checks."""
+        self._checking.stop()
 
-    def look(self) -> None:
-        """Work out the limits anew: members come and go, and so do their limits."""
-        used, held = self._used, self._record.held
+    def check(self) -> None:
+        """Recompute all limits from the members' latest reports."""
+        used, held = self._used, self._baseline.held
         self._seen = len(used), len(held)
         members = [self.announce(), *self._service.host.memories]
         self.memory = min(member.limit for member in members)
@@ -154,22 +156,23 @@ class QuotaManager:
             else:
                 quota.use_default(share, held.get(name, 0))
             quota.check()
-            quota.tell_operator()
+            quota.log_change()
 
     def spare(self) -> int:
-        """Return the bytes that data without a quota may still take; it may be less than none.
+        """Return the bytes by which data without a quota may still grow; negative if too large.
 
-        All members hold the same data, so this member's use stands for that of the smallest.
+        All members hold the same data, so this member's use of memory stands for that of the
+        smallest.
         """
         used = [quota for name, quota in self._quotas.items() if name in self._used]
-        promised = sum(max(quota.limit - quota.size, 0) for quota in used)
+        reserved = sum(max(quota.limit - quota.size, 0) for quota in used)
         margin = max(MARGIN, self.memory // MARGIN_PART)
-        return memory_left(self.memory) - margin - min(promised, MAX_RESERVED)
+        return memory_left(self.memory) - margin - min(reserved, MAX_RESERVED)
 
     def _changed(self) -> None:
-        used, held = self._used, self._record.held
+        used, held = self._used, self._baseline.held
         if self._seen != (len(used), len(held)):
-            self.look()
+            self.check()
         for name in used:
             if (quota := self._quotas.get(name)) is not None:
                 quota.check()
@@ -177,7 +180,7 @@ class QuotaManager:
                     self._begin_record(quota)
 
     def _begin_record(self, quota: Quota) -> None:
-        """Let the log record what a service holds, once all members can."""
+        """As the leader, record a service's baseline in the log, once all members support that."""
         service = self._service
         if service.leads and service.level >= quota_baseline.NEEDS and not self._recording:
             self._recording = True

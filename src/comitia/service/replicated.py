@@ -1,16 +1,15 @@
-"""A replicated machine, between the front doors and the host of one member.
+"""Replicates a state machine: the path of commands between the front ends and a member's host.
 
-All commands that arrive in one turn of the event loop form one batch, which is one value of the
-log; all reads of a turn share one question to the protocol.  A batch goes to the leader, through
-the leader's service if that is another member, and the member that sent it answers its own clients
-when it applies the batch itself.
+All writes that arrive in one turn of the event loop form one batch, which is one entry of the log.
+All reads of a turn share one request for a read index.  A follower forwards its batch to the
+leader, and answers its own clients when it applies that batch itself.
 
-A batch without an answer is sent again (`comitia.service.proposals`).  A command that cannot be
-served in `deadline_ms` is given up with an error that distinguishes two cases: certainly not
+A batch without an answer is sent again (`comitia.service.proposals`).  A command that is not
+answered within `deadline_ms` times out, with an error that distinguishes two cases: certainly not
 executed, or outcome unknown.
 
-Renewals of sessions and leases go ahead of the writes that wait for room, and go on while the disk
-takes no other writes.
+Renewals of sessions and leases overtake writes that wait under backpressure, and continue while the
+disk is too full for other writes.
 """
 
 from __future__ import annotations
@@ -39,7 +38,7 @@ from comitia.service.peer_queries import PeerQueries
 from comitia.service.proposals import ProposalQueue
 
 MAX_EMPTY_BATCHES = 8
-"""The most batches under way that only move the time."""
+"""The most empty batches in flight; they only advance cluster time, to expire keys."""
 
 NO_LEADER = NotExecuted(Reason.NO_LEADER, "this member knows of no leader; try again")
 NO_ANSWER = NotExecuted(Reason.NO_ANSWER, "the leader did not answer in time; try again")
@@ -51,21 +50,21 @@ UNKNOWN = Unknown(
 
 
 class LeaseTimer(Protocol):
-    """Times the leases: see `comitia.service.lease_expiry`."""
+    """What the service needs from `comitia.service.lease_expiry.LeaseExpiry`."""
 
     def changed(self) -> None:
-        """The machine may have new renewals."""
+        """Check soon, because the state machine may have new renewals."""
 
     def left_ms(self, name: bytes) -> int | None:
-        """Return how long a lease lives unless it is renewed; None if there is none."""
+        """Return the remaining time to live of a lease; None if there is no such lease."""
 
 
 @old_members("glance")
 class ReplicatedService(BaseService):
-    """One member's part."""
+    """Replicates a state machine: proposes writes, applies entries and serves reads."""
 
     member = 0
-    """This member's number; 0 until there is a host."""
+    """This member's ID; 0 until `attach`."""
 
     def __init__(
         self,
@@ -76,10 +75,11 @@ class ReplicatedService(BaseService):
         coalescing: Coalescing | None = None,
         pacing: ProposalRule | None = None,
     ) -> None:
-        """With `reads="stale"` a read shows the state that this member has applied, however old.
+        """With `reads="stale"`, a read sees whatever this member has applied, however old.
 
-        Otherwise it is linearizable; the protocol's option decides how, by lease or by index.
-        `coalescing` and `pacing` replace the default rules of `comitia.service.batching`.
+        Otherwise reads are linearizable, and an option of the protocol chooses between a leader
+        lease and a read index.  `coalescing` and `pacing` replace the default rules of
+        `comitia.service.batching`.
         """
         super().__init__(deadline_ms)
         adapt(machine, StateMachine, "knows")
@@ -87,45 +87,45 @@ class ReplicatedService(BaseService):
         self.sessions = SessionTable(machine)
         self.machine, self._stale = machine, reads == "stale"
         self._writes: deque[PendingBatch] = deque()  # not yet in a batch
-        self._outbox = ProposalQueue(
+        self._proposals = ProposalQueue(
             self.sessions, coalescing or Coalescing(), pacing or LeaderPacing()
         )
         self._reads = PendingBatch()
-        self._questions: dict[int, PendingBatch] = {}  # reads that asked the protocol, by token
+        self._read_requests: dict[int, PendingBatch] = {}  # reads that await their index, by token
         self._token = 0
-        self._asked: list[Request] = []  # for the next turn
-        self._answered: list[tuple[Slot, PendingBatch]] = []  # wait for the machine to reach a slot
+        self._requests: list[Request] = []  # for the next turn
+        self._confirmed: list[tuple[Slot, PendingBatch]] = []  # reads, each with its read index
         self._outside = False  # not a member: see `_is_outside`
         self._upgrading = False  # another member may lack features of this one
-        self._stopped = False  # for lack of room, some writes are not in batches yet
+        self._blocked = False  # some writes wait because too many bytes are in flight
         self.peer_queries = PeerQueries(b"Q", b"A")
-        """Questions between members about their clients."""
-        self.recalls = PeerQueries(b"L", b"T")
-        """Questions about the time that leases have left: see `comitia.service.lease_recovery`."""
+        """The channel on which front ends query other members, for example about subscribers."""
+        self.lease_queries = PeerQueries(b"L", b"T")
+        """The channel of `comitia.service.lease_recovery`."""
         self.leases: LeaseTimer | None = None
-        """Times the leases of the machine, if it keeps any."""
+        """Times the leases of the state machine, if it has any."""
         self.on_change: Callable[[], None] = lambda: None
-        """Called after each turn that has changed the machine."""
+        """Called after each turn that has changed the state machine."""
         self.disturbances = 0
-        """Counts the changes of leader and the timeouts: each may have cost a client a renewal."""
+        """Counts the changes of leader and the timeouts; each may have lost a client's renewal."""
         self._leader: NodeId | None = None
         self._renews = machine.renews if isinstance(machine, RenewalClassifier) else None
-        self._expiry = KeyExpiry(machine, self._move_time)
-        self._changed = True  # changes of the machine since the last look of `_expiry`
+        self._key_expiry = KeyExpiry(machine, self._advance_time)
+        self._changed = True  # whether the state machine has changed since the last turn
         self._timed: TimedBatch | None = None  # our batch that is being executed
 
     def attach(self, host: HostAPI) -> None:
         assert isinstance(host.node, Replica), "a service needs a replicated log"
         super().attach(host)
         self._node, self.member = host.node, host.node.id
-        self._outbox.attach(host)
+        self._proposals.attach(host)
         self.peer_queries.attach(host)
-        self.recalls.attach(host)
+        self.lease_queries.attach(host)
 
     def detach(self) -> None:
-        self._expiry.stop()
+        self._key_expiry.stop()
 
-    # -- the front door's side: see `Backend` --
+    # -- the front end's side: see `Backend` --
 
     def write(self, commands: Sequence[Command], size: int, done: ReplyCallback) -> None:
         """Execute `commands` through the log."""
@@ -139,72 +139,72 @@ class ReplicatedService(BaseService):
         self.intake.came(len(commands), size)
 
     def read(self, commands: Sequence[Command], size: int, done: ReplyCallback) -> None:
-        """Execute `commands` on this member, once its machine has a recent enough state."""
+        """Execute `commands` on this member's replica, once that is recent enough."""
         if not self._reads.awaited:
             self._reads.since_ms = self._begin()
         self._reads.add(commands, size, done)
         self.intake.came(len(commands), size)
 
     def sync(self, done: ReplyCallback) -> None:
-        """Call `done`, without replies, once reads show all that was decided before this call."""
+        """Call `done`, without replies, once reads see everything decided before this call."""
         if not self._reads.awaited:
             self._reads.since_ms = self._begin()
         self._reads.add_sync(done)
         self.intake.came(1, 0)
 
     def withdraw(self, command: Command, instead: Command) -> bool:
-        """Execute `instead` in place of `command`; return False if it may be too late."""
-        unsent = [each.gathered for each in self._outbox.batches if not each.copies]
-        for gathered in (*self._writes, *unsent):
-            if any(each is command for each in gathered.commands):
-                # In a new list: the old one may be the cached meaning of some bytes.
-                gathered.commands = [instead if c is command else c for c in gathered.commands]
+        """Replace `command` by `instead` if no copy of it is in flight; return whether it was."""
+        unsent = [each.pending for each in self._proposals.batches if not each.copies]
+        for pending in (*self._writes, *unsent):
+            if any(each is command for each in pending.commands):
+                # Make a new list: the old one may be cached as the decoded form of a sent batch.
+                pending.commands = [instead if c is command else c for c in pending.commands]
                 return True
         return False
 
-    # -- levels of features --
+    # -- feature levels --
 
     @property
     def supported_level(self) -> int:
-        """Return the feature level of this version."""
+        """The highest feature level that this version supports."""
         return self.machine.supported_level
 
     @property
     def level(self) -> int:
-        """Return the feature level that, according to the log, all members know."""
+        """The feature level that, according to the log, all members support."""
         return self.machine.level
 
     @property
     def usable(self) -> int:
-        """Return the feature level that commands of the next batch may use."""
+        """The feature level that commands of the next batch may use."""
         level = self.machine.level
         if level >= self.machine.supported_level or not self.member:
             return level
         return max(level, self.host.known)
 
-    def _raise_level(self, gathered: PendingBatch) -> None:
-        """Raise the feature level of the log to the one that all members have reached."""
-        if (usable := self.usable) > max(self.machine.level, gathered.level):
-            gathered.level = usable
-            gathered.add([self.level_command(usable)], 0, ignore_replies)
+    def _raise_level(self, pending: PendingBatch) -> None:
+        """Add a command to `pending` that raises the feature level, if all members support more."""
+        if (usable := self.usable) > max(self.machine.level, pending.level):
+            pending.level = usable
+            pending.add([self.level_command(usable)], 0, ignore_replies)
             self.intake.came(1, 0)
 
     def level_command(self, level: int) -> Command:
-        """Return the command that tells the machine that all members know features of `level`."""
+        """Return the command that raises the state machine's feature level to `level`."""
         return [b"LEVEL", b"%d" % level]
 
     @property
     def leads(self) -> bool:
-        """Return whether this member leads, as far as it knows."""
+        """Whether this member is the leader, as far as it knows."""
         return self._node.leader == self.member
 
     @property
     def takes_writes(self) -> bool:
-        """Return whether this member knows a leader, and of no full disk that stops writes."""
+        """Whether writes can succeed: this member knows a leader, and no disk is full."""
         return bool(self.member) and self._node.leader is not None and self.no_writes is None
 
     def _begin(self) -> int:
-        """The first of several commands has arrived: return the time."""
+        """Schedule a turn for a new batch, and return cluster time."""
         self.host.wake()
         if not self.intake.ticking:
             self._outside = self._is_outside()
@@ -215,18 +215,18 @@ class ReplicatedService(BaseService):
         return not self.leads and not is_member(self.host)
 
     @property
-    def _taker(self) -> NodeId | None:
-        """Return the member that receives batches."""
+    def _proposer(self) -> NodeId | None:
+        """The member to which batches are sent: the leader, or this one if the protocol relays."""
         return self.member if self._node.relays else self._node.leader
 
     def facts(self) -> Mapping[str, str | int]:
-        """Return the facts that operators need first."""
+        """Return the IDs of the member and the leader, the applied slot, and the load in flight."""
         return {
             "member": self.member,
             "leader": self._node.leader or 0,
             "applied_slot": self.host.applied,
             "bytes_in_flight": self.intake.size,
-            "batches_in_flight": len(self._outbox.batches),
+            "batches_in_flight": len(self._proposals.batches),
         }
 
     def stored(self) -> Mapping[str, str]:
@@ -234,50 +234,50 @@ class ReplicatedService(BaseService):
 
     @property
     def askers(self) -> Sequence[object]:
-        """Return the senders of the present batch's unanswered commands; nothing if it is not ours.
+        """The senders of the current batch's unanswered commands; empty for another member's.
 
-        With several machines, each counts its commands from the first one that has no reply yet.
+        The list begins with the first command without a reply, as each state machine's run does.
         """
         if (timed := self._timed) is None:
             return ()
-        return [asker for _, asker in timed.gathered.asked()][sum(timed.sizes) :]
+        return [sender for _, sender in timed.pending.with_senders()][sum(timed.sizes) :]
 
     def read_local(self, command: Command) -> Reply:
-        """Return the answer of this member's copy to a read, between two batches, however old."""
+        """Execute a read on this member's replica at once, between batches; it may be stale."""
         return self.machine.read([command], self.host.now_ms())[0]
 
-    def _answering(self, gathered: PendingBatch) -> OnReplies:
-        """Return the callback that gives clients their replies; they no longer count as waiting."""
-        self.intake.answered(len(gathered.commands) + gathered.syncs, gathered.size)
-        return gathered.answer
+    def _reply_callback(self, pending: PendingBatch) -> OnReplies:
+        """Stop counting `pending` as in flight, and return the callback for its replies."""
+        self.intake.answered(len(pending.commands) + pending.syncs, pending.size)
+        return pending.answer
 
-    def _fail(self, gathered: PendingBatch, outcome: NotExecuted | Unknown) -> None:
-        self._answering(gathered)
-        gathered.fail(outcome, BEHIND if isinstance(outcome, Unknown) else outcome)
+    def _fail(self, pending: PendingBatch, outcome: NotExecuted | Unknown) -> None:
+        self._reply_callback(pending)
+        pending.fail(outcome, BEHIND if isinstance(outcome, Unknown) else outcome)
 
     # -- the host's side: see `Application` --
 
     @property
     def time_ms(self) -> int:
-        """Return the latest time in the log: cluster time is never earlier."""
+        """The latest time in the log; cluster time is never earlier."""
         return self.sessions.time_ms
 
     def requests(self) -> list[Request]:
-        """Return batches and questions with everything gathered since the last turn."""
+        """Return this turn's requests to the protocol: proposals, and one for a read index."""
         if not self.member:
             return []
-        self._outbox.follow(None if self._outside else self._taker)
+        self._proposals.follow(None if self._outside else self._proposer)
         if self._reads.awaited:
-            self._ask()
-        if len(self._writes) != 1 or not self._outbox.answers_soon():
-            while self._writes and self._outbox.has_room and self.no_writes is None:
-                self._outbox.send(self._writes.popleft())
+            self._submit_reads()
+        if len(self._writes) != 1 or not self._proposals.answers_soon():
+            while self._writes and self._proposals.has_room and self.no_writes is None:
+                self._proposals.send(self._writes.popleft())
             if self._writes:
                 self._hold_back()
-            self._stopped = bool(self._writes)
+            self._blocked = bool(self._writes)
         self._count()
-        asked, self._asked = self._asked, []
-        return asked + self._outbox.proposals() if self._outbox.held else asked
+        asked, self._requests = self._requests, []
+        return asked + self._proposals.proposals() if self._proposals.held else asked
 
     def _hold_back(self) -> None:
         """Send only the renewals; the other writes wait for room, or fail if the disk is full."""
@@ -285,200 +285,205 @@ class ReplicatedService(BaseService):
         allowed = refusal is None or (refusal.reason is Reason.DISK_FULL and self.host.has_reserve)
         if allowed and self._renews is not None:
             renewals = PendingBatch(self.host.now_ms())
-            for gathered in self._writes:
-                gathered.move_to(renewals, self._renews)
+            for pending in self._writes:
+                pending.move_to(renewals, self._renews)
             if renewals.awaited:
                 self._writes = deque(each for each in self._writes if each.awaited)
-                self._outbox.send(renewals)
+                self._proposals.send(renewals)
         while self._writes and self.no_writes is not None:
             self._fail(self._writes.popleft(), self.no_writes)
 
     def may_use_reserve(self, value: bytes) -> bool:
-        """Return whether `value` is a batch of renewals, of any member."""
+        """Return whether `value`, a batch of any member, contains nothing but renewals."""
         if self._renews is None or len(value) > MAX_BATCH or not (batch := decode_batch(value)):
             return False
         return bool(batch.commands) and all(map(self._renews, batch.commands))
 
     def _count(self) -> None:
-        """Count the commands that wait for the next turn."""
+        """Update the intake's count of the commands that wait for the next turn."""
         self.intake.waiting = len(self._reads.commands) + self._reads.syncs
-        for gathered in self._writes:
-            self.intake.waiting += len(gathered.commands)
+        for pending in self._writes:
+            self.intake.waiting += len(pending.commands)
 
-    def _ask(self) -> None:
+    def _submit_reads(self) -> None:
         reads, self._reads = self._reads, PendingBatch()
         now_ms = self.host.now_ms()
-        # Some key has expired, which only the log may decide.
+        # Only a batch may remove an expired key, so reads then go through the log.
         due = self.no_writes is None and self.machine.due(now_ms)
         if self._stale:
-            if due and not self._outbox.batches:
-                self._writes.append(PendingBatch(now_ms))  # a batch that moves the time
+            if due and not self._proposals.batches:
+                self._writes.append(PendingBatch(now_ms))  # an empty batch advances the time
             self._execute(reads)
-        elif due and reads.commands:  # no batch answers a client that only waits
+        elif due and reads.commands:  # a mere `sync` needs a read index, not a batch
             self._writes.append(reads)
         else:
-            self._question(reads, now_ms)
+            self._request_read_index(reads, now_ms)
 
-    def _question(self, reads: PendingBatch, now_ms: int) -> None:
+    def _request_read_index(self, reads: PendingBatch, now_ms: int) -> None:
         self._token += 1
-        self._questions[self._token] = reads
+        self._read_requests[self._token] = reads
         reads.asked_ms = now_ms
-        self._asked.append(Read(self._token))
+        self._requests.append(Read(self._token))
 
     def _execute(self, reads: PendingBatch) -> None:
         if not reads.commands:
-            self._answering(reads)(())
+            self._reply_callback(reads)(())
             return
-        timed = self.stats.timed(reads, self._answering(reads))
-        replies = self.machine.read(reads.commands, self.host.now_ms(), timed.tell)
+        timed = self.stats.timed(reads, self._reply_callback(reads))
+        replies = self.machine.read(reads.commands, self.host.now_ms(), timed.on_replies)
         assert len(replies) == len(reads.commands), (len(replies), len(reads.commands))
         self._executed(timed, replies, reads=True)
 
     def _executed(self, timed: TimedBatch, replies: Sequence[Reply], reads: bool) -> None:
         self.stats.executed(timed, replies, reads)
-        self.intake.worked(timed.gathered.size, timed.times[-1] - timed.times[0])
+        self.intake.worked(timed.pending.size, timed.times[-1] - timed.times[0])
 
     def application_message(self, src: NodeId, payload: bytes) -> None:
-        """Handle another member's batch, its message about one of ours, or an inquiry."""
+        """Handle another member's forwarded batch, refusal of a batch, query or answer."""
         if not self.member:
-            return  # lost, as messages may be
-        if self.peer_queries.takes(payload):
+            return  # dropped; the sender must cope with lost messages anyway
+        if self.peer_queries.handles(payload):
             self.peer_queries.on_message(src, payload)
-        elif self.recalls.takes(payload):
-            self.recalls.on_message(src, payload)
+        elif self.lease_queries.handles(payload):
+            self.lease_queries.on_message(src, payload)
         else:
-            self._outbox.on_message(src, payload)
+            self._proposals.on_message(src, payload)
 
     def refused(self, request: Request, reason: str) -> None:
-        """The protocol accepted nothing: try the batch or question again at the next tick."""
+        """Handle a proposal or read that the protocol refused: the next tick retries it."""
         if isinstance(request, Propose):
-            self._outbox.refused(request.value)
-        elif isinstance(request, Read) and request.token in self._questions:
-            self._questions[request.token].asked_ms = 0
+            self._proposals.refused(request.value)
+        elif isinstance(request, Read) and request.token in self._read_requests:
+            self._read_requests[request.token].asked_ms = 0
 
     def answered(self, request: Request, result: object) -> None:
-        """The reads of this question may be executed once the machine has applied slot `result`."""
+        """Record the read index `result`: the reads run once that slot has been applied."""
         assert isinstance(request, Read) and isinstance(result, int)
-        reads = self._questions.pop(request.token, None)
-        if reads is not None:  # otherwise it was asked again, or given up
-            self._answered.append((result, reads))
+        reads = self._read_requests.pop(request.token, None)
+        if reads is not None:  # otherwise the request was repeated, or has timed out
+            self._confirmed.append((result, reads))
 
     def apply(self, slot: Slot, value: bytes) -> None:
         """Execute a decided batch and, if it came from this member, answer its clients."""
         if not value:
-            return  # a value of the protocol itself
+            return  # a no-op of the protocol
         self._changed = True
-        batch, fate, replies = self.sessions.judge(value)
-        self._outbox.decided(len(value), batch)
+        batch, status, replies = self.sessions.judge(value)
+        self._proposals.decided(len(value), batch)
         if batch is None:
             return
-        if fate is BatchStatus.NEXT:
+        if status is BatchStatus.NEXT:
             waiting = self._timed = self._take_waiting(batch)
-            replies = self.sessions.execute(batch, None if waiting is None else waiting.tell)
+            replies = self.sessions.execute(batch, None if waiting is None else waiting.on_replies)
             if waiting is not None:
                 self._executed(waiting, replies, reads=False)
         elif batch.origin != self.member:
             return
-        elif fate is BatchStatus.REPEATED and (waiting := self._take_waiting(batch)) is not None:
-            waiting.tell(replies)
+        elif status is BatchStatus.REPEATED and (waiting := self._take_waiting(batch)) is not None:
+            waiting.on_replies(replies)
         else:
-            self._outbox.settle(batch, fate)
+            self._proposals.settle(batch, status)
 
     def _take_waiting(self, batch: Batch) -> TimedBatch | None:
-        """Remove `batch` from the outbox; return the callback for its clients, if any wait."""
-        gathered = self._outbox.take(batch)
-        if gathered is None:
+        """If clients of this member wait for `batch`, return the timed callback for its replies."""
+        pending = self._proposals.take(batch)
+        if pending is None:
             return None
-        if not gathered.commands:
-            self._expiry.moved(gathered.since_ms)
+        if not pending.commands:
+            self._key_expiry.advanced(pending.since_ms)
         self.polling.wrote = True
-        return self.stats.timed(gathered, self._answering(gathered))
+        return self.stats.timed(pending, self._reply_callback(pending))
 
     def after_turn(self) -> None:
-        """Execute the reads whose slot has been applied."""
+        """Execute the reads whose read index has been applied, and react to the turn's changes."""
         self.idle()
         if self._writes and self.no_writes is not None:  # a full disk may stop `requests`
             self._hold_back()
             self.host.wake()
-        if self._answered:
-            answered, self._answered = self._answered, []
+        if self._confirmed:
+            answered, self._confirmed = self._confirmed, []
             for slot, reads in answered:
                 if slot <= self.host.applied:
                     self._execute(reads)
                 else:
-                    self._answered.append((slot, reads))
+                    self._confirmed.append((slot, reads))
         if self.member and self._node.leader != self._leader:
             self._leader = self._node.leader
             self.disturbances += 1
         if self._changed:
             self._changed = False
-            self._expiry.watch()
+            self._key_expiry.watch()
             self.on_change()
             if self.leases is not None:
                 self.leases.changed()
         if not self.member:
             return
-        outbox = self._outbox
-        self.intake.for_others = outbox.for_others
-        room = self._stopped and outbox.has_room
-        astray = outbox.batches and self._taker != outbox.leader and not self._outside
-        if outbox.again or room or astray or (outbox.held and outbox.has_proposals):
-            self._stopped = False
+        proposals = self._proposals
+        self.intake.for_others = proposals.for_others
+        room = self._blocked and proposals.has_room
+        misrouted = proposals.batches and self._proposer != proposals.leader and not self._outside
+        if (
+            proposals.resend_all
+            or room
+            or misrouted
+            or (proposals.held and proposals.has_proposals)
+        ):
+            self._blocked = False
             self.host.wake()
 
     def snapshot(self) -> Iterator[bytes]:
-        """Return the present sessions and machine, in chunks."""
+        """Return the current sessions and state machine, in chunks."""
         return self.sessions.snapshot()
 
     def restore(self, chunks: Iterable[bytes]) -> None:
-        """Replace sessions and machine; this may show that a batch of ours was executed."""
+        """Install a snapshot, and answer the batches of this member that it shows as executed."""
         self.sessions.restore(chunks)
         self._changed = True
-        for gathered, replies in self._outbox.restored():
-            self._answering(gathered)(replies)
+        for pending, replies in self._proposals.restored():
+            self._reply_callback(pending)(replies)
 
-    def _move_time(self) -> None:
-        """Remove expired keys: the leader does so with a batch without commands."""
+    def _advance_time(self) -> None:
+        """As the leader, propose an empty batch if any key has expired, so that it is removed."""
         if not self.member:
             return  # the host runs, but clients are not served yet
-        now_ms, waiting = self.host.now_ms(), self._outbox.batches
+        now_ms, waiting = self.host.now_ms(), self._proposals.batches
         leads = self.leads and self.no_writes is None
-        behind = sum(not each.gathered.commands for each in waiting) >= MAX_EMPTY_BATCHES
+        behind = sum(not each.pending.commands for each in waiting) >= MAX_EMPTY_BATCHES
         if leads and not behind and self.machine.due(now_ms):
             self._writes.append(PendingBatch(now_ms))
             self.host.wake()
 
     def digest(self) -> bytes:
-        """Return 32 bytes that equal replicas share."""
+        """Return a 32-byte digest that is the same for identical replicas."""
         return self.sessions.digest()
 
     def tick(self, now_ms: int) -> None:
-        """Send unanswered batches again, and give up commands that have waited too long."""
+        """Resend unanswered batches and reads, and time out commands that have waited too long."""
         too_old = now_ms - self.intake.deadline_ms
         refusal = NO_LEADER if self._node.leader is None else NO_ANSWER
-        batches = self._outbox.batches
-        while batches and batches[0].gathered.since_ms < too_old and batches[0].copies:
-            self._fail(self._outbox.pop().gathered, UNKNOWN)
+        batches = self._proposals.batches
+        while batches and batches[0].pending.since_ms < too_old and batches[0].copies:
+            self._fail(self._proposals.pop().pending, UNKNOWN)
             self.disturbances += 1
         self._outside = self._is_outside()
         if self._outside:
             too_old, refusal = now_ms + 1, NO_MEMBER  # waiting would not help
-        while batches and batches[0].gathered.since_ms < too_old and not batches[0].copies:
-            self._fail(self._outbox.pop().gathered, self.no_writes or refusal)
+        while batches and batches[0].pending.since_ms < too_old and not batches[0].copies:
+            self._fail(self._proposals.pop().pending, self.no_writes or refusal)
         while self._writes and self._writes[0].since_ms < too_old:
             self._fail(self._writes.popleft(), refusal)
         if self._reads.awaited and self._reads.since_ms < too_old:
-            # While a disk hangs, there is no turn that would check.
+            # While the disk hangs, no turn submits these reads.
             reads, self._reads = self._reads, PendingBatch()
             self._fail(reads, refusal)
-        self._outbox.send_late(now_ms)
-        for token, reads in list(self._questions.items()):
+        self._proposals.send_late(now_ms)
+        for token, reads in list(self._read_requests.items()):
             if reads.since_ms < too_old:
-                self._fail(self._questions.pop(token), refusal)
+                self._fail(self._read_requests.pop(token), refusal)
             elif reads.asked_ms < now_ms - RESEND_MS:
-                self._question(self._questions.pop(token), now_ms)
-        too_late = [reads for _, reads in self._answered if reads.since_ms < too_old]
-        self._answered = [each for each in self._answered if each[1].since_ms >= too_old]
+                self._request_read_index(self._read_requests.pop(token), now_ms)
+        too_late = [reads for _, reads in self._confirmed if reads.since_ms < too_old]
+        self._confirmed = [each for each in self._confirmed if each[1].since_ms >= too_old]
         for reads in too_late:
             self._fail(reads, refusal)
         self._count()

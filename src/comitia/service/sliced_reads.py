@@ -1,4 +1,4 @@
-"""Runs the long reads of all ports in slices, between which the member does its other work."""
+"""Runs the long reads of all front ends in slices, so that the member can work in between."""
 
 from __future__ import annotations
 
@@ -11,19 +11,19 @@ from typing import Any, TypeVar
 from comitia.machines.sliced_work import SlicedWork
 
 TURN_S = 0.003
-"""The time that all long reads share in one turn of the event loop."""
+"""The time that all long reads together may take in one pass of the event loop."""
 
 T = TypeVar("T")
 
 
 class SlicedReads:
-    """The long reads in flight at one member."""
+    """A round-robin queue of the long reads in flight at one member."""
 
     def __init__(self) -> None:
         self._running: deque[tuple[SlicedWork[Any], asyncio.Future[Any]]] = deque()
 
     async def run(self, steps: SlicedWork[T]) -> T:
-        """Return the result of `steps`, which take turns with those of all other long reads."""
+        """Run the generator `steps` in turns with all other long reads, and return its result."""
         loop = asyncio.get_running_loop()
         if not self._running:
             loop.call_soon(self._work)

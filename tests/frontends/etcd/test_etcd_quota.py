@@ -141,7 +141,7 @@ def test_the_alarm_and_the_size_outlive_a_restart(stage, client):
 
 def settled(stage):
     """Wait until the log has recorded what the store held when its quota came into force."""
-    until(lambda: stage.members[1].server.application.machine.others[b"inherited"].held)
+    until(lambda: stage.members[1].server.application.machine.secondaries[b"inherited"].held)
 
 
 @pytest.mark.slow

@@ -201,7 +201,7 @@ def test_without_a_limit_writes_are_refused_shortly_before_memory_ends(
 
     fill(client, "a", 1000)
     monkeypatch.setattr("comitia.service.quota.memory_limit", lambda: 16 << 20)
-    stage.set(lambda _: stage.front.quotas.look())
+    stage.set(lambda _: stage.front.quotas.check())
     eventually(refused)
     assert client.get("a1") and "add memory" in stage.front.door.summary().alarms["OOM"]
     client.delete(*(f"a{number}" for number in range(900)))

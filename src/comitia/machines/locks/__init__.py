@@ -1,21 +1,21 @@
-"""Coordination of programs: locks, semaphores, leadership, barriers, a registry, counters.
+"""The state machine of locks, semaphores, elections, barriers, service discovery and counters.
 
 A program opens a *session* and keeps it alive by renewing it; its claims end with the session.  In
-a session it makes *claims* on *places*, which have names:
+a session it makes *claims* on named *resources*, which the commands call places:
 
-| claim | on a place | its number comes |
+| claim | on a resource | gets its number |
 |---|---|---|
-| HOLD  | of so many holders: 1 for a lock, 0 for any number | when there is room, in order |
-| MEET  | a barrier of so many parties | when all have come, the same for all |
+| HOLD  | with `size` holders: 1 for a lock, 0 for no limit | when there is room, in FIFO order |
+| MEET  | that is a barrier of `size` parties | when all have arrived; all get the same |
 | WATCH | of any kind | at once, and a new one whenever its holders change |
 
-Numbers are given once and only grow, whatever the place: the number of a lock is its fencing token.
+Numbers are unique and grow, across all resources: the number of a lock is its fencing token.
 
 **No clock decides who holds what.**  Members and other observers detect by their own clocks that a
 session was not renewed within its time to live, and send `EXPIRE session renewal`.  That has no
 effect if a later renewal is in the log.
 
-`state.py` holds the rules, and `machine.py` offers them as a machine with commands.
+`state.py` holds the rules, and `machine.py` the commands and snapshots.
 """
 
 from comitia.machines.locks.machine import LockMachine

@@ -1,15 +1,15 @@
-"""The rules as a `StateMachine`: commands in, replies out, snapshots.
+"""The commands and snapshots of the lock service, as a `StateMachine`.
 
 A command is a word and its arguments, numbers as decimal digits:
 
 | changes the state | reply |
 |---|---|
 | `OPEN session ttl_ms title` | the number of its renewal |
-| `RENEW session` | the same |
+| `RENEW session` | the number of the renewal |
 | `EXPIRE session renewal` | 1 if it ended, 0 if there is none or it was renewed since |
 | `CLOSE session` | 1, or 0 if there was none |
-| `HOLD session request place size value [NOW]` | its number, 0 while it waits; with NOW None |
-| `MEET session request place size` | the same |
+| `HOLD session request place size value [NOW]` | its number, 0 while it waits (None with NOW) |
+| `MEET session request place size` | its number, 0 while it waits |
 | `WATCH session request place` | its number |
 | `DROP session request` | 1, or 0 if there is none: then the request never has an effect |
 | `COUNT counter by` | its new value |
@@ -47,11 +47,11 @@ from comitia.machines.state_machine import Command, OnReplies
 
 FORMAT = "comitia coordination 1"
 RESTORED = "comitia coordination 2"
-"""The format of a state that comes from a backup: older versions must not run it."""
+"""The format of a state that was restored from a backup, which older versions must refuse."""
 LARGEST = 1 << 53
 NOT_TIMED = Failure("ERR this cluster keeps no sessions, since nobody may end one")
 CHUNK_ROWS = 1000
-"""The number of sessions, places or counters in one chunk of a snapshot."""
+"""The number of sessions, resources or counters in one chunk of a snapshot."""
 
 
 def _number(data: bytes, least: int = 0) -> int:
@@ -138,7 +138,7 @@ def _places(state: LockTable, prefix: bytes = b"") -> Reply:
 
 
 CommandRule = tuple[Callable[..., Reply], int, int]
-"""(function, least number of arguments, greatest number of arguments)."""
+"""A command's function, and its least and greatest number of arguments."""
 
 READS: dict[bytes, CommandRule] = {
     b"SESSIONS": (_sessions, 0, 0),
@@ -175,7 +175,7 @@ _ClaimRow = tuple[bytes, int, int, bytes]
 
 
 class _Rows(msgspec.Struct, array_like=True):
-    """Each other chunk: some sessions, places and counters, by name."""
+    """A chunk after the first: some sessions, resources or counters, each with its name."""
 
     sessions: list[tuple[bytes, int, bytes, int, list[int]]] = []
     places: list[
@@ -186,16 +186,15 @@ class _Rows(msgspec.Struct, array_like=True):
 
 @old_members("knows")
 class LockMachine:
-    """Sessions and their claims.  See `comitia.machines.state_machine.StateMachine` for each
-    call."""
+    """A `StateMachine` and `LeaseOwner` for sessions, their claims, and counters."""
 
     supported_level = level = 0
     timed = True
-    """Does any observer send EXPIRE?  Without one, claims would be held for ever."""
+    """Whether members send EXPIRE.  If not, OPEN is refused: claims would be held for ever."""
 
     def __init__(self) -> None:
         self._state = LockTable()
-        self._hear: Callable[[Sequence[bytes]], None] | None = None
+        self._on_news: Callable[[Sequence[bytes]], None] | None = None
 
     @property
     def time_ms(self) -> int:
@@ -204,12 +203,12 @@ class LockMachine:
 
     @property
     def counts(self) -> tuple[int, int]:
-        """The numbers of sessions and of places."""
+        """The number of sessions, and the number of resources."""
         return len(self._state.sessions), len(self._state.places)
 
     @property
     def used(self) -> bool:
-        """Does this machine differ from a new one?"""
+        """Whether the state differs from that of a new machine."""
         return bool(self._state.last or self.facts())
 
     def apply(
@@ -226,8 +225,8 @@ class LockMachine:
         if told is not None:
             told(replies)
         woken, state.woken = state.woken, {}
-        if woken and self._hear is not None:
-            self._hear(list(woken))
+        if woken and self._on_news is not None:
+            self._on_news(list(woken))
         return replies
 
     def read(
@@ -257,12 +256,12 @@ class LockMachine:
         return replies
 
     def has_news(self, name: bytes, since: int) -> bool:
-        """Has the session ended, or does it have a claim with a number above `since`?"""
+        """Return whether session `name` has ended, or has a claim with a number above `since`."""
         session = self._state.sessions.get(name)
         return session is None or any(each.number > since for each in session.claims.values())
 
     def due(self, now_ms: int) -> bool:
-        """Return False: time alone changes nothing, since an observer must send EXPIRE."""
+        """Return False: nothing expires by cluster time, only by the command EXPIRE."""
         return False
 
     # -- see `LeaseOwner` --
@@ -276,7 +275,7 @@ class LockMachine:
         return [(each.name, each.renewal, each.ttl_ms) for each in found]
 
     def expire(self, name: bytes, renewal: int) -> Command | None:
-        """Return the command that ends a session which was not renewed again."""
+        """Return the command that expires a session; None if it was renewed again or has ended."""
         session = self._state.sessions.get(name)
         if session is None or session.renewal != renewal:
             return None
@@ -290,28 +289,28 @@ class LockMachine:
         return {name: str(size) for name, size in named if size}
 
     def listen(self, hear: Callable[[Sequence[bytes]], None] | None) -> None:
-        """Call `hear` after each batch with the sessions that have news."""
-        self._hear = hear
+        """Call `hear` after each batch with the sessions that have ended or got a new number."""
+        self._on_news = hear
 
     def forget(self, origin: int) -> None:
         """Do nothing: sessions belong to programs, not to the member that serves them."""
 
-    # -- the whole --
+    # -- snapshots --
 
     def resume(self) -> None:
-        """Go on from a backup: see `Restorable`.  An unused machine leaves no trace in a state."""
+        """Prepare a state from a backup: see `Restorable`.  An unused machine stays unused."""
         if self.used:
             self._state.resume()
 
     def digest(self) -> bytes:
-        """Return 32 bytes that equal states share."""
+        """Return a 32-byte digest that is the same for identical states."""
         digest = blake2b(digest_size=32)
         for chunk in self.snapshot():
             digest.update(chunk)
         return digest.digest()
 
     def snapshot(self) -> Iterator[bytes]:
-        """Return the present state, in chunks."""
+        """Return the current state, in chunks."""
         state = self._state
         rows = [_Rows(sessions=_session_rows(state)), _Rows(places=_place_rows(state))]
         rows.append(_Rows(counters=sorted(state.counters.items())))
@@ -326,7 +325,7 @@ class LockMachine:
         return iter(chunks)
 
     def restore(self, chunks: Iterable[bytes]) -> None:
-        """Replace the state; raises DecodeError if `chunks` do not hold one."""
+        """Replace the state by the one in `chunks`.  Raises DecodeError if they are invalid."""
         state, rest = LockTable(), iter(chunks)
         woken = dict.fromkeys(self._state.sessions)
         try:
@@ -341,8 +340,8 @@ class LockMachine:
             raise DecodeError(f"no snapshot of {FORMAT}: {error}") from error
         self._state = state
         woken |= dict.fromkeys(state.sessions)
-        if woken and self._hear is not None:
-            self._hear(list(woken))
+        if woken and self._on_news is not None:
+            self._on_news(list(woken))
 
 
 def _session_rows(state: LockTable) -> list[tuple[bytes, int, bytes, int, list[int]]]:

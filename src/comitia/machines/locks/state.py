@@ -1,4 +1,4 @@
-"""Sessions, places and claims, and the rules by which claims get their numbers."""
+"""The lock table: sessions, resources and claims, and the rules by which claims are granted."""
 
 from __future__ import annotations
 
@@ -6,19 +6,19 @@ from collections.abc import Iterable
 from typing import Literal
 
 PER_MS = 1000
-"""The count of numbers available in each millisecond of cluster time."""
+"""How many numbers (fencing tokens) each millisecond of cluster time provides."""
 LEAP = 10**9
-"""After a restore, numbers leap at least this far."""
+"""After a restore from a backup, numbers and counters jump at least this far."""
 
 ClaimKind = Literal["HOLD", "MEET", "WATCH"]
 
 
 class LockCommandError(Exception):
-    """Nothing was changed; the text says why."""
+    """A command is invalid and has changed nothing; the text is its error reply."""
 
 
 class LockClaim:
-    """A session's claim on a place, held or waiting."""
+    """A session's claim on a resource, granted or waiting."""
 
     __slots__ = ("kind", "number", "place", "request", "session", "value")
 
@@ -28,15 +28,16 @@ class LockClaim:
         self.kind: ClaimKind = kind
         self.session, self.place = session, place
         self.request = request
-        """The number that the session gave to its request."""
+        """The ID that the session gave to its request, by which a repetition is recognised."""
         self.value = value
         """Data that the owner shows to others, such as an address."""
         self.number = 0
-        """The claim's number; 0 while it waits."""
+        """The number that the claim got when it was granted, its fencing token; 0 while it waits.
+        """
 
 
 class LockResource:
-    """A named place; it exists as long as there is a claim on it."""
+    """A named lock, semaphore or barrier; it exists as long as there is a claim on it."""
 
     __slots__ = ("holders", "kind", "name", "size", "waiters", "watchers")
 
@@ -45,18 +46,16 @@ class LockResource:
         self.kind: ClaimKind = "WATCH"
         """WATCH while there are only watchers: the first other claim determines the kind."""
         self.size = 0
-        """The most claims that may hold the place at once, 0 for any number; or the
-        parties of a barrier.
-        """
+        """The most holders at a time, with 0 for no limit; or the number of a barrier's parties."""
         self.holders: dict[LockClaim, None] = {}
-        """Claims with a number, or whose barrier has opened."""
+        """The granted claims; of a barrier, those that have passed it."""
         self.waiters: dict[LockClaim, None] = {}
         """Waiting claims, in the order in which they arrived."""
         self.watchers: dict[LockClaim, None] = {}
 
     @property
     def open(self) -> bool:
-        """Is there room for the next waiting claim?"""
+        """Whether the resource has room for another holder."""
         return not self.size or len(self.holders) < self.size
 
 
@@ -70,7 +69,7 @@ class LockSession:
         self.title = title
         """The program's name, for people."""
         self.renewal = 1
-        """Grows with each renewal; 0 for a session from a backup, which can only run out."""
+        """Counts the renewals; 0 for a session from a backup, which cannot be renewed."""
         self.claims: dict[int, LockClaim] = {}
         """The session's claims, by request."""
         self.dropped: dict[int, None] = {}
@@ -78,33 +77,32 @@ class LockSession:
 
 
 class LockTable:
-    """All sessions, places and counters, with the operations on them."""
+    """All sessions, resources and counters, with the operations on them."""
 
     def __init__(self) -> None:
         self.time_ms = 0
         """Cluster time, which only affects the size of numbers."""
         self.last = 0
-        """The last number that was given."""
+        """The last number that was issued."""
         self.sessions: dict[bytes, LockSession] = {}
         self.places: dict[bytes, LockResource] = {}
         self.counters: dict[bytes, int] = {}
         self.floor = 0
-        """All counters go on above this number; 0 unless the state comes from a backup."""
+        """Every counter continues above this value; 0 unless the state comes from a backup."""
         self.resuming = False
-        """Whether `floor` still waits for the time of the restored cluster."""
+        """Whether `floor` has yet to be raised by the first timestamp of the restored cluster."""
         self.woken: dict[bytes, None] = {}
         """Sessions that ended or got a new number since the last batch."""
         self.renewed: dict[bytes, None] | None = None
-        """Sessions that began or were renewed since the last call; None if there
-        was no call yet.
+        """The sessions opened or renewed since `LockMachine.renewed` was called; None before that.
         """
 
-    def _give(self, claims: Iterable[LockClaim]) -> None:
-        """Give `claims` the next number.
+    def _grant(self, claims: Iterable[LockClaim]) -> None:
+        """Give the next number to all of `claims`.
 
-        It also exceeds all numbers given before the present cluster time.  So numbers keep growing
-        when an operator restores a backup that lacks the last ones, or begins a new cluster without
-        data, although the resource that checks them still remembers the old ones.
+        The number is also at least cluster time multiplied by `PER_MS`.  So numbers keep growing
+        when an operator restores a backup that lacks the last ones, or starts a new cluster without
+        data, while the storage that checks fencing tokens still remembers the old ones.
         """
         self.last = max(self.last + 1, self.time_ms * PER_MS)
         for claim in claims:
@@ -112,9 +110,10 @@ class LockTable:
             self.woken[claim.session.name] = None
 
     def resume(self) -> None:
-        """Go on from a backup, beyond all numbers that clients may have got since.
+        """After a restore, move numbers and counters beyond any issued since the backup.
 
-        Sessions run out unrenewed: their programs may trust locks that the backup lacks.
+        Sessions can no longer be renewed, because their programs may trust locks that the backup
+        lacks.
         """
         self.last += LEAP
         self.floor, self.resuming = self.floor + LEAP, True
@@ -135,17 +134,17 @@ class LockTable:
         session = self.sessions.get(name)
         if session is None:
             session = self.sessions[name] = LockSession(name, ttl_ms, title)
-            self._note(name)
+            self._note_renewal(name)
         return session
 
     def renew(self, name: bytes) -> int:
         """Renew a session and return the number of the renewal."""
         session = self.session(name)
         session.renewal += 1
-        self._note(name)
+        self._note_renewal(name)
         return session.renewal
 
-    def _note(self, name: bytes) -> None:
+    def _note_renewal(self, name: bytes) -> None:
         if self.renewed is not None:
             self.renewed[name] = None
 
@@ -177,9 +176,9 @@ class LockTable:
         value: bytes,
         now: bool,
     ) -> LockClaim | None:
-        """Make a claim, or return the one that `request` has made before.
+        """Make a claim of session `name` on resource `at`, or return the one that `request` made.
 
-        With `now` the claim is made only if it need not wait; otherwise this returns None.
+        With `now`, the claim is made only if it need not wait; otherwise this returns None.
         """
         session = self.session(name)
         claim = session.claims.get(request)
@@ -198,15 +197,15 @@ class LockTable:
         claim = session.claims[request] = LockClaim(kind, session, request, place, value)
         if kind == "WATCH":
             place.watchers[claim] = None
-            self._give([claim])
+            self._grant([claim])
             return claim
         place.kind, place.size = kind, size
         place.waiters[claim] = None
-        self._settle(place)
+        self._grant_waiting(place)
         return claim
 
     def drop(self, name: bytes, request: int) -> bool:
-        """End a claim, or prevent it from ever beginning; return whether it existed."""
+        """Release a claim, or cancel its request if that comes later; return whether it existed."""
         session = self.session(name)
         claim = session.claims.pop(request, None)
         if claim is None:
@@ -216,9 +215,7 @@ class LockTable:
         return True
 
     def _remove(self, claims: Iterable[LockClaim]) -> None:
-        """Remove `claims`, which have left their session, from their places, and let
-        waiting ones follow.
-        """
+        """Remove `claims`, which have left their session, and grant the claims next in line."""
         left: dict[LockResource, bool] = {}
         for claim in claims:
             place = claim.place
@@ -229,26 +226,24 @@ class LockTable:
         for place, changed in left.items():
             if not (place.holders or place.waiters):
                 place.kind, place.size = "WATCH", 0
-            self._settle(place, changed)
+            self._grant_waiting(place, changed)
             if not (place.holders or place.waiters or place.watchers):
                 del self.places[place.name]
 
-    def _settle(self, place: LockResource, changed: bool = False) -> None:
-        """Give numbers to the claims whose turn it is, and to watchers if holders
-        have `changed`.
-        """
+    def _grant_waiting(self, place: LockResource, changed: bool = False) -> None:
+        """Grant the claims whose turn has come; renumber the watchers if the holders `changed`."""
         if place.kind == "MEET" and len(place.waiters) >= place.size:
-            self._give(place.waiters)
+            self._grant(place.waiters)
             place.holders |= place.waiters
             place.waiters = {}
         while place.kind == "HOLD" and place.waiters and place.open:
             claim = next(iter(place.waiters))
             del place.waiters[claim]
             place.holders[claim] = None
-            self._give([claim])
+            self._grant([claim])
             changed = True
         if changed and place.watchers:
-            self._give(place.watchers)
+            self._grant(place.watchers)
 
     def counted(self, name: bytes) -> int:
         """Return the value of a counter."""

@@ -1,13 +1,13 @@
-"""Lets the batches of busy members share their messages and syncs.
+"""Lets the leader propose the batches of busy members together, to share messages and fsyncs.
 
 A round of the protocol costs every member almost the same, whether it decides one batch or three.
 A busy member sends its next batch soon after the last one was decided.  So the leader holds the
-batch of one busy member for a moment, until the others have sent theirs.  They then hear of the
+batch of one busy member for a moment, until the others have sent theirs.  They then learn of the
 decision together, and their next batches arrive together again.
 
-The leader never waits for a member with few commands, and such a member's batch never waits.  Other
-batches wait about as long as a round takes at most, and only if the missing ones are due by then:
-clients that send pipelines now and then must not wait out each other's pauses.
+The leader never waits for a member with few commands, and never delays such a member's batch.
+Other batches wait at most about one round, and only if the missing ones are expected by then:
+clients that send a pipeline now and then must not wait out each other's pauses.
 """
 
 from __future__ import annotations
@@ -21,20 +21,20 @@ from comitia.service.batching.polling import MANY
 from comitia.service.batching.proposal_rule import ProposalRule
 
 ROUNDS, LONGEST_S = 4, 0.01
-"""A busy member takes less than this many rounds from one batch to the next, and less time."""
+"""A member is busy only if its batches follow each other within this many rounds and seconds."""
 WEIGHT = 1 / 4
-"""The weight of the newest value in an average."""
+"""The weight of the newest value in a moving average."""
 
 
 @dataclass(slots=True)
 class _MemberTiming:
     commands: float = 0.0
-    """The average size of its batches."""
+    """The average number of commands in the member's batches."""
     cycle_s: float = LONGEST_S
     """The average time from the proposal of its batch to the arrival of its next one."""
     proposed_s: float = -math.inf
     came_s: float | None = None
-    """The arrival of its oldest batch that the leader still holds."""
+    """When the oldest of its batches that the leader holds arrived; None if it holds none."""
 
 
 class LeaderPacing(ProposalRule):
@@ -69,7 +69,7 @@ class LeaderPacing(ProposalRule):
         return math.ceil(left_s * 1000) / 1000  # uvloop counts whole milliseconds
 
     def begins_s(self) -> float:
-        """Return when the batches that have arrived are proposed, unless more arrive before."""
+        """Return the time at which to propose the held batches, unless more arrive before."""
         latest_s, missing = math.inf, []
         longest_s = min(ROUNDS * self._round_s, LONGEST_S)
         for member in self._members.values():
@@ -85,6 +85,6 @@ class LeaderPacing(ProposalRule):
             return -math.inf  # the leader has just proposed the first batches of a round
         begins_s = -math.inf
         for member in missing:
-            if member.proposed_s + member.cycle_s <= latest_s:  # it is due in time
+            if member.proposed_s + member.cycle_s <= latest_s:  # its batch should arrive in time
                 begins_s = max(begins_s, member.proposed_s + 2 * member.cycle_s)
         return min(begins_s, latest_s)
