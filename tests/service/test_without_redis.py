@@ -7,7 +7,7 @@ import redis
 from click.testing import CliRunner
 from etcd_stage import Stage, until
 
-from comitia.cli.commands.run.up import command as up
+from comitia.cli import main
 from comitia.clients.admin import status_of
 from comitia.node.config import Config, ConfigError, load
 from comitia.node.port_protection import check_protected
@@ -35,7 +35,7 @@ def test_a_misspelt_name_does_not_leave_a_port_open_unnoticed() -> None:
     ],
 )
 def test_comitia_up_says_why_it_cannot_change_the_redis_port(words, reason, tmp_path) -> None:
-    ran = CliRunner().invoke(up, ["--data", str(tmp_path), *words])
+    ran = CliRunner().invoke(main, ["up", "--data", str(tmp_path), *words])
     assert ran.exit_code == 1 and reason in ran.output
 
 
