@@ -102,3 +102,10 @@ def test_the_multiplexer_keeps_time_and_level_and_the_primary_machine_stores_the
     assert (restored.level, restored.time_ms) == (2, 7)
     restored.apply([[b"LEVEL", b"3"]], 5)
     assert (restored.level, restored.time_ms) == (3, 7)
+
+
+def test_a_primary_machine_that_stores_no_cluster_state_keeps_its_own_time() -> None:
+    machine, restored = Multiplexer(LockMachine(), {}), Multiplexer(LockMachine(), {})
+    machine.apply([], 7)
+    restored.restore(machine.snapshot())
+    assert (restored.level, restored.time_ms) == (0, 7)

@@ -52,10 +52,12 @@ class Multiplexer:
         """
         assert not any(b"\0" in name or not name for name in others), others
         adapt(first, StateMachine, "knows")
-        assert isinstance(first, ClusterStateStore), first
         self.cluster = ClusterState()
         """Cluster time and the feature level."""
-        first.store_cluster_state(self.cluster)
+        self._shared: ClusterState | StateMachine = first  # a program's machine may keep its own
+        if isinstance(first, ClusterStateStore):
+            first.store_cluster_state(self.cluster)
+            self._shared = self.cluster
         self.primary: StateMachine = first
         self._make = dict(others)
         self.secondaries = {name: make() for name, make in others.items()}
@@ -76,12 +78,13 @@ class Multiplexer:
     @property
     def level(self) -> int:
         """The newest feature level that commands may use."""
-        return self.cluster.level
+        return self._shared.level
 
     @property
     def time_ms(self) -> Millis:
         """Cluster time: the latest time that a batch has carried."""
-        return self.cluster.time_ms
+        time_ms: Millis = getattr(self._shared, "time_ms", 0)
+        return time_ms
 
     def machine(self, name: bytes) -> StateMachine:
         """Return the state machine of this name; the primary one has the empty name."""
