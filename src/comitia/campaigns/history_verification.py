@@ -1,4 +1,4 @@
-"""Judges one recorded history for `comitia history verify`, always within its time limit."""
+"""Verifies one history file within a time limit, for `comitia history verify`."""
 
 from __future__ import annotations
 
@@ -37,10 +37,11 @@ ISOLATION_LEVELS = (
 
 @dataclass(frozen=True)
 class FileVerdict:
-    """The result for one file; a worker process sends it to the command."""
+    """The result of verifying one file, in a form that a worker process can send back."""
 
     file: str
     ok: bool | None = None
+    """Whether the history is correct; None if that is undecided, or the file is unreadable."""
     text: str = ""
     operations: int = 0
     seconds: float = 0.0
@@ -48,14 +49,16 @@ class FileVerdict:
     error: str = ""
     notes: tuple[str, ...] = ()
     page: str = ""
+    """The HTML visualization, if one was requested and finished in time."""
 
 
 @dataclass(frozen=True)
 class VerifyOptions:
-    """The checks to make for every file."""
+    """How to verify each file; the fields mirror the options of `comitia history verify`."""
 
     model: str
     claim: str
+    """The consistency model or isolation level to check, such as "linearizable"."""
     timeout_s: float
     initial: str | None
     independent: bool
@@ -64,16 +67,16 @@ class VerifyOptions:
 
 
 _VERDICT_SHARE = 0.85
-"""The share of the time in which a verdict must be found; the rest is for its explanation."""
+"""The fraction of the timeout for finding a verdict; the rest is for explaining it."""
 
 
 class _OutOfTimeError(BaseException):
-    """Raised at any point of the running code; no engine mistakes it for one of its own errors."""
+    """Raised by the alarm; it is a BaseException, so that no checker catches it by accident."""
 
 
 @contextmanager
 def _time_limit(seconds: float) -> Iterator[None]:
-    """Raise _OutOfTimeError in the block once the time is up.  Only a main thread has an alarm."""
+    """Raise _OutOfTimeError in the block after `seconds`; this works only in the main thread."""
     if threading.current_thread() is not threading.main_thread():
         yield
         return
@@ -95,12 +98,12 @@ def _time_limit(seconds: float) -> Iterator[None]:
 
 
 def verify_file(file: str, options: VerifyOptions) -> FileVerdict:
-    """Return the verdict on a file, with the explanation and picture that could be made in time."""
+    """Return the verdict on a file, with as much explanation as the timeout has allowed."""
     began = time.monotonic()
     found = FileVerdict(file, text=f"unknown: out of time after {options.timeout_s:g} s")
     try:
-        # The engines watch the clock themselves and then return their partial results; the alarm is
-        # for all other code: a user's model, a huge file.
+        # The checkers watch the deadline themselves, and return partial results.  The alarm
+        # interrupts all other code, such as a user's model or the parsing of a huge file.
         with _time_limit(options.timeout_s * 1.05 + 0.2):
             for stage in _stages(file, options, began):
                 found = stage
@@ -112,7 +115,7 @@ def verify_file(file: str, options: VerifyOptions) -> FileVerdict:
 
 
 def _stages(file: str, options: VerifyOptions, began: float) -> Iterator[FileVerdict]:
-    """Yield the results for a file in stages: the bare verdict, its words, its picture."""
+    """Yield ever more complete results: the verdict, then its explanation, then the HTML page."""
     from comitia.history import HistoryError, html_report
     from comitia.history.formats.decoding import text_of
     from comitia.history.formats.readers import recorded
@@ -160,7 +163,7 @@ def _stages(file: str, options: VerifyOptions, began: float) -> Iterator[FileVer
 
 
 def _ambiguous_keys(keys: set[Any]) -> Iterator[str]:
-    """Yield a note on keys that differ only by their type, as 1 and "1"."""
+    """Yield a note for keys that differ only in their type, such as 1 and "1"."""
     spelled: dict[str, Any] = {}
     for key in keys:
         if spelled.setdefault(str(key), key) is not key:
@@ -168,7 +171,7 @@ def _ambiguous_keys(keys: set[Any]) -> Iterator[str]:
 
 
 def suspicious_states(verdict: Verdict, model: Model) -> Iterator[str]:
-    """Yield a note if `step` of a user's model returned a value not meant as a state."""
+    """Yield a note if `step` of a user's model returns None or False, likely for IMPOSSIBLE."""
     states: dict[Any, Any] = {}
     for operation in (o for part in verdict.parts for o in part.order):
         part = model.part(operation)
@@ -217,7 +220,7 @@ def _initial(options: VerifyOptions) -> Any:
 
 
 def make_model(options: VerifyOptions) -> Model:
-    """Return the model that the options name."""
+    """Return a new instance of the model that `options` name, with their initial value."""
     from comitia.history import MODELS, Bank, HistoryError, Register, Store
 
     if options.initial is None:
@@ -233,7 +236,10 @@ def make_model(options: VerifyOptions) -> Model:
 
 
 def load_model_class(name: str) -> type[Model]:
-    """Return the class named by MODULE:CLASS, which may be in the current folder."""
+    """Import the model class MODULE:CLASS, also from the current directory.
+
+    Raises UserModuleError.
+    """
     from comitia.history import Model
     from comitia.kernel.error_origin import USER_ERRORS
 
@@ -244,5 +250,5 @@ def load_model_class(name: str) -> type[Model]:
     except USER_ERRORS as error:
         raise UserModuleError(f"no model {name}: {error}") from error
     if not (isinstance(found, type) and issubclass(found, Model)):
-        raise UserModuleError(f"{name} is no subclass of comitia.history.Model")
+        raise UserModuleError(f"{name} is not a subclass of comitia.history.Model")
     return found

@@ -1,4 +1,4 @@
-"""Judges a history in parts for `comitia history verify`, when it is too large for one memory."""
+"""Verifies many history files in parallel, and splits files by key if they exceed the memory."""
 
 from __future__ import annotations
 
@@ -28,34 +28,34 @@ if TYPE_CHECKING:
     from comitia.history import Verdict
 
 MEMORY_PER_FILE_BYTE = 12
-"""A history that is judged as a whole takes about this many bytes of memory per byte of file."""
+"""Verifying a history as a whole takes about this many bytes of memory per byte of file."""
 MAX_GZIP_RATIO = 1032
-"""A byte of a gzip file unpacks to at most this many."""
+"""The highest compression ratio that gzip can reach."""
 OPERATION_BYTES = 530
-"""The memory that an operation takes while its object is judged."""
+"""The memory that one operation takes while the history of its key is verified."""
 
 
 def why_unsplittable(claim: str) -> str:
-    """Return the reason why this property cannot be checked key by key; empty if it can."""
+    """Return why the property `claim` cannot be checked key by key; empty if it can."""
     if claim in ISOLATION_LEVELS:
-        return f"an anomaly under {claim} is a circle of transactions that may run through any keys"
+        return f"an anomaly under {claim} is a cycle of transactions that may run through any keys"
     if claim != "linearizable":
         return f"under {claim} the history of each key may be correct and the whole one wrong"
     return ""
 
 
 def too_large(file: str) -> bool:
-    """Return whether the memory would not hold the history in `file`."""
+    """Return whether verifying `file` as a whole would exceed the free memory."""
     free = free_memory()
     return file != "-" and free is not None and _exceeds(Path(file), free // MEMORY_PER_FILE_BYTE)
 
 
 def _exceeds(file: Path, most: int) -> bool:
-    """Return whether `file` has more than `most` bytes, once it is unpacked."""
+    """Return whether `file` has more than `most` bytes after decompression."""
     size = file.stat().st_size
     if size > most or size * MAX_GZIP_RATIO <= most:
         return size > most
-    # The reader of the history explains a damaged file; most files are not compressed at all.
+    # Most files are not compressed, and the parser reports a damaged one later.
     with suppress(EOFError, gzip.BadGzipFile, zlib.error), gzip.open(file) as packed:
         return packed.seek(most + 1) > most
     return False
@@ -64,7 +64,10 @@ def _exceeds(file: Path, most: int) -> bool:
 def verify_files(
     files: Sequence[str], options: VerifyOptions, jobs: int | None
 ) -> Iterator[FileVerdict]:
-    """Judge the files, several at once; yield each result when it is ready."""
+    """Verify `files` in up to `jobs` processes, and yield each verdict when it is ready.
+
+    Files that exceed the memory come first, one at a time.  Raises CampaignError.
+    """
     large = list(filter(too_large, files))
     yield from (verify_large_file(file, options, jobs) for file in large)
     files = [file for file in files if file not in large]
@@ -86,7 +89,7 @@ def verify_files(
 
 
 def verify_large_file(file: str, options: VerifyOptions, jobs: int | None) -> FileVerdict:
-    """Judge a file that the user did not ask to split: in parts if possible, or else as a whole."""
+    """Verify a file key by key in a temporary directory, or as a whole if it cannot be split."""
     if why_unsplittable(options.claim):
         return verify_file(file, options)
     with tempfile.TemporaryDirectory(prefix="comitia-history-") as directory:
@@ -102,7 +105,10 @@ def verify_by_key(
     *,
     or_whole: bool = False,
 ) -> FileVerdict:
-    """Return the verdict on a file; `or_whole`: do not refuse one that cannot be split."""
+    """Split `file` by key in `directory`, and verify the parts on the engine `on`.
+
+    With `or_whole`, a history that cannot be split is verified as a whole.  Raises CampaignError.
+    """
     from comitia.campaigns import Unsplittable, histories
     from comitia.history import HistoryError, html_report
 

@@ -1,7 +1,8 @@
-"""The `comitia` command: one file per verb.
+"""The `comitia` command, which only parses options and prints; libraries do the work.
 
-Every module below `commands` is a verb and declares its click command as `command`.  A verb is
-imported only when it is called or listed, and imports large libraries only when it runs.
+Every module below `commands` is a subcommand, and declares its click command as `command`.  A
+subcommand is imported only when it is called or listed, and imports large libraries only when it
+runs.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from comitia.ops.errors import OperationError
 from comitia.system import gc as collector
 
 SUMMARY_WIDTH = 63
-"""The most characters of a verb's summary: this many fit beside its name on a terminal of 80."""
+"""The longest summary of a subcommand that fits beside its name in 80 columns."""
 
 TASKS = {
     "Run": ("up", "serve", "config", "tls", "gateway", "keys"),
@@ -45,13 +46,13 @@ TASKS = {
     "Test": ("bench", "torture", "history", "sim", "check", "translate", "trace"),
     "Study": ("explore", "quorums"),
 }
-"""The commands for each task, the most used first, as `comitia --help` shows them."""
+"""The subcommands for each task, the most used first, as `comitia --help` lists them."""
 
 _PACKAGES = {name: task.lower() for task, names in TASKS.items() for name in names}
 
 
 class SubcommandGroup(click.Group):
-    """A click group that finds its commands in the packages below `commands`."""
+    """A click group that imports its subcommands lazily from the packages below `commands`."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         return sorted(_PACKAGES)
@@ -67,16 +68,16 @@ class SubcommandGroup(click.Group):
         return command
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        """Write the verbs below the task they serve."""
+        """List the subcommands in one section per task."""
         longest = max(len(name) for names in TASKS.values() for name in names)
         for task, names in TASKS.items():
-            verbs = [(name, self.get_command(ctx, name)) for name in names]
+            subcommands = [(name, self.get_command(ctx, name)) for name in names]
             with formatter.section(task):
                 formatter.write_dl(
                     [
-                        (name.ljust(longest), verb.get_short_help_str(limit=SUMMARY_WIDTH))
-                        for name, verb in verbs
-                        if verb
+                        (name.ljust(longest), subcommand.get_short_help_str(limit=SUMMARY_WIDTH))
+                        for name, subcommand in subcommands
+                        if subcommand
                     ],
                     col_max=30,
                 )
@@ -91,7 +92,7 @@ class SubcommandGroup(click.Group):
     def main(self, *args: Any, **options: Any) -> Any:
         if os.getpid() == 1:
             _end_by_signals()
-        if not args and not options:  # the program itself, not a call from another one
+        if not args and not options:  # run as a program, not called by a test or another tool
             _open_streams()
             _choose_hashes(sys.argv[1:])
             if any(word.endswith(".tla") for word in sys.argv[1:]):
@@ -100,10 +101,10 @@ class SubcommandGroup(click.Group):
 
 
 def _end_by_signals() -> None:
-    """Let signals end this process until a verb handles them.
+    """Make SIGTERM and SIGHUP end this process, until a subcommand installs its own handlers.
 
-    Unhandled signals do not end the first process of a container: stopping the container while a
-    node starts would otherwise wait until the process is killed.
+    The first process of a container ignores signals that have no handler.  Without this, stopping a
+    container while its node starts would hang until the process is killed.
     """
 
     def end(number: int, frame: FrameType | None) -> None:
@@ -115,30 +116,33 @@ def _end_by_signals() -> None:
 
 
 def _open_streams() -> None:
-    """Give the null device to standard streams that are closed, as some supervisors leave them.
+    """Connect standard streams that a supervisor has left closed to the null device.
 
-    Otherwise a file of the log could get the number of standard error, and a library's warning
-    would be written into it.
+    Otherwise a file of the write-ahead log could get the descriptor of standard error, and a
+    library's warning would corrupt it.
     """
     for number, name in enumerate(("stdin", "stdout", "stderr")):
         if getattr(sys, name) is None:
-            opened = os.open(os.devnull, os.O_RDWR)  # it gets the lowest free number
+            opened = os.open(os.devnull, os.O_RDWR)  # it gets the lowest free descriptor
             os.set_inheritable(opened, True)
             setattr(sys, name, os.fdopen(opened, "w" if number else "r", encoding="utf-8"))
 
 
 def _choose_hashes(words: list[str]) -> None:
-    """Restart with predictable hashes if a user's own protocol is simulated.
+    """Re-execute with a fixed PYTHONHASHSEED before simulating or checking a user's protocol.
 
-    Python orders sets of text differently in each process.  A node that depends on this order
-    breaks an invariant in one campaign and keeps it in the next: the command that replays a seed
-    fixes the order.  A campaign with a folder needs one order in all its processes and runs.
+    Python orders sets of strings differently in each process, so a node that depends on that order
+    would not be reproducible.  With a known hash seed, the printed replay command can restore the
+    order.  A campaign that keeps its results in a directory needs the same seed in every run.
     """
-    kept = any(word.partition("=")[0] in ("--out", "--folder") for word in words)
-    verbs = (["sim"], ["check"]) if kept else (["sim"],)
-    own = words[:1] in verbs and any(":" in word for word in words)
+    resumable = any(word.partition("=")[0] in ("--out", "--folder") for word in words)
+    subcommands = (["sim"], ["check"]) if resumable else (["sim"],)
+    own = words[:1] in subcommands and any(":" in word for word in words)
     if own and os.environ.get("PYTHONHASHSEED", "random") == "random":
-        environment = {**os.environ, "PYTHONHASHSEED": "1" if kept else str(1 + os.urandom(1)[0])}
+        environment = {
+            **os.environ,
+            "PYTHONHASHSEED": "1" if resumable else str(1 + os.urandom(1)[0]),
+        }
         os.execve(sys.executable, [sys.executable, *sys.orig_argv[1:]], environment)
 
 

@@ -1,4 +1,4 @@
-"""Runs a command while a lock is held, for `comitia lock run` and `comitia elect run`."""
+"""Runs a program while a lock is held, and terminates it if the lock is lost."""
 
 from __future__ import annotations
 
@@ -20,31 +20,32 @@ if TYPE_CHECKING:
     from comitia.coordination.locks import Block
 
 TOKEN = "COMITIA_FENCING_TOKEN"
+"""The environment variable in which the program finds its fencing token."""
 LOST = 75
 """The exit code that stands for a lost lock."""
 GRACE_S = 0.5
-"""How long a terminated command may take to clean up: others may hold the lock soon."""
+"""The time between SIGTERM and SIGKILL; it is short because another holder may start soon."""
 POLL_S = 0.02
-"""How often to check whether it has ended."""
+"""How often to check whether the terminated processes have exited."""
 
 
 class LockedProcess:
-    """A command that ends when its lock is lost."""
+    """A child process that is terminated, with its descendants, when its lock is lost."""
 
     def __init__(self, command: Sequence[str]) -> None:
         self._command = command
         self._process: subprocess.Popen[bytes] | None = None
         self._guard = threading.Lock()
-        self._over = False
-        self._stopping: Sequence[int] = ()  # processes, or a group if negative
+        self._lost = False
+        self._stopping: Sequence[int] = ()  # process IDs; a negative one is a process group
         self._early: list[int] = []  # signals that arrived while the command was being started
         self._ended = threading.Event()
-        # With a terminal it stays in our group, or it could not read from the terminal.
-        self._apart = not os.isatty(0)
+        # On a terminal the command stays in our process group, or it could not read its input.
+        self._own_group = not os.isatty(0)
 
     @property
     def started(self) -> bool:
-        """Return whether the command was run at all."""
+        """Whether the command has been started."""
         return self._process is not None
 
     def run_under(self, lock: Block) -> int:
@@ -56,65 +57,69 @@ class LockedProcess:
             return self.run({TOKEN: str(held.token)})
 
     def run(self, environment: dict[str, str]) -> int:
-        """Run the command to its end and return its exit code, in the form of a shell.
+        """Run the command with more `environment`, and forward signals to it until it exits.
 
-        Raises FileNotFoundError, PermissionError.
+        Return its exit code, or 128 plus the signal that ended it.  Raises FileNotFoundError,
+        PermissionError.
         """
         _check(self._command[0])
         with _watchdog() as begin:
-            before = {number: signal.signal(number, self._pass_on) for number in _FORWARDED_SIGNALS}
+            before = {number: signal.signal(number, self._forward) for number in _FORWARDED_SIGNALS}
             try:
                 with self._guard:
-                    if self._over:
+                    if self._lost:
                         return LOST
                     process = self._process = begin(
-                        self._command, os.environ | environment, self._apart
+                        self._command, os.environ | environment, self._own_group
                     )
                 for number in self._early:
-                    self._pass_on(number, None)
+                    self._forward(number, None)
                 code = process.wait()
                 for each in self._stopping:  # its child processes may take longer
                     with suppress(ChildProcessError):
                         while True:
                             os.waitpid(each, 0)
-                if self._over:
+                if self._lost:
                     self._ended.wait()
             finally:
                 for number, handler in before.items():
                     signal.signal(number, handler)
         return code if code >= 0 else 128 - code
 
-    def _pass_on(self, number: int, frame: FrameType | None) -> None:
+    def _forward(self, number: int, frame: FrameType | None) -> None:
         if self._process is None:
             self._early.append(number)
             return
-        self._stop_all()
-        if number != signal.SIGINT or self._apart:  # a terminal signals both
+        self._track_descendants()
+        # In our own group, the command gets SIGINT directly from the terminal.
+        if number != signal.SIGINT or self._own_group:
             self._signal(signal.Signals(number))
 
     def _signal(self, number: signal.Signals) -> None:
         assert self._process is not None
         with suppress(ProcessLookupError):
-            if self._apart:
+            if self._own_group:
                 os.killpg(self._process.pid, number)
             else:
                 self._process.send_signal(number)
 
-    def _stop_all(self) -> None:
-        """From this moment, wait for the command's children, too: they may have to clean up."""
+    def _track_descendants(self) -> None:
+        """Prepare for shutdown: from now on `run` also waits for the command's descendants."""
         assert self._process is not None
         _prctl(_ADOPT_ORPHANS, 1)
         process = self._process.pid
         known = {process, *self._stopping}
-        self._stopping = [-process] if self._apart else list(set(_with_descendants(list(known))))
+        self._stopping = (
+            [-process] if self._own_group else list(set(_with_descendants(list(known))))
+        )
 
     def end(self) -> None:
-        """The lock is lost: end the command and its child processes; called from another thread."""
+        """Terminate the command and its descendants; another thread calls it when the lock is lost."""
         with self._guard:
-            self._over = True
+            self._lost = True
         if self._process is None:
             return
-        self._stop_all()
+        self._track_descendants()
         _send(self._stopping, signal.SIGTERM)
         until_s = time.monotonic() + GRACE_S
         while _send(self._stopping, 0) and time.monotonic() < until_s:
@@ -124,7 +129,7 @@ class LockedProcess:
 
 
 def _with_descendants(processes: Sequence[int]) -> list[int]:
-    """Return `processes` and all their descendants, as far as the system shows them (Linux)."""
+    """Return `processes` and all their descendants; only Linux shows the descendants."""
     found = list(processes)
     for process in found:
         with suppress(OSError):
@@ -145,10 +150,11 @@ def _send(processes: Sequence[int], number: int) -> bool:
 
 _FORWARDED_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 _ADOPT_ORPHANS = 36
+"""PR_SET_CHILD_SUBREAPER: orphaned descendants become children of this process."""
 
 
 def _prctl(option: int, value: int) -> None:
-    """Set one of this process's options in Linux."""
+    """Call prctl(2) on Linux; do nothing elsewhere."""
     if sys.platform == "linux":
         ctypes.CDLL(None).prctl(option, value, 0, 0, 0)
 
@@ -161,16 +167,20 @@ def _check(program: str) -> None:
 
 _Begin = Callable[[Sequence[str], dict[str, str], bool], "subprocess.Popen[bytes]"]
 _WATCH = "read target && { read _; kill -s KILL -- $target; }"
-"""Reads until this process is gone."""
+"""The watchdog's script: it reads a process ID, and kills that process when its input closes."""
 _COMMAND = 'read _ <"$0" && exec "$@"'
-"""Starts the command once the watch knows it.  `preexec_fn` may hang in a process with threads."""
+"""A launcher that executes the command only after the watchdog has been sent its process ID.
+
+`preexec_fn` is avoided because it may deadlock in a process with threads.
+"""
 
 
 @contextmanager
 def _watchdog() -> Iterator[_Begin]:
-    """Yield the words that start a command, in a process group of its own or not.
+    """Start a watchdog, and yield a function that starts a command under its supervision.
 
-    If this process dies within the block, the command is killed, with its group if it has one.
+    If this process dies within the block, the watchdog kills the command, and its process group if
+    it has its own.
     """
     with subprocess.Popen(
         ["/bin/sh", "-c", _WATCH],
@@ -183,17 +193,17 @@ def _watchdog() -> Iterator[_Begin]:
         pipe = watch.stdin.fileno()
 
         def begin(
-            command: Sequence[str], environment: dict[str, str], apart: bool
+            command: Sequence[str], environment: dict[str, str], own_group: bool
         ) -> subprocess.Popen[bytes]:
             reading, writing = os.pipe()
             try:
                 process = subprocess.Popen(
                     ["/bin/sh", "-c", _COMMAND, f"/dev/fd/{reading}", *command],
                     env=environment,
-                    process_group=0 if apart else None,
+                    process_group=0 if own_group else None,
                     pass_fds=[reading],
                 )
-                os.write(pipe, b"%d\n" % (-process.pid if apart else process.pid))
+                os.write(pipe, b"%d\n" % (-process.pid if own_group else process.pid))
                 os.write(writing, b"\n")
             finally:
                 os.close(reading)
@@ -201,4 +211,4 @@ def _watchdog() -> Iterator[_Begin]:
             return process
 
         yield begin
-        watch.kill()  # an exception closes the pipe instead
+        watch.kill()  # after an exception, closing the pipe makes it kill the command

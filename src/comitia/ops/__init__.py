@@ -1,1 +1,4 @@
-"""Operations on whole clusters, as libraries: bootstrap, membership, backup, rescue, migration."""
+"""Libraries for operating a cluster: bootstrap, membership, backup, rescue and migration.
+
+They print nothing.  They raise `OperationError`, and report progress through callbacks.
+"""

@@ -1,9 +1,9 @@
-"""Makes the data of a new cluster whose machine begins in a given state instead of an empty one.
+"""Bootstraps a new cluster whose state machine starts from a given state, such as a backup.
 
-A log of any protocol describes the machine's way from its empty state, so no member can simply
-begin elsewhere.  Here the members of the new cluster run for a moment in this process, decide one
-value, the mark, and take the given state for its result: as a snapshot, behind which no log is
-kept.  So every member that joins later is sent the snapshot, too.
+Every protocol's log starts at the empty state, so members cannot simply be handed another one.
+Instead, the new members run briefly in this process and commit a single log entry, the *marker*.
+Each member then stores the given state as its snapshot at that entry, and truncates its log.
+Members that join later therefore receive the snapshot as well.
 """
 
 from __future__ import annotations
@@ -30,17 +30,18 @@ from comitia.node.transport.address_book import AddressEntry
 from comitia.system.addresses import Address
 
 TIMEOUT_S = 120.0
+"""The time limit of each phase in which the members run."""
 POLL_S = 0.01
 KEYS_PER_RECORD = 10_000
-"""The number of keys written at once."""
+"""The most keys of a table that are written in one record of the write-ahead log."""
 
 
 class BootstrapError(Error):
-    """The members reached no agreement; their files are useless."""
+    """The bootstrap has failed; the files that it has written are unusable."""
 
 
 class BootstrapApplication(Application):
-    """The application of a member during the founding: it waits for the mark."""
+    """The application of a member during bootstrap: it only waits for the marker."""
 
     def __init__(self, mark: bytes) -> None:
         super().__init__()
@@ -49,25 +50,25 @@ class BootstrapApplication(Application):
         self.refusals = 0
 
     def apply(self, slot: Slot, value: bytes) -> None:
-        """Note that the mark is decided."""
+        """Set `marked` if `value` is the marker."""
         self.marked = self.marked or value == self._mark
 
     def refused(self, request: Request, reason: str) -> None:
-        """The mark was refused, and may be proposed again."""
+        """Count a rejected proposal of the marker, so that it is proposed again."""
         self.refusals += 1
 
     def restore(self, chunks: Iterable[bytes]) -> None:
-        """A member was behind, and received another's snapshot, which includes the mark."""
+        """Set `marked`: a snapshot from another member already includes the marker."""
         self.marked = True
 
 
 class Bootstrap:
-    """The founding of one new cluster."""
+    """Runs the initial members of a new cluster in this process to create their data."""
 
     def __init__(
         self, protocol: Protocol, cluster: str, ids: tuple[NodeId, ...], directory: Path
     ) -> None:
-        """The data of member 1 will be in `directory`/n1, and so on."""
+        """Member 1 gets the data directory `directory`/n1, and so on."""
         self._protocol, self._cluster = protocol, cluster
         self._ids, self._directory = ids, directory
         self._hosts: dict[NodeId, Host] = {}
@@ -78,10 +79,11 @@ class Bootstrap:
         mark: bytes,
         origins: tuple[SourceCluster, ...] = (),
     ) -> None:
-        """Make the data; every call of `state` yields the chunks of the initial state, which is
-        that of the clusters `origins`.
+        """Create the data directories of all members.
 
-        Raises NotFounded, OSError, and the exceptions of `state`.
+        `state` is called once per member and yields the chunks of the initial state.  `mark` is the
+        marker, and `origins` are the clusters from which the state comes.  Raises BootstrapError,
+        OSError, and whatever `state` raises.
         """
         try:
             await self._start(mark)
@@ -89,10 +91,9 @@ class Bootstrap:
                 await self._decide(mark)
                 hosts = self._hosts.values()
                 written = await asyncio.gather(*(self._write(host, state) for host in hosts))
-                # A member that has dropped the earlier log would receive it again from one that has
-                # not.
+                # Disconnect first, or a member that has truncated its log would get it from a peer.
                 await asyncio.gather(*(host.links.close() for host in hosts))
-                await asyncio.gather(*map(self._begin, hosts, written))
+                await asyncio.gather(*map(self._adopt_snapshot, hosts, written))
         except TimeoutError as error:
             raise BootstrapError(
                 f"the new members agreed on nothing in {TIMEOUT_S:.0f} s"
@@ -105,8 +106,8 @@ class Bootstrap:
         for id, host in self._hosts.items():
             await host.close()
             for spare in (self._directory / f"n{id}" / "wal").glob("spare*"):
-                spare.unlink()  # 32 MiB of zeros, which would have to be copied
-            (self._directory / f"n{id}" / clocks.NAME).unlink(missing_ok=True)  # local time
+                spare.unlink()  # 32 MiB of zeros, which the operator would have to copy
+            (self._directory / f"n{id}" / clocks.NAME).unlink(missing_ok=True)  # machine-specific
 
     async def _start(self, mark: bytes) -> None:
         sockets: dict[NodeId, socket.socket] = {}
@@ -120,50 +121,53 @@ class Bootstrap:
             for id in self._ids:
                 host = self._hosts[id] = self._host(id, places, mark)
                 await host.start(sockets[id])
-                del sockets[id]  # the host closes it from here on
+                del sockets[id]  # the host owns the socket now
         finally:
             for sock in sockets.values():
                 sock.close()
 
     def _host(self, id: NodeId, places: list[AddressEntry], mark: bytes) -> Host:
         node = self._protocol.make(id, self._ids)
-        return self._carry(node, places, BootstrapApplication(mark))
+        return self._assemble(node, places, BootstrapApplication(mark))
 
-    def _carry(self, node: Node, places: list[AddressEntry], application: Application) -> Host:
+    def _assemble(self, node: Node, places: list[AddressEntry], application: Application) -> Host:
         directory = self._directory / f"n{node.id}"
         return assemble(node, self._protocol, self._cluster, directory, places, application)
 
     async def _decide(self, mark: bytes) -> None:
-        asked, refused = None, 0  # asked once: a second mark might be decided behind the snapshot
+        """Propose the marker at the leader, and wait until it is committed."""
+        # Propose again only if the marker is surely lost: a duplicate might follow the snapshot.
+        asked, refused = None, 0
         while not self._decided():
             leader = self._leader()
-            if refused < (refused := sum(founder.refusals for founder in self._founders())):
+            if refused < (refused := sum(each.refusals for each in self._applications())):
                 asked = None
-            if leader is not None and (asked is None or self._fell(leader, asked)):
+            if leader is not None and (asked is None or self._marker_lost(leader, asked)):
                 asked = leader.view.epoch
                 leader.request(Propose(mark))
             await self._pause()
 
-    def _fell(self, leader: Host, asked: int) -> bool:
-        """Return whether the mark was lost with the leader of epoch `asked`.
+    def _marker_lost(self, leader: Host, asked: int) -> bool:
+        """Return whether the marker that was proposed in epoch `asked` is lost.
 
-        A later leader that has decided everything it found, but not the mark, proves this.
+        It is lost if the leader of a later epoch has applied its whole log without seeing it.
         """
-        view, founder = leader.view, leader.application
-        marked = isinstance(founder, BootstrapApplication) and founder.marked
+        view, application = leader.view, leader.application
+        marked = isinstance(application, BootstrapApplication) and application.marked
         return view.epoch > asked and not marked and leader.applied == view.committed == view.last
 
     def _decided(self) -> bool:
-        return all(founder.marked for founder in self._founders())
+        return all(application.marked for application in self._applications())
 
-    def _founders(self) -> list[BootstrapApplication]:
+    def _applications(self) -> list[BootstrapApplication]:
         applications = [host.application for host in self._hosts.values()]
-        return [founder for founder in applications if isinstance(founder, BootstrapApplication)]
+        return [each for each in applications if isinstance(each, BootstrapApplication)]
 
     def _leader(self) -> Host | None:
-        """Return the member that all consider the leader, if it runs here.
+        """Return the leader if all voters agree on it and it runs in this process.
 
-        A member that a change has removed is not asked: nobody tells it of a new leader.
+        Members that a pending change has removed are ignored, since they never learn of a new
+        leader.
         """
         views = [host.view for host in self._hosts.values()]
         members = max(views, key=lambda view: (view.epoch, view.committed)).voters
@@ -172,20 +176,20 @@ class Bootstrap:
         return None if leader is None else self._hosts.get(leader)
 
     async def _write(self, host: Host, state: Callable[[], Iterator[bytes]]) -> Compact:
-        """Give `host` the initial state, and return the request to write it."""
+        """Write the initial state as a snapshot of `host`; return the request that adopts it."""
         slot = host.applied
         writer = SnapshotWriter(self._directory / f"n{host.id}" / "snapshots", slot)
         await asyncio.to_thread(_write, writer, state())
         return Compact(slot, trailing=False, digest=writer.digest)
 
-    async def _begin(self, host: Host, written: Compact) -> None:
-        """Let `host` begin with that state, and drop everything earlier."""
+    async def _adopt_snapshot(self, host: Host, written: Compact) -> None:
+        """Make `host` adopt the snapshot, and wait until it has truncated its log on disk."""
         host.request(written)
         while host.snapshot_slot < written.slot or host.storage.rewriting or host.storage.in_flight:
             await self._pause()
 
     async def _pause(self) -> None:
-        """Let the members work.  Raises the exception that stopped one of them."""
+        """Let the members run for a moment; raise the error of any member that has failed."""
         await asyncio.sleep(POLL_S)
         for host in self._hosts.values():
             if host.failure.done():
@@ -197,13 +201,16 @@ class Bootstrap:
 def write_identities(
     directory: Path, cluster: str, ids: Collection[NodeId], origins: tuple[SourceCluster, ...] = ()
 ) -> None:
-    """Introduce the members' disks to each other: founders have met.  Raises OSError."""
+    """Write each member's identity file, as if all initial members had met already.
+
+    Every file holds the ID of the cluster and the IDs of all disks.  Raises OSError.
+    """
     disks = tuple((id, os.urandom(16)) for id in ids)
     for id, disk in disks:
         others = tuple((other, Disk(its)) for other, its in disks if other != id)
         id_of_cluster = cluster_id(cluster, disks)
-        founded = DiskIdentity(disk, id_of_cluster, founders=disks, known=others, origins=origins)
-        papers.write(directory / f"n{id}", founded)
+        identity = DiskIdentity(disk, id_of_cluster, founders=disks, known=others, origins=origins)
+        papers.write(directory / f"n{id}", identity)
 
 
 async def bootstrap_registers(
@@ -213,16 +220,16 @@ async def bootstrap_registers(
     directory: Path,
     origins: tuple[SourceCluster, ...] = (),
 ) -> None:
-    """Make the data of a cluster without a log, whose members begin as `nodes`.
+    """Create the data directories of a register protocol, from the state of `nodes`.
 
-    Raises NotFounded, OSError.
+    Raises BootstrapError, OSError.
     """
     await write_stable_state(nodes, protocol, cluster, directory)
     write_identities(directory, cluster, [node.id for node in nodes], origins)
 
 
 def _partial_states(values: Values) -> Iterator[Values]:
-    """Yield states that lead to `values`: no record holds too many keys of a table."""
+    """Yield states that grow towards `values`, by at most `KEYS_PER_RECORD` keys at a time."""
     state: Values = tuple(Table() if isinstance(value, Table) else value for value in values)
     yield state
     for index, value in enumerate(values):
@@ -237,9 +244,9 @@ def _partial_states(values: Values) -> Iterator[Values]:
 async def write_stable_state(
     nodes: Collection[Node], protocol: Protocol, cluster: str, directory: Path
 ) -> None:
-    """Write the stable attributes of `nodes`, each to its own folder in `directory`.
+    """Write the stable attributes of each of `nodes` to its data directory in `directory`.
 
-    Raises NotFounded, OSError.
+    Raises BootstrapError, OSError.
     """
     for node in nodes:
         codec = StableCodec(type(node))

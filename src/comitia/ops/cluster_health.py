@@ -1,4 +1,4 @@
-"""Judges a cluster by the reports of its nodes, for both `comitia status` and `comitia doctor`."""
+"""Assesses a cluster's health from the statuses of its nodes, for `comitia status` and others."""
 
 from __future__ import annotations
 
@@ -12,37 +12,37 @@ from comitia.node.admin.service_summary import ServiceSummary, services
 from comitia.node.admin.status import NodeStatus
 
 SLOW_SYNC_MS = 50.0
-"""A disk is slow if at least one in ten syncs takes longer."""
+"""A disk counts as slow if at least one sync in ten takes longer than this."""
 WARNING_RATIO = 0.8
-"""Operators are warned when this part of a limit is used."""
+"""Operators get a warning when more than this fraction of a limit is used."""
 
 
 @dataclass(frozen=True)
 class ClusterHealth:
-    """The condition of a cluster, as seen by its leader or, without one, by a member."""
+    """The health of a cluster, as its leader sees it, or another member if there is no leader."""
 
     reference: NodeStatus
-    """The status of the node by which the cluster is judged."""
+    """The status of the node whose view counts: normally the leader."""
     members: list[int]
     troubles: dict[int, str]
-    """Members that could not replace another one that fails, with the reasons."""
+    """The members that cannot be counted on for a quorum, each with the reason."""
     tolerates: int
-    """How many more members may fail; negative if too many have."""
+    """How many more members may fail; negative if the quorum is lost already."""
     serves: bool
     stale_nodes: list[str]
-    """Advice about nodes that run beside this cluster on the data from which it was made."""
+    """Warnings about running nodes of a cluster from whose data this one was restored."""
     notes: list[str]
-    """One line for each node that needs attention."""
+    """One line for each problem that needs an operator's attention."""
     services: list[ServiceSummary] = field(default_factory=list)
 
     @property
     def alarms(self) -> set[str]:
-        """Return the names of the alarms of all services."""
+        """The names of the active alarms of all services."""
         return {name for service in self.services for name in service.alarms}
 
     @property
     def verdict(self) -> str:
-        """Return the verdict in capitals; HEALTHY only if one more member may fail."""
+        """The overall state: HEALTHY, NO SPARE (no member may fail), DEGRADED or NOT SERVING."""
         if not self.serves:
             return "NOT SERVING"
         if self.troubles or self.alarms:
@@ -51,15 +51,14 @@ class ClusterHealth:
 
     @property
     def healthy(self) -> bool:
-        """Return whether the cluster serves, every member is up, admitted, caught up and has room,
-        and no other cluster serves the same data.
-        """
+        """Whether the cluster serves, no member is in trouble, and there are no `stale_nodes`."""
         return self.serves and not self.troubles and not self.stale_nodes
 
 
 def assess_health(found: Mapping[int, NodeStatus], failed: Mapping[int, str]) -> ClusterHealth:
-    """Return the condition of the cluster whose nodes `found`, at least one, have answered;
-    `failed` has the reasons of the others.
+    """Assess a cluster from the statuses of the nodes that have answered.
+
+    `found` has at least one status; `failed` has the error of each node that has not answered.
     """
     reference = _reference_node(found)
     members = sorted({*reference.voters, *reference.learners})
@@ -89,7 +88,7 @@ def assess_health(found: Mapping[int, NodeStatus], failed: Mapping[int, str]) ->
 
 
 def _alarms(served: Iterable[ServiceSummary]) -> Iterator[str]:
-    """Yield the alarms of the services, and the quotas that will soon raise one."""
+    """Yield a warning for each alarm of a service, and for data near a quota or memory limit."""
     for service in served:
         for name, advice in service.alarms.items():
             yield f"{service.name} has the alarm {name}: {advice}"
@@ -104,7 +103,7 @@ def _alarms(served: Iterable[ServiceSummary]) -> Iterator[str]:
 
 
 def _serves(reference: NodeStatus, found: Mapping[int, NodeStatus]) -> bool:
-    """Return whether enough voters are up, including the leader."""
+    """Return whether a quorum of voters is up, including the leader if the protocol has one."""
     up = {
         *(id for id, status in found.items() if status.outside is None),
         *(peer.node for peer in reference.peers if peer.connected and not peer.refused),
@@ -116,16 +115,16 @@ def _serves(reference: NodeStatus, found: Mapping[int, NodeStatus]) -> bool:
 def _unreached(
     members: Collection[int], troubles: Collection[int], failed: Mapping[int, str]
 ) -> Iterator[str]:
-    """Yield the members that serve, but do not answer here."""
+    """Yield a warning for each member that is healthy but unreachable from this machine."""
     for id, reason in sorted(failed.items()):
         if id in members and id not in troubles:
             yield f"n{id}: is in the cluster, but cannot be reached from this machine: {reason}"
 
 
 def _reference_node(found: Mapping[int, NodeStatus]) -> NodeStatus:
-    """Return the node by which the cluster is judged: the leader that most nodes follow.
+    """Return the status of the leader that most nodes follow, or else of the newest node.
 
-    A node that is cut off from it knows no leader, or an earlier one.
+    The majority decides because a partitioned node knows no leader, or an outdated one.
     """
     inside = [status for status in found.values() if status.outside is None]
     following = Counter((status.epoch, status.leader) for status in inside if status.leader)
@@ -133,11 +132,14 @@ def _reference_node(found: Mapping[int, NodeStatus]) -> NodeStatus:
         _, leader = max(following, key=lambda led: (following[led], led))
         inside = [status for status in inside if status.leader == leader]
     newest = max(inside or found.values(), key=lambda status: status.epoch)
-    return found.get(newest.leader or 0, newest)  # no node has number 0
+    return found.get(newest.leader or 0, newest)  # no node has ID 0
 
 
 def _byzantine_evidence(id: int, found: Mapping[int, NodeStatus], members: int) -> str | None:
-    """Return the lie in which f + 1 members have caught this one, so that one is correct."""
+    """Return the misbehaviour of which f + 1 members accuse member `id`, if there is any.
+
+    At least one of that many accusers is correct.
+    """
     told = Counter(status.troubles.get(f"n{id}") for status in found.values())
     lies = (reason for reason in told if reason and reason.startswith(f"n{id} lies: "))
     return next((reason for reason in lies if told[reason] > (members - 1) // 3), None)
@@ -149,6 +151,7 @@ def _troubles(
     found: Mapping[int, NodeStatus],
     failed: Mapping[int, str],
 ) -> dict[int, str]:
+    """Return the reason for each of `members` that cannot be counted on for a quorum."""
     troubles: dict[int, str] = {}
     for id in members:
         status = found.get(id)
@@ -158,8 +161,8 @@ def _troubles(
         if reason is None and status is not None:
             reason = status.troubles.get(f"n{id}") or status.outside or status.disk
         if reason is None and status is None and reference.tolerates is None:
-            reason = failed.get(id, "not reachable")  # an earlier version gives no judgement
-        if reason == silent(id) and status is not None:  # it answers here: why not the others?
+            reason = failed.get(id, "not reachable")  # older versions report no troubles
+        if reason == silent(id) and status is not None:  # it is up, so find the cause
             refused = [peer.refused for peer in status.peers if peer.node == reference.node]
             apart = f"n{id} and n{reference.node} do not reach each other"
             reason = next(filter(None, refused), apart)
@@ -176,7 +179,7 @@ def _troubles(
 def _non_members(
     members: Collection[int], troubles: Collection[int], found: Mapping[int, NodeStatus]
 ) -> Iterator[str]:
-    """Yield the nodes that take no part."""
+    """Yield a warning for each running node that is not an admitted member."""
     for id, status in sorted(found.items()):
         if status.outside is not None and id not in troubles:
             yield _line(id, status.outside)
@@ -199,7 +202,7 @@ def _warnings(
 
 
 def _budgets(found: Mapping[int, NodeStatus]) -> Iterator[str]:
-    """Yield the resources of which clients hold nearly as much as they may."""
+    """Yield a warning for each resource budget that the clients of a node have almost used up."""
     for id, status in sorted(found.items()):
         for name, usage in status.budget.items():
             if usage.used > WARNING_RATIO * usage.limit:
@@ -208,7 +211,7 @@ def _budgets(found: Mapping[int, NodeStatus]) -> Iterator[str]:
 
 
 def extension_usage(found: Mapping[int, NodeStatus]) -> list[str]:
-    """Return which nodes use the extension in C, and why the others do not."""
+    """Return lines that say which nodes use the C extension, and why the others do not."""
     nodes: dict[str, list[str]] = {}
     for id, status in sorted(found.items()):
         if status.extension:
@@ -217,7 +220,7 @@ def extension_usage(found: Mapping[int, NodeStatus]) -> list[str]:
 
 
 def different_versions(found: Mapping[int, NodeStatus]) -> list[str]:
-    """Report the nodes' versions if they differ: during an upgrade, or after half of one."""
+    """Return a warning if the nodes run different versions, as during a rolling upgrade."""
     running: dict[str, list[str]] = {}
     for id, status in sorted(found.items()):
         running.setdefault(status.version, []).append(f"n{id}")
@@ -228,8 +231,8 @@ def different_versions(found: Mapping[int, NodeStatus]) -> list[str]:
 
 
 def different_levels(found: Mapping[int, NodeStatus], members: Collection[int]) -> list[str]:
-    """Report the members with a lower feature level: their versions may have the same name."""
-    # A member of an earlier version tells only its peers.
+    """Return a warning if the members' feature levels differ, even under one version number."""
+    # A member of an older version reports its level only to its peers.
     levels = {p.node: p.level for s in found.values() for p in s.peers if p.level is not None}
     levels |= {id: status.level for id, status in found.items() if status.level is not None}
     highest = max(levels.values(), default=0)
@@ -243,7 +246,7 @@ def different_levels(found: Mapping[int, NodeStatus], members: Collection[int]) 
 
 
 def slow_disks(syncs: Mapping[str, float]) -> list[str]:
-    """Report slow disks; `syncs` has the sync time in ms, by member."""
+    """Return a warning for each slow disk; `syncs` has each member's sync time in ms."""
     return [
         f"{name}: its disk is slow, one sync of ten takes {sync_ms:.0f} ms or more: does another "
         "program use it? `comitia doctor` there measures it"
@@ -253,10 +256,10 @@ def slow_disks(syncs: Mapping[str, float]) -> list[str]:
 
 
 def wrong_clocks(errors: Mapping[str, int], voters: Collection[int]) -> list[str]:
-    """Report the wrong clocks or, if those of a majority agree with each other, a wrong cluster
-    time.
+    """Return a warning for each wrong clock, and one if cluster time itself is wrong.
 
-    `errors` has the ms by which each clock is ahead of cluster time.
+    `errors` has the ms by which each member's clock is ahead of cluster time.  If the clocks of a
+    majority agree with each other, they are taken to be right.
     """
     notes = []
     shown = [errors[name] for id in voters if (name := f"n{id}") in errors]

@@ -1,4 +1,4 @@
-"""Collects the statuses of all nodes of a cluster, starting from any of them."""
+"""Collects the statuses of all nodes of a cluster, given the HTTP address of any one of them."""
 
 from __future__ import annotations
 
@@ -14,9 +14,12 @@ from comitia.ops.errors import OperationError
 DEFAULT_NODES = ("127.0.0.1:7201", "127.0.0.1:7202", "127.0.0.1:7203")
 """The HTTP addresses of the nodes of `comitia up`."""
 STALE_S = 2.0
-"""A node asked this long ago is asked again: by now it knows why another does not answer."""
+"""If polling takes longer than this, all nodes that have answered are polled once more.
+
+By then they have noticed why another node does not answer.
+"""
 MAX_IN_FLIGHT = 16
-"""The number of nodes asked at the same time: one that hangs delays none of the others."""
+"""The number of nodes that are polled concurrently, so that a hung one delays no other."""
 
 
 class ClusterUnreachable(OperationError):
@@ -24,14 +27,14 @@ class ClusterUnreachable(OperationError):
 
 
 class ClusterStatus(NamedTuple):
-    """The nodes by their numbers."""
+    """The result of polling all nodes; each dictionary is keyed by node ID."""
 
     found: dict[int, NodeStatus]
     """The status of each node that answered."""
     failed: dict[int, str]
-    """The reasons why others did not answer."""
+    """The error for each node that did not answer."""
     where: dict[int, str]
-    """The HTTP address at which each was asked."""
+    """The HTTP address of each node that answered."""
 
 
 def cluster_status(nodes: tuple[str, ...]) -> ClusterStatus:
@@ -51,9 +54,9 @@ def node_names(ids: Iterable[int]) -> str:
 
 
 def poll_nodes(nodes: Iterable[str], patience_s: float = STATUS_TIMEOUT_S) -> ClusterStatus:
-    """Ask the first of `nodes` that takes part for the others, and then ask them.
+    """Discover the cluster's nodes through the first admitted one in `nodes`, and poll them all.
 
-    Raises ConnectionError, with the reasons, if none of `nodes` answers.
+    `nodes` holds HTTP addresses.  Raises ConnectionError if none of them answers.
     """
     found: dict[int, NodeStatus] = {}
     failed: dict[int, str] = {}
@@ -67,7 +70,7 @@ def poll_nodes(nodes: Iterable[str], patience_s: float = STATUS_TIMEOUT_S) -> Cl
             continue
         found[first.node], where[first.node] = first, at
         if first.outside is None:
-            break  # a node that takes no part does not know the others either
+            break  # only an admitted node knows its peers
     if not found:
         raise ConnectionError("; ".join(errors))
     chosen = next(reversed(found.values()))
@@ -88,7 +91,7 @@ def poll_nodes(nodes: Iterable[str], patience_s: float = STATUS_TIMEOUT_S) -> Cl
         if answer.cluster != cluster:
             failed[peer.node] = f"a node of another cluster, {answer.cluster}, is at its address"
             continue
-        if answer.node != peer.node:  # for instance one that has another number by now
+        if answer.node != peer.node:  # for instance after a replacement gave it a new ID
             failed[peer.node] = f"n{answer.node} answers where n{peer.node} was"
         found[answer.node], where[answer.node] = answer, peer.http
     if time.monotonic() - asked_s > STALE_S:
@@ -102,7 +105,7 @@ def _peer_status(peer: PeerStatus, patience_s: float) -> NodeStatus | str:
     """Return the status of `peer`, or the reason why it does not answer."""
     if peer.http is None:
         return (
-            "where its HTTP port is, is not known; if it listens for its own machine only, "
+            "its HTTP address is unknown; if it listens on loopback only, "
             "set http in its configuration"
         )
     return _status_or_error(peer.http, patience_s)

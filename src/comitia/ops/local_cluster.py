@@ -21,15 +21,15 @@ from comitia.system.addresses import Address
 from comitia.system.ports import free_ports
 
 OUTDATED = 3
-"""The exit code of `comitia serve` on an older copy of its disk: it must not be restarted."""
+"""The exit code of `comitia serve` if its data are an outdated copy; do not restart it."""
 COMITIA = ("-P", "-m", "comitia")
-"""The arguments of Python; with -P, no file in the current folder replaces a module."""
+"""The arguments that make Python run Comitia; -P keeps the current directory off `sys.path`."""
 START_S = 60.0
 STOP_S = 10.0
 
 
 class NodeFailed(OperationError):
-    """A node ended or does not start; the text shows the end of its log."""
+    """A node has exited, or has not started in time; the message points to its log."""
 
 
 class Ports(NamedTuple):
@@ -47,25 +47,31 @@ class Ports(NamedTuple):
 
 
 class LocalCluster:
-    """The processes of one cluster; they end with this one, even if it is killed (Linux only)."""
+    """Starts and stops the node processes of one cluster on this machine.
+
+    On Linux the nodes are terminated when this process dies, even if it is killed.
+    """
 
     def __init__(
         self, data: Path, ports: Mapping[int, Ports], settings: Mapping[str, str] | None = None
     ) -> None:
-        """`settings` are those of `comitia serve`, the same for all; `tls` has a folder for
-        each.
+        """`settings` are flags of `comitia serve` for all nodes.
+
+        The setting `tls` names a directory with one subdirectory per node.
         """
         self.data, self.ports, self.settings = data, dict(ports), dict(settings or {})
         self.ids = tuple(self.ports)
-        """The founding members; a node that gets its ports later waits to be added."""
+        """The initial members; a node that is added to `ports` later starts as a non-member."""
         self.doors: dict[str, int] = {}
-        """The first node's port for each further front door; those of the other nodes follow it."""
+        """The first node's port for each front end besides Redis; the next nodes' ports follow it.
+        """
         self.relayed: dict[int, int] = {}
-        """The ports of a relay between the nodes, if they do not use their own."""
+        """For nodes whose peers connect through a proxy, the port of that proxy."""
         self.programs: dict[int, tuple[str, ...]] = {}
-        """Programs that run in place of `python -m comitia`, for nodes that are to misbehave."""
+        """Python arguments that replace `COMITIA` for single nodes, such as faulty ones in tests.
+        """
         self.gateway: LocalGateway | None = None
-        """The gateway that serves clients where members may lie."""
+        """The gateway through which clients use a Byzantine cluster."""
         self.processes: dict[int, subprocess.Popen[bytes]] = {}
         self.started_s: dict[int, float] = {}
 
@@ -75,7 +81,7 @@ class LocalCluster:
         return self.settings.get("redis") != OFF
 
     def start(self, id: int) -> None:
-        """Start node `id` with its existing data."""
+        """Start node `id`, with its existing data if it has any."""
         ports = self.ports[id]
         reached = {i: at.peer for i, at in self.ports.items()} | self.relayed
         directory = self.data / f"n{id}"
@@ -94,9 +100,7 @@ class LocalCluster:
         if self.doors:
             doors = {name: self.door(name, id) for name in self.doors}
             settings["doors"] = ",".join(f"{name}=127.0.0.1:{at}" for name, at in doors.items())
-        self.processes[id] = _started(
-            "serve", settings, self.log(id), self.programs.get(id, COMITIA)
-        )
+        self.processes[id] = _spawn("serve", settings, self.log(id), self.programs.get(id, COMITIA))
         self.started_s[id] = time.monotonic()
 
     def start_all(self) -> None:
@@ -105,13 +109,13 @@ class LocalCluster:
             self.start(id)
 
     def addresses(self, ids: Iterable[int]) -> list[Address]:
-        """Return the addresses for clients of these nodes: the gateway's, if there is one."""
+        """Return the Redis addresses of these nodes, or the gateway's address if there is one."""
         if self.gateway is not None:
             return [Address("127.0.0.1", self.gateway.port)]
         return [Address("127.0.0.1", self.ports[id].redis) for id in ids]
 
     def door(self, name: str, id: int) -> int:
-        """Return the port of node `id` at a further front door."""
+        """Return the port on which node `id` serves the front end `name`."""
         return self.doors[name] + sorted(self.ports).index(id)
 
     def log(self, id: int) -> Path:
@@ -123,7 +127,7 @@ class LocalCluster:
         return "\n".join(self.log(id).read_text(errors="replace").splitlines()[-lines:])
 
     def http(self, id: int) -> str:
-        """Return the address of the HTTP port of node `id`."""
+        """Return the HTTP address of node `id`."""
         return f"127.0.0.1:{self.ports[id].http}"
 
     def status(self, id: int) -> NodeStatus | None:
@@ -134,7 +138,10 @@ class LocalCluster:
             return None
 
     def serving(self, id: int) -> NodeStatus | None:
-        """Return the status of node `id` once it serves clients.  Raises NodeFailed."""
+        """Return the status of node `id` if it serves clients, otherwise None.
+
+        Raises NodeFailed if the node has exited.
+        """
         if (code := self.processes[id].poll()) is not None:
             raise self._failed(f"n{id} ended with code {code}", id)
         status = self.status(id)
@@ -145,7 +152,7 @@ class LocalCluster:
         return status if ready else None
 
     def _answers(self, id: int) -> bool:
-        """Return whether node `id` answers clients: its ports open before its state is restored."""
+        """Return whether node `id` answers clients; it listens before its state is restored."""
         return _answers(self.ports[id].redis)
 
     def wait_until_served(self, within_s: float = START_S) -> Iterator[NodeStatus]:
@@ -166,9 +173,9 @@ class LocalCluster:
             time.sleep(0.05)
 
     def leader(self, within_s: float = START_S) -> int | None:
-        """Wait until a majority follows a running leader; return None for a protocol without one.
+        """Wait until a majority follows a running leader, and return the leader's ID.
 
-        Raises NodeFailed.
+        Return None for a leaderless protocol.  Raises NodeFailed after `within_s`.
         """
         deadline_s = time.monotonic() + within_s
         while time.monotonic() < deadline_s:
@@ -187,7 +194,7 @@ class LocalCluster:
         return NodeFailed(f"{reason}; the end of {self.log(id)}:\n    {lines}")
 
     def kill(self, id: int) -> None:
-        """End node `id` at once, like kill -9; it is gone when this returns."""
+        """Kill node `id` with SIGKILL, and wait until its process is gone."""
         process = self.processes.pop(id)
         process.kill()
         process.wait()
@@ -198,7 +205,7 @@ class LocalCluster:
             self.gateway.stop()
         for process in self.processes.values():
             process.terminate()
-            process.send_signal(signal.SIGCONT)  # a paused process could not end
+            process.send_signal(signal.SIGCONT)  # a paused process would not exit
         deadline_s = time.monotonic() + STOP_S
         clean = True
         for process in self.processes.values():
@@ -212,17 +219,20 @@ class LocalCluster:
 
 
 class LocalGateway:
-    """The process through which clients use a cluster whose members may lie: `comitia gateway`."""
+    """The `comitia gateway` process through which clients use a local Byzantine cluster."""
 
     def __init__(self, cluster: LocalCluster, port: int) -> None:
-        """The gateway serves clients at `port`."""
+        """Attach a gateway to `cluster`; once started, it serves Redis clients at `port`."""
         self.port, self._cluster = port, cluster
         cluster.gateway = self
         self.log = cluster.data / "gateway.log"
         self.process: subprocess.Popen[bytes] | None = None
 
     def start(self) -> None:
-        """Start the gateway, once the nodes have made the cluster's keys.  Raises NodeFailed."""
+        """Wait until the nodes have generated their keys, then start the gateway.
+
+        Raises NodeFailed.
+        """
         cluster = self._cluster
         keys = Path(cluster.settings.get("keys", str(cluster.data / "keys")))
         deadline_s = time.monotonic() + START_S
@@ -241,7 +251,7 @@ class LocalGateway:
             settings["tls"] = str(Path(cluster.settings["tls"]) / "c1")
         for name in ("password_file", "timeout_ms"):
             settings[name] = cluster.settings.get(name, "")
-        self.process = _started("gateway", settings, self.log)
+        self.process = _spawn("gateway", settings, self.log)
 
     def wait_until_served(self, within_s: float = START_S) -> None:
         """Wait until the gateway answers.  Raises NodeFailed."""
@@ -253,7 +263,7 @@ class LocalGateway:
             time.sleep(0.05)
 
     def stop(self) -> None:
-        """Stop the gateway; it may take a moment to answer its clients."""
+        """Terminate the gateway; kill it if it has not exited after `STOP_S`."""
         if self.process is not None:
             self.process.terminate()
             try:
@@ -264,7 +274,7 @@ class LocalGateway:
 
 
 def _answers(port: int) -> bool:
-    """Return whether Redis clients get answers at `port`."""
+    """Return whether the server at `port` answers a Redis PING."""
     try:
         with credentials.connect(Address("127.0.0.1", port), 5) as client:
             client.sendall(b"PING\r\n")
@@ -273,12 +283,13 @@ def _answers(port: int) -> bool:
         return False
 
 
-def _started(
-    verb: str, settings: Mapping[str, str], log: Path, program: tuple[str, ...] = COMITIA
+def _spawn(
+    subcommand: str, settings: Mapping[str, str], log: Path, program: tuple[str, ...] = COMITIA
 ) -> subprocess.Popen[bytes]:
-    words = [*program, verb]
+    """Start `comitia <subcommand>` with `settings` as flags, and append its output to `log`."""
+    words = [*program, subcommand]
     for name, value in settings.items():
-        if value:  # otherwise variables such as COMITIA_OPTIONS would still count
+        if value:  # an empty flag would override variables such as COMITIA_OPTIONS
             words += (f"--{name.replace('_', '-')}", value)
     with log.open("ab") as file:
         return _starter(os.getpid()).submit(_run, words, file).result()
@@ -286,9 +297,10 @@ def _started(
 
 @functools.cache
 def _starter(process: int) -> ThreadPoolExecutor:
-    """Return the thread that starts nodes, which lives as long as this `process`.
+    """Return the thread that starts all nodes; a forked `process` gets its own.
 
-    Linux ends a node with the *thread* that started it, and the caller's thread may end soon.
+    Linux sends the parent-death signal when the *thread* that started a node ends, so the caller's
+    own thread cannot be used.
     """
     return ThreadPoolExecutor(1, "starts nodes")
 
@@ -302,7 +314,7 @@ def _run(words: list[str], log: BinaryIO) -> subprocess.Popen[bytes]:
         stdin=subprocess.DEVNULL,
         stdout=log,
         stderr=log,
-        start_new_session=True,  # Ctrl-C is for this process, which stops the nodes
+        start_new_session=True,  # Ctrl-C reaches only this process, which stops the nodes
     )
 
 
@@ -313,7 +325,7 @@ ctypes.CDLL(None).prctl(set_parent_death_signal, signal.SIGTERM)
 if os.getppid() == int(sys.argv[1]):
     os.execv(sys.argv[2], sys.argv[2:])
 """
-"""Becomes the node, which the system terminates when the process that started it is gone.
+"""A launcher that asks Linux for SIGTERM when its parent dies, and then executes the node.
 
-`preexec_fn`, which could do the same, may hang in a process with threads.
+`preexec_fn` could do the same, but it may deadlock in a process with threads.
 """

@@ -14,9 +14,10 @@ from comitia.service.member import options
 
 
 def protocol_options(protocol: Protocol, given: str) -> str:
-    """Return the `--options` of `comitia serve` that correspond to the `given` ones.
+    """Check the `given` value of `--options`, and return it with defaults for a local cluster.
 
-    Where members may lie, none of them can write alone.  Raises ConfigError.
+    In a Byzantine protocol, members by default may not submit writes of their own.  Raises
+    ConfigError.
     """
     chosen = pairs(given)
     if protocol.lies is not None:
@@ -32,10 +33,10 @@ def protocol_options(protocol: Protocol, given: str) -> str:
 def temporary_cluster(
     data: Path, name: str, settings: Mapping[str, str], nodes: int = 0
 ) -> LocalCluster:
-    """Return a cluster of `nodes`, or the fewest that tolerate the loss of one; it is not started
-    yet.
+    """Return a cluster of the protocol `name` on free ports, not started yet.
 
-    Where members may lie, the cluster has a gateway, which serves the clients.  Raises ConfigError.
+    It has `nodes` members, but at least enough to tolerate one fault.  A Byzantine cluster also
+    gets a gateway for its clients.  Raises ConfigError.
     """
     protocol = protocols.load(name)
     ports = Ports.free(max(nodes, min_cluster_size(protocol)) + 1)

@@ -1,4 +1,4 @@
-"""`--yes`, and the questions asked without it."""
+"""The option `--yes`, and the confirmation prompt that it skips."""
 
 from __future__ import annotations
 
@@ -6,13 +6,13 @@ import sys
 
 import click
 
-yes_option = click.option("--yes", is_flag=True, help="Do not ask.")
+yes_option = click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 
 
 def confirm(yes: bool, *, err: bool = False, harmless: bool = False) -> None:
-    """Ask whether to continue, unless the option `yes` was given.  Raises click.Abort.
+    """Ask the user whether to continue, unless `yes` is set.  Raises click.Abort.
 
-    A `harmless` action, which can be undone, needs no question if no person sits at a terminal.
+    For a `harmless` action, which can be undone, ask only if standard input is a terminal.
     """
     if not yes and not (harmless and not sys.stdin.isatty()):
         click.confirm("go on?", abort=True, err=err)

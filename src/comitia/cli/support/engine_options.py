@@ -1,4 +1,4 @@
-"""The option `--on`, and the other parts that the commands with campaigns share."""
+"""The option `--on`, which chooses the engine that runs the tasks of a campaign."""
 
 from __future__ import annotations
 

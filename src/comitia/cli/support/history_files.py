@@ -1,4 +1,4 @@
-"""The places of histories: files, and the folders of Jepsen's store; and the file for a new one."""
+"""Creates the file into which a subcommand records a history."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import click
 
 
 def create_history_file(path: Path) -> None:
-    """Make an empty file for a history; raise ClickException rather than overwrite one."""
+    """Create an empty file at `path`.  Raises ClickException rather than overwrite a history."""
     try:
         if path.exists() and path.stat().st_size:
             raise click.ClickException(f"{path} is there already: remove it, or name another file")

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 
 def log_errors_only() -> None:
-    """Log only errors, to standard error: for subcommands that run nodes as a means to an end."""
+    """Log only errors, to standard error; for subcommands that run temporary nodes."""
     import structlog
 
     structlog.configure(
@@ -24,9 +24,9 @@ def log_errors_only() -> None:
 
 
 def logs_to_stderr(config: Config) -> None:
-    """Write structured logs to standard error, as text or one JSON object a line.
+    """Write a server's logs to standard error, as text or as one JSON object per line.
 
-    The node continues even if the reader of its logs hangs or ends.
+    The server keeps running even if the reader of its logs hangs or exits.
     """
     import structlog
 

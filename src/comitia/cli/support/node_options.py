@@ -1,4 +1,4 @@
-"""The HTTP requests of verbs to running nodes."""
+"""The options with which subcommands find running nodes, authenticate, and format their output."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ F = TypeVar("F", bound=Callable[..., Any])
 
 
 def address(text: str) -> str:
-    """Return `text` if it is HOST:PORT, or a port of this machine; otherwise raise BadParameter."""
+    """Parse HOST:PORT, or a bare port on this machine, and return it.  Raises BadParameter."""
     try:
         return str(Address.parse(text))
     except ValueError as error:
@@ -25,7 +25,7 @@ def address(text: str) -> str:
 
 
 TLS_PATH = "comitia.tls"
-"""The key of the value of `--tls` in the `meta` of click's context."""
+"""The key under which the value of `--tls` is stored in click's `Context.meta`."""
 
 
 def _set_tls(context: click.Context, option: click.Parameter, path: Path | None) -> None:
@@ -43,10 +43,10 @@ tls_option = click.option(
     "--tls",
     type=click.Path(path_type=Path),
     envvar="COMITIA_TLS",
-    metavar="FOLDER",
+    metavar="DIRECTORY",
     callback=_set_tls,
     expose_value=False,
-    help="Nodes speak TLS: the folder with ca.crt, as `comitia tls init` makes it.",
+    help="Connect with TLS: the directory with ca.crt, as `comitia tls init` creates it.",
 )
 
 
@@ -77,12 +77,12 @@ user_option = click.option(
     metavar="NAME",
     callback=_set_user,
     expose_value=False,
-    help="The user whose password it is.",
+    help="The user name that belongs to the password.",
 )
 
 
 def credential_options(command: F) -> F:
-    """Declare the options with which a verb authenticates itself to nodes."""
+    """Add the options `--tls`, `--password-file` and `--user` to a subcommand."""
     return tls_option(password_option(user_option(command)))
 
 
@@ -93,12 +93,12 @@ _node_option = click.option(
     multiple=True,
     envvar="COMITIA_NODES",
     metavar="HOST:PORT",
-    help="HTTP address of any node; the others are found from there. May be given often.",
+    help="The HTTP address of any node; the others are discovered from it.  May be repeated.",
 )
 
 
 def node_option(command: F) -> F:
-    """Declare the options with which a verb finds the nodes, and authenticates itself."""
+    """Add the option `--node` and the credential options to a subcommand."""
     return _node_option(credential_options(command))
 
 
@@ -112,7 +112,7 @@ output_option = click.option(
 
 
 def node_id(text: str) -> int:
-    """Return the number of the node called `text`: n4 or 4."""
+    """Parse the name of a node, such as n4 or 4, and return its ID.  Raises BadParameter."""
     digits = text.removeprefix("n")
     if not digits.isdecimal() or int(digits) < 1:
         raise click.BadParameter(f"{text!r} is not the name of a node: n1, n2, ...")

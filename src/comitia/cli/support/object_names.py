@@ -1,7 +1,7 @@
-"""Names on the command line: a protocol that comes with Comitia, or an object of the user.
+"""Resolves names on the command line to a built-in protocol, or to an object in a user's module.
 
-`raft` is one of ours.  `counter:PROTOCOL` is the name PROTOCOL in counter.py, which lies in the
-current folder or can be imported from anywhere; `path/to/counter.py:PROTOCOL` works as well.
+`raft` is built in.  `counter:PROTOCOL` is the object PROTOCOL in the module `counter`, which is in
+the current directory or installed; `path/to/counter.py:PROTOCOL` works as well.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 
 def protocol_named(name: str) -> Protocol:
-    """Return the protocol with this name, ours or from a module.  Raises UsageError."""
+    """Return the built-in protocol `name`, or the user's MODULE:NAME.  Raises UsageError."""
     from comitia import protocols
     from comitia.kernel import Protocol
 
@@ -40,8 +40,11 @@ def protocol_named(name: str) -> Protocol:
 
 
 def with_refinement(protocol: Any, file: str, in_model: bool = False) -> Protocol:
-    """Return `protocol`, which then also promises that its steps are allowed by the specification
-    in `file`, by default its own.  Raises UsageError."""
+    """Return `protocol` with the added invariant that it refines a TLA+ specification.
+
+    An empty `file` stands for the protocol's own specification.  `in_model` is set for the model
+    checker, which alone supports specifications that inspect messages.  Raises UsageError.
+    """
     from comitia.kernel import Protocol
     from comitia.tla import SpecError
     from comitia.tla.checking.refinement import ONLY_MODELS, refining, sees_messages
@@ -57,7 +60,7 @@ def with_refinement(protocol: Any, file: str, in_model: bool = False) -> Protoco
 
 
 def load_object(target: str) -> Any:
-    """Return the object that `MODULE:NAME` names.  Raises UsageError, which lists the choices."""
+    """Import and return the object MODULE:NAME.  Raises UsageError."""
     from comitia.kernel.error_origin import USER_ERRORS
 
     path, _, name = target.rpartition(":")

@@ -16,6 +16,7 @@ from comitia.quorums.strategy import Choices
 
 
 def format_number(value: Number) -> str:
+    """Format a fraction exactly, and a float with about four significant digits."""
     if isinstance(value, Fraction):
         return str(value)
     return f"{value:,.0f}" if value >= 10_000 else f"{value:.4g}"
@@ -30,7 +31,7 @@ def _quorum(quorum: frozenset[int], names: Mapping[int, str]) -> str:
 
 
 def _nines(side: QuorumStats) -> str:
-    """Return a probability with all its nines and two more digits."""
+    """Format an availability with all its leading nines and two more digits."""
     down = 1 - side.availability
     if 0 < down < Fraction(1, 10**12):
         return f"1 - {float(down):.1e}"
@@ -47,6 +48,7 @@ def _sizes(side: QuorumStats) -> str:
 
 
 def print_report(system: ReadWrite, report: Report, names: Mapping[int, str]) -> None:
+    """Print the analysis of a quorum system as tables."""
     click.echo(f"reads   {system.reads.show(names)}")
     click.echo(f"writes  {system.writes.show(names)}\n")
     sides = (("reads", report.reads), ("writes", report.writes))
@@ -81,11 +83,12 @@ def _choices(choices: Choices, names: Mapping[int, str], most: int = 20) -> list
 
 
 def print_table(head: Sequence[str], rows: Sequence[tuple[Any, ...]]) -> None:
+    """Print `rows` under the column titles `head`."""
     from rich import box
     from rich.console import Console
     from rich.table import Table
 
-    # A pipe has no fixed width: there a row stays on one line.
+    # In a pipe, use a generous width so that rows are not wrapped.
     console = Console(width=None if sys.stdout.isatty() else 200)
     table = Table(*head, box=box.SIMPLE_HEAD)
     for row in rows:
@@ -94,6 +97,8 @@ def print_table(head: Sequence[str], rows: Sequence[tuple[Any, ...]]) -> None:
 
 
 def as_json(system: ReadWrite, report: Report, names: Mapping[int, str]) -> dict[str, Any]:
+    """Return the analysis of a quorum system as `-o json` prints it."""
+
     def side(side: QuorumStats) -> dict[str, Any]:
         return {
             "quorums": side.quorums,

@@ -1,4 +1,4 @@
-"""The common part of verbs that read TLA+ specifications."""
+"""The options of the subcommands that read TLA+ specifications."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ OPTIONS = [
         "constants",
         multiple=True,
         metavar="NAME=VALUE",
-        help="For a TLA+ specification: the value of a constant, before that of the configuration.",
+        help="For a TLA+ specification: the value of a constant; it overrides the configuration.",
     ),
     click.option(
         "--invariant",
@@ -48,7 +48,7 @@ OPTIONS = [
 
 
 def specification_options(command: F) -> F:
-    """Declare the options that choose what is checked of a specification."""
+    """Add the options `--config`, `--constant`, `--invariant` and `--property` to a subcommand."""
     return reduce(lambda made, option: option(made), reversed(OPTIONS), command)
 
 
@@ -59,7 +59,7 @@ def specification_settings(
     invariants: tuple[str, ...],
     properties: tuple[str, ...],
 ) -> SavedBehaviour:
-    """Return what the options say of a specification.  Raises UsageError."""
+    """Combine the path of a specification with its options.  Raises UsageError."""
     from comitia.tla.step_navigation import SavedBehaviour
 
     values = {}
@@ -91,11 +91,11 @@ def refusal(error: SpecError) -> click.ClickException:
 
 
 def load_specification(wanted: SavedBehaviour, allow_exec: bool = False) -> Spec:
-    """Return the specification, ready to use.  Raises ClickException."""
+    """Parse and compile the specification that `wanted` describes.  Raises UsageError."""
     from comitia.tla import SpecError
 
     try:
-        with redirect_stdout(sys.stderr):  # what the specification prints
+        with redirect_stdout(sys.stderr):  # the specification may print
             return wanted.load(allow_exec=allow_exec)
     except SpecError as error:
         raise refusal(error) from error

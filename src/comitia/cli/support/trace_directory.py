@@ -1,4 +1,4 @@
-"""The folder for traces whose place the user has not named."""
+"""The default directory for the traces of counterexamples."""
 
 from __future__ import annotations
 
@@ -12,20 +12,20 @@ import click
 
 
 def default_trace_directory() -> Path:
-    """Return this user's folder for traces, which exists.  Raises ClickException."""
+    """Return this user's temporary directory for traces, creating it.  Raises ClickException."""
     try:
         shared = Path(tempfile.gettempdir())
-        folder = shared / f"comitia-traces-{os.getuid()}"
-        if not os.path.lexists(folder):
-            folder.mkdir(0o700, exist_ok=True)
-        found = folder.lstat()
+        directory = shared / f"comitia-traces-{os.getuid()}"
+        if not os.path.lexists(directory):
+            directory.mkdir(0o700, exist_ok=True)
+        found = directory.lstat()
         own = stat.S_ISDIR(found.st_mode) and found.st_uid == os.getuid()
-        return folder if own and os.access(folder, os.W_OK) else _fresh(shared)
+        return directory if own and os.access(directory, os.W_OK) else _fresh(shared)
     except OSError as error:
-        raise click.ClickException(f"no folder for traces ({error}); use --trace") from error
+        raise click.ClickException(f"no directory for traces ({error}); use --trace") from error
 
 
 @functools.cache
 def _fresh(shared: Path) -> Path:
-    """Return a new folder, since somebody else has taken the usual name."""
+    """Return a new directory in `shared`, for when another user owns the default one."""
     return Path(tempfile.mkdtemp(prefix="comitia-traces-", dir=shared))

@@ -8,12 +8,12 @@ from itertools import islice
 from typing import Final
 
 MAX_LISTED: Final = 10
-"""A report for people names this many entries of each list."""
+"""The text report shows at most this many entries of each list."""
 
 
 @dataclass
 class Differences:
-    """Keys, nodes and other entries by name, each with a remark that may be empty."""
+    """The entries in which source and target differ, each by name and with an optional remark."""
 
     equal: int = 0
     missing: dict[str, str] = field(default_factory=dict)
@@ -26,10 +26,10 @@ class Differences:
         return bool(self.missing or self.different or self.extra)
 
     def fail_a_copy(self, first: bool) -> bool:
-        """Return whether a copy that ends with these differences has failed.
+        """Return whether these differences mean that a copy has failed.
 
-        A `first` copy may join other data.  After a repeated one, an entry that only the target has
-        may be one that a client has deleted at the source since.
+        Extra entries in the target are fine after a `first` copy, which may add to existing data.
+        After a repeated copy they may be entries that were deleted at the source in the meantime.
         """
         return bool(self.missing or self.different or (self.extra and not first))
 
@@ -42,14 +42,14 @@ class Differences:
         return Differences(self.equal, missing, different, self.extra)
 
     def lines(self) -> Iterator[str]:
-        """Yield a report for people."""
+        """Yield the differences as lines of text."""
         yield from listing("missing in the target", self.missing)
         yield from listing("different in the target", self.different)
         yield from listing("only in the target", self.extra)
 
 
 def listing(title: str, entries: Mapping[str, str]) -> Iterator[str]:
-    """Yield the number of `entries`, and the first ones with their remarks."""
+    """Yield a heading with the number of `entries`, then the first few with their remarks."""
     if entries:
         yield f"{title}: {len(entries):,}"
     for name, remark in islice(entries.items(), MAX_LISTED):
@@ -59,5 +59,5 @@ def listing(title: str, entries: Mapping[str, str]) -> Iterator[str]:
 
 
 def key_name(key: bytes, database: int = 0) -> str:
-    """Return the name of a key of Redis or etcd in reports."""
+    """Return the label of a Redis or etcd key in reports."""
     return f"key {repr(key)[1:]}" + f" of database {database}" * bool(database)

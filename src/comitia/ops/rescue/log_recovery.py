@@ -1,11 +1,11 @@
-"""Recovers the knowledge of a cluster that has lost its majority, with its own protocol.
+"""Commits the pending log entries of a cluster that has lost its majority.
 
-The newest remaining state runs in this process, beside copies of it that replace the lost members:
-just enough for a majority of the voters.  The rules by which a new leader takes over then decide
-all entries of this state, also those that may never have been acknowledged.
+The most up-to-date surviving node runs in this process, together with just enough copies of itself,
+the *stand-ins*, to form a majority.  The protocol's own leader election then commits every entry in
+that log, including entries that were never acknowledged.
 
-The result belongs into a new cluster: no other member remembers the promises made here by the
-replacements.
+The result must go into a new cluster, because the real members know nothing of the votes that their
+stand-ins have cast.
 """
 
 from __future__ import annotations
@@ -33,60 +33,60 @@ from comitia.system.fsync import sync
 
 
 class SurvivorApplication(BootstrapApplication):
-    """The application of a member that has data: `service` executes the decided values."""
+    """The application of the surviving node: it applies committed entries to `service`."""
 
     def __init__(self, mark: bytes, service: Application) -> None:
         super().__init__(mark)
         self._service = service
 
     def apply(self, slot: Slot, value: bytes) -> None:
-        """Execute `value`, unless it is the mark, after which there are no others."""
+        """Apply `value` to the service, unless the marker has been reached."""
         super().apply(slot, value)
         if not self.marked:
             self._service.apply(slot, value)
 
     def snapshot(self) -> Iterator[bytes]:
-        """Return the state."""
+        """Return a snapshot of the service."""
         return self._service.snapshot()
 
     def restore(self, chunks: Iterable[bytes]) -> None:
-        """Begin with a snapshot."""
+        """Restore the service from a snapshot."""
         self._service.restore(chunks)
 
     def digest(self) -> bytes:
-        """Return a digest that equal replicas share."""
+        """Return the digest of the service's state."""
         return self._service.digest()
 
 
 class LogRecovery(Bootstrap):
-    """A survivor and its replacements, until all decided values are known."""
+    """Runs a surviving node and its stand-ins until the survivor has applied its whole log."""
 
     def __init__(
         self,
         protocol: Protocol,
         cluster: str,
-        founders: tuple[NodeId, ...],
+        initial_members: tuple[NodeId, ...],
         survivor: Node,
         stand_ins: tuple[NodeId, ...],
         directory: Path,
         service: Callable[[], Application],
     ) -> None:
-        """`directory`/n1/snapshots has a copy of the snapshots of `survivor`, if that is n1."""
+        """The caller must have copied the survivor's snapshots to `directory`/n<ID>/snapshots."""
         super().__init__(protocol, cluster, tuple(sorted({survivor.id, *stand_ins})), directory)
-        self._founders_then, self._survivor = founders, survivor
+        self._initial_members, self._survivor = initial_members, survivor
         self._stand_ins, self._service = stand_ins, service
 
-    async def copy(self, path: Path, mark: bytes) -> None:
-        """Write a backup of the whole result to `path`, without its seal.
+    async def write_backup(self, path: Path, mark: bytes) -> None:
+        """Recover the state, and write it to `path` as a backup that is not sealed yet.
 
-        Raises NotFounded, OSError, and the errors of reading the data.
+        Raises BootstrapError, OSError, and the errors of reading the data.
         """
-        await self._stand_in()
+        await self._write_nodes()
         try:
             await self._start(mark)
             async with asyncio.timeout(TIMEOUT_S):
                 await self._decide(mark)
-            host = next(host for host in self._hosts.values() if self._knows(host))
+            host = next(host for host in self._hosts.values() if self._has_recovered(host))
             with path.open("wb") as file:
                 async for piece in backup_file.stream(host):
                     extend(file, piece)
@@ -94,15 +94,16 @@ class LogRecovery(Bootstrap):
                 sync(file.fileno())
         except TimeoutError as error:
             raise BootstrapError(
-                f"those that are left did not come to an end in {TIMEOUT_S:.0f} s"
+                f"the surviving nodes did not recover their log in {TIMEOUT_S:.0f} s"
             ) from error
         finally:
             await self._close()
 
-    async def _stand_in(self) -> None:
+    async def _write_nodes(self) -> None:
+        """Write the data directories of the survivor and of its stand-ins."""
         survivor = self._survivor
         codec = StableCodec(type(survivor))
-        nodes = [self._protocol.make(id, self._founders_then) for id in self._stand_ins]
+        nodes = [self._protocol.make(id, self._initial_members) for id in self._stand_ins]
         snapshots = self._directory / f"n{survivor.id}" / "snapshots"
         for node in nodes:
             codec.restore(node, codec.values(survivor))
@@ -111,23 +112,24 @@ class LogRecovery(Bootstrap):
         await write_stable_state([survivor, *nodes], self._protocol, self._cluster, self._directory)
 
     def _decided(self) -> bool:
-        return any(self._knows(host) for host in self._hosts.values())
+        return any(self._has_recovered(host) for host in self._hosts.values())
 
-    def _knows(self, host: Host) -> bool:
+    def _has_recovered(self, host: Host) -> bool:
+        """Return whether `host` is the survivor, and has applied every entry before the marker."""
         application, view = host.application, host.view
         if not isinstance(application, SurvivorApplication):
             return False
-        # If a pending change has removed the member, nobody tells it that the mark is decided.
-        # Nothing but the mark comes after its removal: only one of the two may still be open here.
+        # A member that a pending change has removed never learns that the marker is committed.
+        # Only the marker follows its removal, so at most its last entry may stay uncommitted.
         removed = host.id not in (*view.voters, *view.learners)
         caught_up = host.applied == view.committed >= view.last - 1
-        decided = any(founder.marked for founder in self._founders())
+        decided = any(each.marked for each in self._applications())
         return application.marked or (removed and caught_up and decided)
 
     def _host(self, id: NodeId, places: list[AddressEntry], mark: bytes) -> Host:
-        node = self._protocol.make(id, self._founders_then)
+        node = self._protocol.make(id, self._initial_members)
         survives = id == self._survivor.id
         application = (
             SurvivorApplication(mark, self._service()) if survives else BootstrapApplication(mark)
         )
-        return self._carry(node, places, application)
+        return self._assemble(node, places, application)

@@ -1,10 +1,10 @@
-"""Combines the contents of several copies of one log in one node.
+"""Merges the logs of several surviving nodes into one node.
 
-The copies may be of different moments: disks that were copied one after another while the cluster
-ran.  If they ran as members, they would outvote the newest of them, so they are compared here, by
-each protocol's rule for the log of a new leader.  That rule keeps everything that was decided in
-any copy.  Acceptors of MultiPaxos have no such order: a slot may be known to one and missing in
-another, so their logs are combined slot by slot.
+The copies may date from different moments, for instance if disks were copied one after another
+while the cluster ran.  If they all ran as members, the older ones could outvote the newest.  So
+they are compared here, by the rule with which each protocol chooses the log of a new leader; that
+rule keeps every entry that was committed in any copy.  The acceptors of MultiPaxos cannot be
+ranked, since each may know slots that another lacks, so their logs are merged slot by slot.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from comitia.protocols.zab import ZabServer
 
 
 def log_rank(protocol: Protocol, node: Node) -> Any:
-    """Return a value that is highest for the log with which a new leader would continue."""
+    """Return a sort key that is highest for the log that a new leader would adopt."""
     if isinstance(node, Raft):  # thesis, section 3.6.1
         return node.log[node.log.last].term, node.log.last
     if isinstance(node, ZabServer):  # the order of votes: f.a, then the last zxid
@@ -39,7 +39,7 @@ def log_rank(protocol: Protocol, node: Node) -> Any:
 
 
 def merge_logs(protocol: Protocol, nodes: Mapping[NodeId, Node]) -> Node:
-    """Return one of `nodes`, extended with the missing parts of the others' logs."""
+    """Return the node with the best log; for MultiPaxos and PBFT, add what the others know."""
     node = nodes[max(sorted(nodes), key=lambda id: log_rank(protocol, nodes[id]))]
     if isinstance(node, MultiPaxos):
         return _merge_acceptors(node, [n for n in nodes.values() if isinstance(n, MultiPaxos)])
@@ -49,9 +49,9 @@ def merge_logs(protocol: Protocol, nodes: Mapping[NodeId, Node]) -> Node:
 
 
 def count_overwritten(protocol: Protocol, newest: Node, node: Node) -> int:
-    """Return how many values of `node` differ from those of `newest`, whose log is kept.
+    """Return how many values in the log of `node` are not in the kept log, that of `newest`.
 
-    A later leader has replaced them.  Entries that either log has compacted away are not compared.
+    A later leader has overwritten them.  Entries that either log has compacted are not compared.
     """
     ours, theirs = _log_of(newest), _log_of(node)
     if ours is None or theirs is None:
@@ -74,7 +74,10 @@ def _log_of(node: Node) -> Log[Any] | None:
 
 
 def _merge_acceptors(node: MultiPaxos, nodes: list[MultiPaxos]) -> MultiPaxos:
-    """Return for each slot the decided command if known, else that of the highest ballot."""
+    """Return a copy of `node` with the best value that any of `nodes` has for each slot.
+
+    A decided value is best; otherwise the one with the highest ballot.
+    """
     found: dict[Slot, tuple[bool, PValue]] = {}
     first = node.accepted.first
     for each in nodes:
@@ -97,7 +100,10 @@ def _merge_acceptors(node: MultiPaxos, nodes: list[MultiPaxos]) -> MultiPaxos:
 
 
 def _merge_pbft_replicas(node: PbftReplica, nodes: list[PbftReplica]) -> PbftReplica:
-    """Return the executed batches, and then those prepared in any copy, in their latest view."""
+    """Return a copy of `node` that also holds the next batches that any of `nodes` has prepared.
+
+    For each sequence number, the batch of the latest view is taken.
+    """
     gathered = node.clone()
     last = node.archive.last
     while proofs := [each.prepared[last + 1] for each in nodes if last + 1 in each.prepared]:

@@ -1,4 +1,4 @@
-"""Reads the data directories of a lost cluster."""
+"""Recovers a cluster's state from the data directories that are left of it."""
 
 from __future__ import annotations
 
@@ -54,7 +54,10 @@ def read_surviving_data(
 
 
 class SurvivingData:
-    """The remains of a cluster, read from copies: the directories themselves stay unchanged."""
+    """The state recovered from surviving data directories, and an account of what may be lost.
+
+    It works on copies, so the directories themselves stay unchanged.
+    """
 
     def __init__(
         self,
@@ -62,18 +65,22 @@ class SurvivingData:
         scratch: Path,
         load_protocol: Callable[[str], Protocol] = protocols.load,
     ) -> None:
-        """Copy the contents of `directories` to `scratch` and read them.  Raises ClickException."""
+        """Copy `directories` to `scratch`, and recover the state.  Raises OperationError.
+
+        `load_protocol` returns the protocol with the name that the data record.
+        """
         self._load_protocol = load_protocol
         self._scratch = scratch
         self.backup: Backup | None = None
-        """The state, if a log leads to one."""
+        """The recovered state; None for a protocol without a log."""
         self._registers: dict[bytes, bytes] = {}
         self.unreadable: list[str] = []
-        """The unreadable parts of the directories, with the reasons."""
+        """One line for each directory that was left out because it is damaged."""
         self.outdated: dict[NodeId, list[NodeId]] = {}
-        """Nodes whose copy is older than their disk was in the end, and the nodes that know it."""
+        """The nodes whose copy is outdated, each with the nodes whose data prove that."""
         self.overwritten: dict[NodeId, int] = {}
-        """How many batches of a node's log are missing in the one that is kept."""
+        """For each node, how many of its batches are dropped because a later leader overwrote them.
+        """
         try:
             self._read(directories)
         except (
@@ -93,7 +100,7 @@ class SurvivingData:
             try:
                 identity = identity_in(directory / "wal")
             except CorruptLog as error:
-                self.unreadable.append(f"left out, for it cannot be read: {error}")
+                self.unreadable.append(f"left out because it cannot be read: {error}")
                 continue
             if identity is None:
                 empty.append(directory)
@@ -113,8 +120,8 @@ class SurvivingData:
             raise ValueError(f"no node has left data in {', '.join(map(str, empty))}: leave it out")
         _check_one_cluster(identities)
         _, self.identity = next(iter(identities.values()))
-        # Not as `server_factory` makes it for servers: members that may lie refuse commands without
-        # a client's signature.
+        # Keep the plain protocol: the variant that `server_factory` returns for Byzantine servers
+        # rejects commands without a client's signature.
         self.protocol = self._load_protocol(self.identity.protocol)
         _, self._new_server = server_factory(self.protocol)
         self._initial_ids = _initial_members([directory for directory, _ in identities.values()])
@@ -134,12 +141,12 @@ class SurvivingData:
             )
 
     def _assess(self, nodes: dict[int, Node]) -> None:
-        """Identify the copies, find the old ones, and check whether a quorum is up to date."""
+        """Find the surviving members and outdated copies, and whether a quorum is up to date."""
         view = self.protocol.view
         newest = started_copy(merge_logs(self.protocol, nodes))
         self.voters, self._electorates = view(newest).voters, electorates(self.protocol, newest)
         voting = {id for voters in self._electorates for id in voters}
-        # A learner holds the log as well, as far as it had come.
+        # Learners count as survivors too: they hold a prefix of the log.
         self.survivors = sorted({*voting, *view(newest).learners}.intersection(nodes))
         if not self.survivors:
             raise ValueError(
@@ -151,7 +158,7 @@ class SurvivingData:
         }
         replicas = {id: node for id, node in nodes.items() if isinstance(node, Replica)}
         latest = max(replicas, key=lambda id: replicas[id].decided_slot, default=0)
-        if latest:  # entries that it shows to be decided were on a majority of disks
+        if latest:  # a majority once held every entry that this replica knows to be decided
             decided = replicas[latest].decided_slot
             behind = [id for id in self.voters if id in nodes and view(nodes[id]).last < decided]
             if len(self.voters) - len(behind) <= len(self.voters) // 2:
@@ -163,13 +170,13 @@ class SurvivingData:
         self._current_quorum = counted if enough else []
 
     async def _load_copies(self, identities: dict[int, tuple[Path, Identity]]) -> dict[int, Node]:
-        """Copy the directories; return the nodes in their last state."""
+        """Copy each data directory, and return the nodes restored from the copies."""
         nodes = {}
         for id, (directory, identity) in identities.items():
             node = self.protocol.make(id, self._initial_ids)
             codec = StableCodec(type(node))
             copy = self._scratch / f"n{id}"
-            original = Storage(directory, identity, codec)  # no other process uses it meanwhile
+            original = Storage(directory, identity, codec)  # locks the directory during the copy
             try:
                 for part in ("wal", "snapshots"):
                     if (directory / part).is_dir():
@@ -179,7 +186,7 @@ class SurvivingData:
             storage = Storage(copy, identity, codec)
             try:
                 values = storage.recover()
-                self._admissions[id].start(storage.mark, os.urandom(8))  # as a node that begins
+                self._admissions[id].start(storage.mark, os.urandom(8))  # as at a node's start
             except CorruptLog as error:
                 self.unreadable.append(f"{node_names([id])}: not readable, and left out: {error}")
                 continue
@@ -191,7 +198,7 @@ class SurvivingData:
         return nodes
 
     def _recover_log(self, nodes: dict[int, Node]) -> None:
-        """Derive the state from the log by the protocol's own rules."""
+        """Merge the logs of `nodes`, apply the result, and store the state in `backup`."""
         newest = merge_logs(self.protocol, nodes)
         self.overwritten = {
             other: count
@@ -207,7 +214,7 @@ class SurvivingData:
         self.keys = verify_backup(self.backup).keys
 
     def _decide_pending(self, newest: Node, path: Path) -> None:
-        """Let the protocol decide the entries of `newest`."""
+        """Run the protocol until it has committed the log of `newest`; write a backup to `path`."""
         directory = self._scratch / "running"
         if (snapshots := self._scratch / f"n{newest.id}" / "snapshots").is_dir():
             shutil.copytree(snapshots, directory / f"n{newest.id}" / "snapshots")
@@ -220,12 +227,12 @@ class SurvivingData:
             directory,
             lambda: self._new_server().application,
         )
-        asyncio.run(recovery.copy(path, os.urandom(16)))
+        asyncio.run(recovery.write_backup(path, os.urandom(16)))
 
     def _replay(self, newest: PbftReplica, path: Path) -> None:
-        """Execute only the batches that were executed before.
+        """Apply the batches in the merged log of a PBFT replica; write a backup to `path`.
 
-        Copies of one replica cannot decide anything together: they share a single key.
+        PBFT cannot use stand-ins: copies of one replica share its key, so they form no quorum.
         """
         service, view = self._new_server().application, self.protocol.view(newest)
         if newest.snapshot:
@@ -246,7 +253,7 @@ class SurvivingData:
         write(path, header, service.snapshot())
 
     def lines(self) -> list[str]:
-        """Return a description of the available and the possibly missing data."""
+        """Return lines that tell the operator which data are recovered, and which may be lost."""
         keys = len(self._registers) if self.backup is None else self.keys
         left = node_names(self.survivors)
         lines = [
@@ -280,7 +287,7 @@ class SurvivingData:
 
     @property
     def origins(self) -> tuple[SourceCluster, ...]:
-        """Return the abandoned cluster, and the clusters from which it was made."""
+        """The lost cluster, followed by the clusters from which it was restored itself."""
         known = [each.papers for each in self._admissions.values() if each.papers.cluster]
         if not known:
             return ()
@@ -299,20 +306,20 @@ class SurvivingData:
 
 
 class ApplyingOut(NullOut):
-    """The `Out` of a node whose `service` executes the decided values."""
+    """An `Out` that applies decided values to `service`, and discards all other effects."""
 
     def __init__(self, service: Application) -> None:
         self._service = service
         self.slot: Slot = 0
 
     def deliver(self, slot: Slot, value: bytes) -> None:
-        """Execute `value`."""
+        """Apply `value`, and remember its slot."""
         self._service.apply(slot, value)
         self.slot = slot
 
 
 def _check_one_cluster(identities: Mapping[NodeId, tuple[Path, Identity]]) -> None:
-    """Raise ValueError if the directories belong to several clusters, which may share a name."""
+    """Raise ValueError if the directories belong to several clusters, even of the same name."""
     found: dict[object, Path] = {}
     for directory, identity in identities.values():
         own = _read_identity(directory)
@@ -329,12 +336,12 @@ def _check_one_cluster(identities: Mapping[NodeId, tuple[Path, Identity]]) -> No
 def _read_identity(directory: Path) -> DiskIdentity | None:
     try:
         return papers.read(directory)
-    except SnapshotError:  # its knowledge of others is lost, but its log may be sound
+    except SnapshotError:  # the identity file is damaged, but the log may be intact
         return None
 
 
 def _nodes_that_saw_newer(id: NodeId, admissions: Mapping[NodeId, Admission]) -> list[NodeId]:
-    """Return the nodes whose data show that the disk of `id` has held more than this copy."""
+    """Return the nodes that have seen a later state of the disk of `id` than this copy has."""
     return [
         other
         for other, each in sorted(admissions.items())
@@ -343,7 +350,7 @@ def _nodes_that_saw_newer(id: NodeId, admissions: Mapping[NodeId, Admission]) ->
 
 
 def _data_directories(directories: tuple[Path, ...]) -> list[Path]:
-    """Return the directories of single nodes; a directory of `comitia up` holds several."""
+    """Return the data directories of single nodes; a directory of `comitia up` holds several."""
     found = []
     for directory in directories:
         several = sorted(path.parent for path in directory.glob("n*/wal"))
@@ -352,7 +359,7 @@ def _data_directories(directories: tuple[Path, ...]) -> list[Path]:
 
 
 def _initial_members(directories: list[Path]) -> tuple[int, ...]:
-    """Return the founding members of the cluster, as far as `directories` know them."""
+    """Return the initial members of the cluster, or else all members in the address books."""
     for directory in directories:
         known = papers.read(directory)
         if known is not None and known.founders:

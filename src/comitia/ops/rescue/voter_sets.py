@@ -1,4 +1,7 @@
-"""The majorities that a stored node needs: its log names the members, which may be changing."""
+"""Finds the voters that a stored node knows, and those that are missing for a majority.
+
+During a membership change a node knows several sets of voters, and needs a majority of each.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +17,7 @@ N = TypeVar("N", bound=Node)
 
 
 class NullOut(Out):
-    """The `Out` of a node that is only examined: it ignores everything."""
+    """An `Out` that discards all effects, for a node that is only inspected."""
 
     @property
     def now(self) -> Micros:
@@ -27,7 +30,7 @@ class NullOut(Out):
         """Do nothing: there are no peers."""
 
     def install(self, slot: Slot) -> None:
-        """Do nothing: there is no machine."""
+        """Do nothing: there is no state machine."""
 
     def set_timer(self, timer: str, after: tuple[int, int]) -> None:
         """Do nothing: time stands still."""
@@ -36,7 +39,7 @@ class NullOut(Out):
         """Do nothing: time stands still."""
 
     def deliver(self, slot: Slot, value: bytes) -> None:
-        """Do nothing: there is no machine."""
+        """Do nothing: there is no state machine."""
 
     def answer(self, request: Request, result: object) -> None:
         """Do nothing: there are no requests."""
@@ -46,20 +49,20 @@ class NullOut(Out):
 
 
 def started_copy(node: N) -> N:
-    """Return a copy of the stored `node` that has read the members from its log."""
-    woken = node.clone()
-    woken.on_start(NullOut())
-    return woken
+    """Return a started copy of the stored `node`; starting reads the members from its log."""
+    started = node.clone()
+    started.on_start(NullOut())
+    return started
 
 
 def electorates(protocol: Protocol, node: Any) -> tuple[tuple[NodeId, ...], ...]:
-    """Return the voters that a node known to be `started_copy` knows; during a change, both groups.
+    """Return the sets of voters of a started `node`: one, or several during a membership change.
 
-    Every decision needs a majority of each group.
+    A decision needs a majority of each set.
     """
     found = [protocol.view(node).voters]
     if isinstance(node, ViewstampedReplica) and len(node.log):
-        found.append(node.log[node.log.last].members)  # the next epoch begins with it
+        found.append(node.log[node.log.last].members)  # the members of the next epoch
     elif isinstance(node, MultiPaxos):
         found += [configuration.voters for configuration in node.configurations]
     elif isinstance(configuration := getattr(node, "configuration", None), Electorate):
@@ -70,7 +73,7 @@ def electorates(protocol: Protocol, node: Any) -> tuple[tuple[NodeId, ...], ...]
 def missing_voters(
     electorates: Iterable[tuple[NodeId, ...]], left: Collection[NodeId]
 ) -> tuple[NodeId, ...]:
-    """Return the voters that each majority lacks when only `left` are there, and no others."""
+    """Return just enough voters to add to `left` so that every set of voters has a majority."""
     present = set(left)
     for voters in electorates:
         lost = [id for id in voters if id not in present]

@@ -12,7 +12,7 @@ from comitia.cli.support.lock_options import WrapperCommand, run, wrapper_option
 
 @click.group(epilog="Example: comitia elect run scheduler -- python scheduler.py")
 def command() -> None:
-    """Run a command on one elected machine only."""
+    """Run a command only on the machine that is elected leader."""
 
 
 @command.command(
@@ -24,7 +24,7 @@ def command() -> None:
 @click.option(
     "--value",
     default="",
-    help="The value that others see for the leader. Default: the host's name.",
+    help="The value that others see while this program leads.  [default: host name and process ID]",
 )
 @wrapper_options
 def run_(
@@ -32,10 +32,11 @@ def run_(
 ) -> None:
     """Wait to be elected leader of NAME, then run COMMAND.
 
-    Leadership ends when COMMAND ends.
+    Leadership ends when COMMAND ends.  Run this on several machines, under a supervisor that
+    restarts it.
 
-    Run this on several machines, under a supervisor that starts it again.  The exit code is that of
-    COMMAND; 69 if it was not run, 75 if COMMAND was ended because leadership was lost.
+    The exit code is that of COMMAND; 69 if it was not run, 75 if it was terminated because
+    leadership was lost.
     """
     value = value or f"{socket.gethostname()} {os.getpid()}"
     run(url, ttl, command, lambda held, end: held.lead(name, value, wait=wait, on_lost=end))

@@ -29,11 +29,13 @@ def command() -> None:
 @click.argument("name")
 @wrapper_options
 def run_(name: str, command: tuple[str, ...], wait: float | None, ttl: float, url: str) -> None:
-    """Run COMMAND while this program holds lock NAME.
+    """Run COMMAND while holding the lock NAME.
 
-    COMMAND finds its fencing token in COMITIA_FENCING_TOKEN: every system that it writes to should
-    refuse a token lower than one it has seen.  The exit code is that of COMMAND; 69 if it was not
-    run, 75 if COMMAND was ended because the lock was lost.
+    COMMAND finds its fencing token in COMITIA_FENCING_TOKEN.  Every system that it writes to should
+    reject a token lower than one it has seen.
+
+    The exit code is that of COMMAND; 69 if it was not run, 75 if it was terminated because the lock
+    was lost.
     """
     run(url, ttl, command, lambda held, end: held.lock(name, wait=wait, on_lost=end))
 
@@ -42,9 +44,10 @@ def run_(name: str, command: tuple[str, ...], wait: float | None, ttl: float, ur
 @url_option
 @output_option
 def status(url: str, output: str) -> None:
-    """Show the holders of locks, and the programs that wait.
+    """Show who holds each lock, and how many programs wait.
 
-    The list includes leadership, semaphores, barriers and groups."""
+    The list includes elections, semaphores, barriers and groups.
+    """
     from comitia.coordination.errors import CoordinationError
 
     with session(url) as opened:

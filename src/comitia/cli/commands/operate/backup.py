@@ -1,4 +1,4 @@
-"""`comitia backup`: the state of a running cluster as one file."""
+"""`comitia backup`: saves the state of a running cluster in one file."""
 
 from __future__ import annotations
 
@@ -18,12 +18,11 @@ from comitia.system.signals import stopping_like_ctrl_c
 def command(file: Path, nodes: tuple[str, ...], output: str) -> None:
     """Copy a running cluster's data to FILE.
 
-    FILE must not exist yet.
+    The backup is a consistent snapshot with all writes that were acknowledged before this command
+    began.  The cluster keeps serving, and a follower provides the data if one is up.
 
-    The copy shows one moment after this command began, so it contains all writes acknowledged
-    before.  The cluster serves meanwhile; the copy comes from a follower, if one is up.  FILE
-    appears only when all of it is on disk and was read back.
-
+    FILE must not exist yet.  It appears only when the whole backup is on disk and has been
+    verified.
     """
     from comitia.ops.backup import take_backup
 

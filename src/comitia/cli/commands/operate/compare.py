@@ -1,4 +1,4 @@
-"""`comitia compare`: how a cluster differs from the source of an import."""
+"""`comitia compare`: shows how a cluster differs from the source of an import."""
 
 from __future__ import annotations
 
@@ -18,12 +18,12 @@ from comitia.cli.support.node_options import credential_options, output_option
 def command(**options: Any) -> None:
     """Compare a cluster with the source of an import.
 
-    The command names the entries that the cluster lacks, those that differ in data or protection,
+    The command lists the entries that the cluster lacks, those that differ in data or metadata,
     and those that only the cluster has.  It changes no data.
 
     \b
     SOURCE is one of:
-      a dump.rdb, an append-only file or the folder appendonlydir of Redis or Valkey
+      a dump.rdb, an append-only file or the appendonlydir of Redis or Valkey
       the data directory of ZooKeeper, or a snapshot file
       zookeeper://HOST:PORT[/PATH], a running ZooKeeper
       a file that `etcdctl snapshot save` has written

@@ -1,4 +1,4 @@
-"""`comitia dashboard`: a running cluster as a web page."""
+"""`comitia dashboard`: shows a running cluster on a web page."""
 
 from __future__ import annotations
 
@@ -18,14 +18,12 @@ DEFAULT_PORT = 8138
 def command(nodes: tuple[str, ...], port: int | None, no_browser: bool) -> None:
     """Show a running cluster in your browser.
 
-    The page shows the cluster's health, its leader, its load and its keys.
-
-    `comitia up` serves the same page for its own cluster.
-
+    The page shows the cluster's health, leader, load and keys.  `comitia up` serves the same page
+    for its own cluster.
     """
     from comitia.explorer.dashboard import Dashboard
 
-    found = cluster_status(nodes).found.values()  # or report at once that no node answers
+    found = cluster_status(nodes).found.values()  # fails early if no node answers
     cluster = next(iter(found)).cluster.partition("+")[0]
     dashboard = Dashboard(nodes or DEFAULT_NODES)
     dashboard.monitor.start()

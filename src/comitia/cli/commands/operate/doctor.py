@@ -16,24 +16,22 @@ from comitia.cli.support.node_options import node_option, output_option
     "--data",
     type=click.Path(path_type=Path),
     default=".",
-    help="The folder in which a node will keep its data.",
+    help="The directory in which a node will keep its data.",
 )
 @node_option
 @output_option
 def command(data: Path, nodes: tuple[str, ...], output: str) -> None:
     """Check this machine and, if one runs, the cluster.
 
-    The command tests the disk and the limits of this machine, then the members and their clocks.
-
-    Exit code 1 when something needs attention.
-
+    The command tests this machine's disk and limits, then the members and their clocks.  The exit
+    code is 1 if something needs attention.
     """
     from comitia.ops.doctor import check_cluster, check_machine
 
     findings = [*check_machine(data), *check_cluster(nodes)]
     if output == "json":
-        click.echo(json.dumps([{"fine": fine, "text": text} for fine, text in findings]))
+        click.echo(json.dumps([{"fine": passed, "text": text} for passed, text in findings]))
     else:
-        for fine, text in findings:
-            click.echo(f"  {'✔' if fine else '✘'} {text}")
-    sys.exit(0 if all(fine for fine, _ in findings) else 1)
+        for passed, text in findings:
+            click.echo(f"  {'✔' if passed else '✘'} {text}")
+    sys.exit(0 if all(passed for passed, _ in findings) else 1)

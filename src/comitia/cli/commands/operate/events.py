@@ -1,4 +1,4 @@
-"""`comitia events`: the latest events of a cluster's nodes."""
+"""`comitia events`: shows the latest events of a cluster's nodes."""
 
 from __future__ import annotations
 
@@ -15,12 +15,13 @@ from comitia.cli.support.node_options import node_option, output_option
     type=click.IntRange(1),
     default=50,
     show_default=True,
-    help="Show only the newest, so many.",
+    help="Show only this many of the newest events.",
 )
 def command(nodes: tuple[str, ...], output: str, last: int) -> None:
     """Show elections, restarts and other events of a cluster.
 
-    Each node keeps its own events; those of nodes that are down are missing.  The newest is last.
+    The newest event comes last.  Each node keeps its own events, so those of nodes that are down
+    are missing.
     """
     import msgspec
 
@@ -37,7 +38,7 @@ def command(nodes: tuple[str, ...], output: str, last: int) -> None:
 
 
 def format_time(at_ms: int) -> str:
-    """Return a moment in the local time of this machine."""
+    """Format a Unix time in ms as this machine's local time."""
     from datetime import datetime
 
     return datetime.fromtimestamp(at_ms / 1000).strftime("%Y-%m-%d %H:%M:%S")

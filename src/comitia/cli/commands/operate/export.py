@@ -1,4 +1,4 @@
-"""`comitia export`: the way back to ZooKeeper or etcd."""
+"""`comitia export`: copies a cluster's data back to ZooKeeper or etcd."""
 
 from __future__ import annotations
 
@@ -25,10 +25,10 @@ from comitia.ops.migrate.zookeeper.urls import SCHEME
     multiple=True,
     type=address,
     metavar="HOST:PORT",
-    help="A ZooKeeper or etcd port of the cluster.  May be given often.  "
-    "[default: those of `comitia up`]",
+    help="The cluster's ZooKeeper or etcd address; may be repeated.  [default: those of `comitia "
+    "up`]",
 )
-@click.option("--replace", is_flag=True, help="Overwrite nodes, or the file, that exist already.")
+@click.option("--replace", is_flag=True, help="Overwrite existing nodes, or an existing file.")
 @digest_option
 @click.option(
     "--catch-up",
@@ -49,10 +49,12 @@ def command(
 ) -> None:
     """Copy a cluster's data back to ZooKeeper or etcd.
 
-    DESTINATION is zookeeper://HOST:PORT[/PATH], a running ZooKeeper that gets the tree, or a file
-    that gets the etcd keys with their revisions and leases, for `etcdctl snapshot restore`.
+    If DESTINATION is zookeeper://HOST:PORT[/PATH], that running ZooKeeper receives the tree.  If it
+    is a file, it receives the etcd keys with their revisions and leases, for `etcdctl snapshot
+    restore`.
 
-    The exit code is 1 if something was not copied, or a repeated export finds other nodes.
+    The exit code is 1 if something was not copied, or if a repeated export finds nodes that only
+    the destination has.
     """
     from comitia.ops.migrate.export import export_snapshot, export_tree
 

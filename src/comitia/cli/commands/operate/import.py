@@ -1,4 +1,4 @@
-"""`comitia import`: the data of a Redis or Valkey server, of ZooKeeper, or of etcd."""
+"""`comitia import`: copies the data of Redis, Valkey, ZooKeeper or etcd into a cluster."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from comitia.cli.support.node_options import credential_options, output_option
     is_flag=True,
     help="Overwrite Redis keys and ZooKeeper nodes that the cluster has already.",
 )
-@click.option(  # released versions needed it: now every number arrives as it is
+@click.option(  # ignored, but still accepted because released versions needed it
     "--catch-up", default=1_000_000, type=click.IntRange(0), hidden=True, expose_value=False
 )
 @credential_options
@@ -28,7 +28,7 @@ def command(**options: Any) -> None:
 
     \b
     SOURCE is one of:
-      a dump.rdb, an append-only file or the folder appendonlydir of Redis or Valkey
+      a dump.rdb, an append-only file or the appendonlydir of Redis or Valkey
       the data directory of ZooKeeper, or a snapshot file
       zookeeper://HOST:PORT[/PATH], a running ZooKeeper
       a file that `etcdctl snapshot save` has written

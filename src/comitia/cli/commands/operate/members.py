@@ -1,4 +1,4 @@
-"""`comitia members`: shows and changes the members of a cluster while it serves."""
+"""`comitia members`: lists and changes the members of a running cluster."""
 
 from __future__ import annotations
 
@@ -39,19 +39,21 @@ def list_(nodes: tuple[str, ...], output: str) -> None:
     "--address",
     type=address,
     metavar="HOST:PORT",
-    help="Its peer port, if the cluster does not know it yet.",
+    help="The node's peer address, if the cluster does not know it yet.",
 )
 @click.option(
-    "--learner", is_flag=True, help="Keep it a learner: it copies the log but does not vote."
+    "--learner",
+    is_flag=True,
+    help="Add it as a learner, which replicates the log but does not vote.",
 )
 @yes_option
 @node_option
 def add(node: str, address: str | None, learner: bool, yes: bool, nodes: tuple[str, ...]) -> None:
     """Add NODE to the cluster.
 
-    Start the node first; its `members` must list the others and not itself.  It copies the data
-    before it votes.  If this command is interrupted, repeat it, or undo it: comitia members remove
-    NODE.
+    Start the node first; its `members` must list the others and not itself.  It catches up before
+    it votes.  If this command is interrupted, repeat it, or undo it with `comitia members remove
+    NODE`.
     """
     id = node_id(node)
     plan = membership.plan_addition(nodes, id, address, _print_progress, learner=learner)
@@ -73,13 +75,16 @@ def promote(node: str, yes: bool, nodes: tuple[str, ...]) -> None:
 @command.command(epilog="Example: comitia members replace n2")
 @click.argument("node")
 @click.option(
-    "--with", "successor", metavar="NODE", help="A node that was started under a new number."
+    "--with",
+    "successor",
+    metavar="NODE",
+    help="The successor, if you have started it under a new ID.",
 )
 @click.option(
     "--address",
     type=address,
     metavar="HOST:PORT",
-    help="HTTP address of the node that takes the place, if it is not where NODE was.",
+    help="The successor's HTTP address, if it does not run where NODE was.",
 )
 @yes_option
 @node_option
@@ -88,8 +93,8 @@ def replace(
 ) -> None:
     """Replace NODE after it lost its disk.
 
-    Start it as before, with an empty data folder: its peers refuse it, because its earlier promises
-    are lost.  This command gives it a new number, under which it copies the data and takes the
+    Start NODE as before, with an empty data directory.  Its peers refuse it, because it has
+    forgotten its votes.  This command gives it a new ID, under which it catches up and takes the
     place of the old member.  Its configuration may stay as it is.  If the command is interrupted,
     repeat it.
     """
@@ -110,8 +115,8 @@ def replace(
 def recover(node: str, yes: bool, nodes: tuple[str, ...]) -> None:
     """Have a PBFT cluster accept a new key for NODE.
 
-    Make the new key first: comitia keys renew.  The cluster never accepts the old key again, so it
-    is useless to a thief.
+    Generate the new key first, with `comitia keys renew`.  The cluster never accepts the old key
+    again, so a stolen key becomes useless.
     """
     id = node_id(node)
     _execute(membership.plan_key_recovery(nodes, id), yes)

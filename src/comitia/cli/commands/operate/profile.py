@@ -17,12 +17,12 @@ from comitia.ops.node_requests import record_profile
     type=click.FloatRange(0.1, 60),
     default=5,
     show_default=True,
-    help="How long to watch.",
+    help="How long to sample.",
 )
 def command(nodes: tuple[str, ...], who: str, seconds: float) -> None:
     """Record what a running node spends its time on.
 
-    The output has a line for each stack with the number of times it was seen: speedscope.app and
-    flamegraph.pl draw it.
+    The output has one line per call stack, with its number of samples. speedscope.app and
+    flamegraph.pl draw it as a flame graph.
     """
     click.echo(record_profile(cluster_status(nodes).where, node_id(who), seconds), nl=False)

@@ -1,4 +1,4 @@
-"""`comitia restore`: makes a new cluster that begins with the data of a backup."""
+"""`comitia restore`: creates a new cluster from a backup."""
 
 from __future__ import annotations
 
@@ -20,23 +20,23 @@ from comitia.cli.support.object_names import protocol_named
     type=click.Path(path_type=Path, file_okay=False),
     default="comitia-data",
     show_default=True,
-    help="Folder for the data of all nodes; it must not hold any yet.",
+    help="The directory for the data of all nodes; it must be empty.",
 )
 @click.option(
     "--nodes",
     type=click.IntRange(1, 49),
-    help="How many nodes the new cluster has.  [default: as the old one]",
+    help="The number of nodes of the new cluster.  [default: as in the old one]",
 )
-@click.option("--cluster", help="The new cluster's name, to which a random ending is added.")
+@click.option("--cluster", help="The new cluster's name, to which a random suffix is added.")
 @click.option(
     "--protocol",
-    help="Protocol of the new cluster, any that keeps a log.  [default: that of the backup]",
+    help="The new cluster's protocol; it must keep a log.  [default: that of the backup]",
 )
 @click.option(
     "--lost", is_flag=True,
-    help="The old cluster is given up: its nodes stop serving when they meet the new one.",
+    help="Abandon the old cluster: its nodes stop serving when they reach the new one.",
 )  # fmt: skip
-@click.option("--dry-run", is_flag=True, help="Check FILE and show what it holds, no more.")
+@click.option("--dry-run", is_flag=True, help="Only verify FILE, and show what it contains.")
 @yes_option
 @output_option
 def command(
@@ -52,12 +52,9 @@ def command(
 ) -> None:
     """Make a new cluster from a backup.
 
-    The data directories that it creates begin with the contents of FILE.
-
-    The command first checks all of FILE, and overwrites nothing.  The cluster is a new one, so
-    members of the old one cannot mix with it: run this once, then bring each directory to its
-    machine.
-
+    The command verifies all of FILE, and then creates one data directory per node.  It overwrites
+    nothing.  The cluster gets a new identity, so members of the old one cannot join it.  Run this
+    command once, then copy each directory to its machine.
     """
     from comitia.frontends.registry import keeps_log
     from comitia.ops import restore

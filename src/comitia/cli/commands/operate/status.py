@@ -1,4 +1,4 @@
-"""`comitia status`: the cluster at a glance."""
+"""`comitia status`: shows the health of a cluster, its nodes and its services."""
 
 from __future__ import annotations
 
@@ -21,13 +21,13 @@ from comitia.system.service_reports import OUTDATED
 @click.option(
     "--ignore-alarms",
     is_flag=True,
-    help="Let only the members decide the exit code: for restarts one after the other.",
+    help="Ignore the alarms of services for the exit code, as rolling restarts should.",
 )
 def command(nodes: tuple[str, ...], output: str, ignore_alarms: bool = False) -> None:
-    """Show every node and service, and how many nodes more may fail.
+    """Show every node and service, and how many more nodes may fail.
 
-    Exit code 0 when the cluster serves, no service has an alarm, and every member is up, admitted
-    by the others, caught up and has room on its disk; 1 otherwise.
+    The exit code is 0 if the cluster serves, no service has an alarm, and every member is up,
+    admitted by its peers, caught up and has free disk space.  Otherwise it is 1.
     """
     import msgspec
 
@@ -46,7 +46,7 @@ def command(nodes: tuple[str, ...], output: str, ignore_alarms: bool = False) ->
         click.echo(msgspec.json.encode(report))
     else:
         _table(health, found, failed)
-    # A script that upgrades member after member waits for 0, and only it can end OUTDATED.
+    # A rolling upgrade waits for exit code 0, so the alarm that only it can clear must not count.
     alarmed = health.alarms - {OUTDATED} and not ignore_alarms
     sys.exit(0 if health.healthy and not alarmed else 1)
 
@@ -110,7 +110,7 @@ def _service_row(service: ServiceSummary) -> list[str]:
 
 
 def _print_aligned(rows: list[list[str]]) -> None:
-    """Print a table; the import of `rich` would take longer than the nodes need to answer."""
+    """Print rows as a table, without `rich`, whose import takes longer than polling the nodes."""
     lengths = [[len(click.unstyle(cell)) for cell in row] for row in rows]
     widths = [max(column) for column in zip(*lengths, strict=True)]
     for row, used in zip(rows, lengths, strict=True):

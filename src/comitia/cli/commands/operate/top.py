@@ -21,18 +21,18 @@ BARS = " ▁▂▃▄▅▆▇█"
 
 @click.command(epilog="Example: comitia top --node 10.0.0.1:7201")
 @node_option
-@click.option("--once", is_flag=True, help="Show it for a second, and end: for scripts.")
+@click.option("--once", is_flag=True, help="Measure for a second, print the result, and exit.")
 def command(nodes: tuple[str, ...], once: bool) -> None:
     """Show the load, leader, members and services of a cluster, live.
 
-    `comitia dashboard` shows the same, and more, on a page.
+    `comitia dashboard` shows the same, and more, in your browser.
     """
     from rich.console import Console
     from rich.live import Live
 
     from comitia.explorer.cluster_monitor import POLL_INTERVAL_S, ClusterMonitor
 
-    cluster_status(nodes)  # or report at once that no node answers
+    cluster_status(nodes)  # fails early if no node answers
     watch, console = ClusterMonitor(nodes or DEFAULT_NODES), Console(highlight=False)
     watch.poll(time.time_ns() // 1_000_000)
     if once or not console.is_terminal:
@@ -51,7 +51,7 @@ def command(nodes: tuple[str, ...], once: bool) -> None:
 
 
 def render(picture: ClusterView, height: int = 40) -> RenderableType:
-    """Return `picture` for a terminal of `height` lines."""
+    """Lay out the cluster's state for a terminal of `height` lines."""
     from rich.console import Group
     from rich.table import Table
     from rich.text import Text
@@ -112,7 +112,7 @@ def sparkline(rates: list[float]) -> str:
 
 
 def describe_change(change: ClusterChange) -> str:
-    """Return an event as one line."""
+    """Format an event of the cluster as one line."""
     texts = {
         "leads": f"n{change.who} leads, term {change.epoch}",
         "nobody": "nobody leads",

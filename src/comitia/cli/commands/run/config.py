@@ -30,10 +30,8 @@ def command() -> None:
 def check(file: Path) -> None:
     """Check FILE as `comitia serve` would read it on this machine.
 
-    The check includes certificates and the password.
-
-    Environment variables count as well.  If a node could not start with these settings, the exit
-    code is 2, and the output names the line.
+    The check includes environment variables, certificates and the password.  If a node could not
+    start with these settings, the output names the line and the exit code is 2.
     """
     from comitia.cli.support.object_names import protocol_named
     from comitia.node.port_protection import check_protected
@@ -76,7 +74,7 @@ def check(file: Path) -> None:
 
 @command.command(epilog="Example: comitia config show --config node1.toml --origin")
 @click.option("--config", "path", type=click.Path(path_type=Path), help="A TOML file.")
-@click.option("--origin", is_flag=True, help="Also tell where each setting comes from.")
+@click.option("--origin", is_flag=True, help="Also show where each setting comes from.")
 @output_option
 def show(path: Path | None, origin: bool, output: str) -> None:
     """Print all settings as `comitia serve` would use them."""

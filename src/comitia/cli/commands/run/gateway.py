@@ -1,4 +1,4 @@
-"""`comitia gateway`: Redis for applications that trust no single replica."""
+"""`comitia gateway`: serves Redis clients from a PBFT cluster, without trusting any one replica."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ from comitia.system.event_loop import run
 )  # fmt: skip
 @click.option(
     "--keys", default="keys", show_default=True, envvar="COMITIA_KEYS",
-    help="The folder with this client's key and members.pem.",
+    help="The directory with this client's key and members.pem.",
 )  # fmt: skip
 @click.option(
     "--client", default="c1", show_default=True, help="The client whose key this gateway uses."
@@ -44,7 +44,7 @@ from comitia.system.event_loop import run
 )
 @click.option(
     "--redis", metavar="HOST:PORT", default="127.0.0.1:7001", show_default=True,
-    envvar="COMITIA_REDIS", help="Where Redis clients are served.",
+    envvar="COMITIA_REDIS", help="The address for Redis clients.",
 )  # fmt: skip
 @click.option(
     "--timeout-ms", type=click.IntRange(SHORTEST_TIMEOUT_MS), default=TIMEOUT_MS,
@@ -52,34 +52,32 @@ from comitia.system.event_loop import run
     help="How long a command may wait for the replicas.",
 )  # fmt: skip
 @click.option(
-    "--tls", default="", envvar="COMITIA_TLS", metavar="FOLDER",
-    help="The folder of this gateway's certificate: comitia tls init certs c1=HOST.",
+    "--tls", default="", envvar="COMITIA_TLS", metavar="DIRECTORY",
+    help="The directory of this gateway's certificate: comitia tls init certs c1=HOST.",
 )  # fmt: skip
 @click.option(
     "--password-file", default="", envvar="COMITIA_PASSWORD_FILE", metavar="FILE",
-    help="Clients need the password in it; or set COMITIA_PASSWORD.",
+    help="The file with the password that clients need; or set COMITIA_PASSWORD.",
 )  # fmt: skip
 @click.option(
     "--unprotected", is_flag=True, envvar="COMITIA_UNPROTECTED",
-    help="Let other machines in without encryption or password.",
+    help="Accept connections from other machines without encryption or password.",
 )  # fmt: skip
 @click.option(
-    "--log", type=click.Choice(["text", "json"]), default="text", help="How log lines are written."
+    "--log", type=click.Choice(["text", "json"]), default="text", help="The format of log lines."
 )
 @click.option(
     "--log-level",
     type=click.Choice(["debug", "info", "warning", "error"]),
     default="info",
-    help="The least important messages that are logged.",
+    help="The lowest level that is logged.",
 )
 def command(client: str, members: str, keys: str, **settings: Any) -> None:
     """Serve Redis clients from a PBFT cluster.
 
-    Up to f replicas of the cluster may lie.
-
-    Run the gateway beside the application, which must trust it.  It passes a reply on when f + 1
-    replicas have given the same one.  Each running gateway needs its own client key.
-
+    Up to f replicas may be Byzantine, so the gateway forwards a reply only when f + 1 replicas
+    agree on it.  Run the gateway beside the application, which must trust it.  Each running gateway
+    needs its own client key.
     """
     from comitia.bft.gateway_process import GatewaySettings
     from comitia.bft.gateway_process import run as serve
@@ -97,7 +95,7 @@ def command(client: str, members: str, keys: str, **settings: Any) -> None:
         ring = Keyring(Path(keys), number_of(client))
         if ring.id > 0:
             raise ConfigError(f"client: {client} is a replica; want c1, c2, ...")
-        told = GatewaySettings(
+        gateway = GatewaySettings(
             ring, replicas, config.cluster, config.timeout_ms, password, config.tls,
             config.password_file,
         )  # fmt: skip
@@ -105,6 +103,6 @@ def command(client: str, members: str, keys: str, **settings: Any) -> None:
         raise click.UsageError(str(error)) from error
     logs_to_stderr(config)
     try:
-        run(serve(told, address))
+        run(serve(gateway, address))
     except (PortTaken, KeysError, OSError) as error:
         raise click.ClickException(str(error)) from error

@@ -1,4 +1,4 @@
-"""`comitia keys`: the keys of the members and clients of a PBFT cluster."""
+"""`comitia keys`: manages the signing keys of a PBFT cluster's members and clients."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from comitia.cli.support.node_options import output_option
 def command() -> None:
     """Manage the keys of a PBFT cluster's members and clients.
 
-    Every machine gets the file of its own node or client, and members.pem, which is public.
+    Every machine needs the private key of its own node or client, and the public file members.pem.
     """
 
 
@@ -22,7 +22,7 @@ def command() -> None:
 @click.argument("directory", type=click.Path(path_type=Path))
 @click.argument("names", nargs=-1, required=True)
 def generate(directory: Path, names: tuple[str, ...]) -> None:
-    """Make a key for each of NAMES that has none.
+    """Generate a key for each of NAMES that has none.
 
     n1, n2, ... are members; c1, c2, ... are clients.
 
@@ -49,8 +49,8 @@ def generate(directory: Path, names: tuple[str, ...]) -> None:
 def renew(directory: Path, names: tuple[str, ...]) -> None:
     """Replace keys that may have been stolen.
 
-    Then copy members.pem to every machine, start the member with its new key and an empty data
-    folder, and have the others accept that key: comitia members recover NODE.
+    Afterwards, copy members.pem to every machine, start the member with its new key and an empty
+    data directory, and make the others accept that key with `comitia members recover NODE`.
     """
     from comitia.node.tls.keyring import MEMBERS, KeysError, generate, name_of, number_of
 

@@ -1,4 +1,4 @@
-"""`comitia serve`: one node of a cluster, in the foreground."""
+"""`comitia serve`: runs one node of a cluster in the foreground."""
 
 from __future__ import annotations
 
@@ -20,29 +20,29 @@ from comitia.system.event_loop import run
 
 @click.command(epilog="Example: comitia serve --config node1.toml")
 @click.option("--config", "path", type=click.Path(path_type=Path), help="A TOML file.")
-@click.option("--cluster", help="The cluster's name; nodes of another are refused.")
-@click.option("--node", type=int, help="This node's number, from 1.")
+@click.option("--cluster", help="The cluster's name; nodes with another name are refused.")
+@click.option("--node", type=int, help="This node's ID, from 1.")
 @click.option(
     "--protocol",
-    help="The name of the protocol: raft, multipaxos, viewstamped, zab, pbft, caspaxos or abd; or "
-    "MODULE:NAME, a log of your own.",
+    help="The protocol: raft, multipaxos, viewstamped, zab, pbft, caspaxos or abd; or MODULE:NAME "
+    "for a log protocol of your own.",
 )
-@click.option("--data", help="The directory of this node's data.")
+@click.option("--data", help="This node's data directory.")
 @click.option(
     "--reads",
     type=click.Choice(["lease", "index", "stale"]),
-    help="How reads are answered: under a lease, after asking a majority, or from the copy that "
-    "is at hand, however old.",
+    help="How reads are served: under the leader's lease, with a read index that a majority "
+    "confirms, or from the local replica, however stale.",
 )
 @click.option("--timeout-ms", type=int, help="How long a command may wait for the cluster.")
 @click.option("--redis", metavar="HOST:PORT", help="Where Redis clients are served, or off.")
-@click.option("--zookeeper", metavar="HOST:PORT", help="Where ZooKeeper clients are served.")
+@click.option("--zookeeper", metavar="HOST:PORT", help="The address for ZooKeeper clients.")
 @click.option(
     "--zookeeper-max-request-bytes", type=int, help="The largest request, like jute.maxbuffer."
 )
 @click.option("--zookeeper-min-session-timeout-ms", type=int, help="The shortest session timeout.")
 @click.option("--zookeeper-max-session-timeout-ms", type=int, help="The longest session timeout.")
-@click.option("--etcd", metavar="HOST:PORT", help="Where etcd clients are served.")
+@click.option("--etcd", metavar="HOST:PORT", help="The address for etcd clients.")
 @click.option("--etcd-max-request-bytes", type=int, help="The largest request of an etcd client.")
 @click.option("--etcd-max-txn-ops", type=int, help="The most operations of an etcd transaction.")
 @click.option(
@@ -57,55 +57,57 @@ from comitia.system.event_loop import run
 @click.option("--etcd-quota-bytes", type=int, help="The most memory for etcd's data.")
 @click.option("--zookeeper-quota-bytes", type=int, help="The most memory for ZooKeeper's data.")
 @click.option(
-    "--doors", metavar="NAME=HOST:PORT,...", help="Where clients are served, by front door."
+    "--doors", metavar="NAME=HOST:PORT,...", help="The address of each front end, by its name."
 )
-@click.option("--peer", metavar="HOST:PORT", help="Where other nodes reach this one.")
+@click.option("--peer", metavar="HOST:PORT", help="The address for other nodes.")
 @click.option(
-    "--http", metavar="HOST:PORT", help="Where health, metrics, status and operations are served."
+    "--http",
+    metavar="HOST:PORT",
+    help="The address for health checks, metrics, status and operations.",
 )
 @click.option(
     "--advertise",
     metavar="HOST:PORT",
-    help="Where other nodes reach --peer, if that is another address.",
+    help="The address at which other nodes reach --peer, if it differs.",
 )
 @click.option(
     "--advertise-redis",
     metavar="HOST:PORT",
-    help="Where clients reach --redis, if that is another address.",
+    help="The address at which clients reach --redis, if it differs.",
 )
 @click.option(
     "--advertise-doors",
     metavar="NAME=HOST:PORT,...",
-    help="Where clients reach the front doors, if those are other addresses.",
+    help="The addresses at which clients reach the front ends, if they differ.",
 )
-@click.option("--members", metavar="1=HOST:PORT,...", help="The founding members' peer addresses.")
-@click.option("--keys", help="The folder of this node's key, for pbft: see `comitia keys`.")
-@click.option("--tls", help="The folder of this node's certificate: see `comitia tls`.")
+@click.option("--members", metavar="1=HOST:PORT,...", help="The initial members' peer addresses.")
+@click.option("--keys", help="The directory of this node's key, for pbft: see `comitia keys`.")
+@click.option("--tls", help="The directory of this node's certificate: see `comitia tls`.")
 @click.option(
     "--tls-optional", is_flag=True, default=None,
-    help="Accept connections without TLS as well, while a cluster goes over to it.",
+    help="Also accept connections without TLS, while a cluster switches to it.",
 )  # fmt: skip
 @click.option(
     "--password-file", metavar="FILE", help="The file with the password of clients and operators."
 )
 @click.option(
     "--unprotected", is_flag=True, default=None,
-    help="Accept other machines without encryption or password; only where all are trusted.",
+    help="Accept other machines without encryption or password; for trusted networks only.",
 )  # fmt: skip
 @click.option("--options", metavar="NAME=VALUE,...", help="Options of the protocol.")
 @click.option(
-    "--trace", metavar="FOLDER", help="Record the node's steps here, for `comitia trace check`."
+    "--trace", metavar="DIRECTORY", help="Record the node's steps here, for `comitia trace check`."
 )
-@click.option("--log", type=click.Choice(["text", "json"]), help="How log lines are written.")
+@click.option("--log", type=click.Choice(["text", "json"]), help="The format of log lines.")
 @click.option(
     "--log-level",
     type=click.Choice(["debug", "info", "warning", "error"]),
-    help="The least important messages that are logged.",
+    help="The lowest level that is logged.",
 )
 def command(path: Path | None, **flags: Any) -> None:
     """Run one node of a cluster until SIGTERM or Ctrl-C.
 
-    Settings come from the file, then from COMITIA_* variables, then from flags.
+    Flags override COMITIA_* environment variables, which override the configuration file.
     """
     with collector.paused():
         from comitia.frontends.registry import keeps_log, server_factory
@@ -128,10 +130,10 @@ def command(path: Path | None, **flags: Any) -> None:
     except LookupError as error:
         raise click.UsageError(str(error)) from error
     if config.reads != "stale" and keeps_log(protocol) and protocol.keys is None:
-        # (Where members may lie, no lease allows one of them to answer alone.)
+        # Byzantine protocols have no such option: no member may answer a read alone.
         config.options.setdefault("reads", config.reads)
     logs_to_stderr(config)
-    faulthandler.enable(2)  # code in C that lacks memory may crash: the log then names the place
+    faulthandler.enable(2)  # log a traceback if C code crashes, as it may without memory
     try:
         run(serve(config, made, front))
     except ConfigError as error:
@@ -150,12 +152,13 @@ def command(path: Path | None, **flags: Any) -> None:
 
 
 class OutdatedDataError(click.ClickException):
-    """Starting this node again without a change would be useless."""
+    """The node's data are an outdated copy; the exit code tells supervisors not to restart it."""
 
     exit_code = OUTDATED
 
 
 def _corruption_errors() -> tuple[type[Exception], ...]:
+    """Return the exceptions that mean damaged data; they are imported only when needed."""
     from comitia.node.storage.snapshots import SnapshotError
     from comitia.node.storage.wal_segment import CorruptLog
 
@@ -163,6 +166,7 @@ def _corruption_errors() -> tuple[type[Exception], ...]:
 
 
 def _startup_errors() -> tuple[type[Exception], ...]:
+    """Return the exceptions that are printed as a message, without a traceback."""
     from comitia.node.listen_addresses import PortTaken
     from comitia.node.storage.durable_state import DirectoryLocked
     from comitia.node.transport.address_book import AddressBookError

@@ -1,4 +1,4 @@
-"""`comitia tls`: certificates for a cluster whose connections are encrypted."""
+"""`comitia tls`: issues the certificates that encrypt a cluster's connections."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import click
 
 @click.group(epilog="Example: comitia tls init certs n1=10.0.0.1 n2=10.0.0.2 n3=10.0.0.3")
 def command() -> None:
-    """Make certificates for nodes and their clients."""
+    """Issue certificates for nodes and their clients."""
 
 
 @command.command(epilog="Example: comitia tls init certs n1=db1.example,10.0.0.1 n2=db2.example")
@@ -17,20 +17,20 @@ def command() -> None:
 @click.argument("nodes", nargs=-1, metavar="[n1=HOST,... n2=HOST,... ...]")
 @click.option(
     "--days", default=365, show_default=True, type=click.IntRange(1, 3650),
-    help="How long the certificates are good.",
+    help="How many days the certificates are valid.",
 )  # fmt: skip
 def init(directory: Path, nodes: tuple[str, ...], days: int) -> None:
-    """Make an authority and a certificate for each node.
+    """Create an authority and a certificate for each node.
 
-    The command writes the files to DIRECTORY. The authority is meant for development and small
-    clusters.
+    The command writes the files to DIRECTORY.  This certificate authority is meant for development
+    and small clusters.
 
     HOST is a name or an IP address by which clients or operators reach the node; every certificate
-    includes localhost as well.  Without nodes: n1, n2 and n3 of this machine, for `comitia up
-    --tls`.
+    also includes localhost.  Without arguments, it issues certificates for n1, n2 and n3 on this
+    machine, for `comitia up --tls`.
 
-    If you run it again, it renews the certificates, all or the named ones: copy them to their
-    machines, and running nodes load them.
+    Run it again to renew all certificates, or the named ones.  Copy them to their machines, and the
+    running nodes reload them.
     """
     from comitia.node.tls.certificate_authority import CertificateAuthority
     from comitia.node.tls.keyring import KeysError, name_of, number_of
@@ -61,13 +61,13 @@ def init(directory: Path, nodes: tuple[str, ...], days: int) -> None:
 @click.argument("name")
 @click.option(
     "--days", default=365, show_default=True, type=click.IntRange(1, 3650),
-    help="How long the certificate is good.",
+    help="How many days the certificate is valid.",
 )  # fmt: skip
 def client(directory: Path, name: str, days: int) -> None:
-    """Make a certificate for a client of the etcd port.
+    """Issue a certificate for an etcd client.
 
-    DIRECTORY holds the authority that `comitia tls init` has made.  The client then needs no
-    password; if etcd's authentication is enabled, it is the user NAME.
+    DIRECTORY holds the authority that `comitia tls init` has created.  The client then needs no
+    password.  If etcd's authentication is enabled, it acts as the user NAME.
     """
     from comitia.node.tls.certificate_authority import AUTHORITY_KEY, CertificateAuthority
     from comitia.node.tls.keyring import KeysError

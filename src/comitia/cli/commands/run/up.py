@@ -1,4 +1,4 @@
-"""`comitia up`: a cluster on this machine, with one process per node."""
+"""`comitia up`: runs a cluster on this machine, with one process per node."""
 
 from __future__ import annotations
 
@@ -19,18 +19,18 @@ from comitia.ops.supervisor import Supervisor, await_nodes
 
 STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 DASHBOARD_PORT_OFFSET = 249
-"""The distance of the dashboard's port from the first Redis port."""
+"""The dashboard's port lies this far above the first Redis port."""
 
 
 class StopRequested(Exception):
-    """The user wants the cluster to stop."""
+    """Raised by the signal handler when the user stops the cluster."""
 
 
 @click.command(epilog="Example: comitia up --nodes 5 --data /tmp/five")
 @click.option(
     "--nodes",
     type=click.IntRange(1, 49),
-    help="How many, in a new cluster.  [default: 3; with pbft: 4]",
+    help="The number of nodes of a new cluster.  [default: 3; with pbft: 4]",
 )
 @click.option(
     "--protocol", help="The protocol of a new cluster: see `comitia serve`.  [default: raft]"
@@ -40,20 +40,20 @@ class StopRequested(Exception):
     default="",
     envvar="COMITIA_OPTIONS",
     metavar="NAME=VALUE,...",
-    help="Options of the protocol, the same at every start.",
+    help="Options of the protocol; give the same ones at every start.",
 )
 @click.option(
     "--data",
     default="comitia-data",
     show_default=True,
-    help="The folder with the data of all nodes.",
+    help="The directory with the data of all nodes.",
 )
 @click.option(
     "--reads",
     default="lease",
     type=click.Choice(["lease", "index", "stale"]),
-    help="How reads are answered: under a lease, after asking a majority, or from the copy that "
-    "is at hand, however old.",
+    help="How reads are served: under the leader's lease, with a read index that a majority "
+    "confirms, or from the local replica, however stale.",
 )
 @click.option(
     "--port",
@@ -68,17 +68,17 @@ class StopRequested(Exception):
     default="",
     envvar="COMITIA_DOORS",
     metavar="NAME=PORT,...",
-    help="Moves a front door to another port of the first node, or closes it: "
+    help="Give a front end another port on the first node, or turn it off: "
     "zookeeper=2181,redis=off.",
 )
-@click.option("--chaos", is_flag=True, help="The dashboard may kill and pause nodes.")
+@click.option("--chaos", is_flag=True, help="Let the dashboard kill and pause nodes.")
 @click.option(
-    "--tls", type=click.Path(path_type=Path), envvar="COMITIA_TLS", metavar="FOLDER",
-    help="Encrypt all connections, by certificates as `comitia tls init FOLDER` makes them.",
+    "--tls", type=click.Path(path_type=Path), envvar="COMITIA_TLS", metavar="DIRECTORY",
+    help="Encrypt all connections, with the certificates of `comitia tls init DIRECTORY`.",
 )  # fmt: skip
 @click.option(
     "--password-file", metavar="FILE", envvar="COMITIA_PASSWORD_FILE",
-    help="Clients need the password in it; or set COMITIA_PASSWORD.",
+    help="The file with the password that clients need; or set COMITIA_PASSWORD.",
 )  # fmt: skip
 def command(
     nodes: int | None,
@@ -94,7 +94,8 @@ def command(
 ) -> None:
     """Run a cluster on this machine until Ctrl-C.
 
-    The same command starts it again with its data.
+    It prints the ports and process IDs of the nodes, and restarts nodes that exit.  Run the same
+    command later to start the cluster again with its data.
     """
     from comitia.ops.local_setup import prepare_cluster, stored_identities
 
@@ -145,13 +146,13 @@ def _supervise(cluster: LocalCluster) -> None:
 
 
 def _stop(number: int, frame: FrameType | None) -> None:
-    for other in STOP_SIGNALS:  # stopping takes some seconds at most, and must not be interrupted
+    for other in STOP_SIGNALS:  # a second signal must not interrupt the short shutdown
         signal.signal(other, signal.SIG_IGN)
     raise StopRequested
 
 
 def servable_protocol(name: str) -> Protocol:
-    """Return the protocol with this name.  Raises UsageError if it does not serve clients."""
+    """Return the protocol called `name`.  Raises UsageError if it cannot serve clients."""
     from comitia.cli.support.object_names import protocol_named
     from comitia.frontends.registry import server_factory
 
@@ -162,7 +163,7 @@ def servable_protocol(name: str) -> Protocol:
 
 
 def show(cluster: LocalCluster) -> None:
-    """Show the progress of starting nodes, then how to use them.  Raises NodeFailed."""
+    """Print each node as it comes up, then the ports and process IDs.  Raises NodeFailed."""
     up: list[NodeStatus] = []
     click.echo("  ", nl=False)
     for status in await_nodes(cluster):
@@ -199,7 +200,7 @@ def show(cluster: LocalCluster) -> None:
 
 
 def show_dashboard(cluster: LocalCluster, port: int, chaos: bool) -> None:
-    """Serve the cluster's page, and print its address; without its port the cluster runs on."""
+    """Serve the dashboard and print its address; if `port` is taken, only print a warning."""
     from comitia.explorer.dashboard import Dashboard
     from comitia.explorer.server import listen_on
 
@@ -209,15 +210,15 @@ def show_dashboard(cluster: LocalCluster, port: int, chaos: bool) -> None:
         click.echo(f"  no dashboard: port {port} is taken ({error.strerror})")
         return
 
-    def tell(number: signal.Signals) -> Callable[[int], None]:
+    def sender(number: signal.Signals) -> Callable[[int], None]:
         return lambda id: cluster.processes[id].send_signal(number)
 
-    acts = {"kill": signal.SIGKILL, "pause": signal.SIGSTOP, "resume": signal.SIGCONT}
+    signals = {"kill": signal.SIGKILL, "pause": signal.SIGSTOP, "resume": signal.SIGCONT}
     redis = "" if cluster.gateway is None else f"127.0.0.1:{cluster.gateway.port}"
     dashboard = Dashboard(
         [cluster.http(id) for id in cluster.ids],
         redis,
-        {name: tell(number) for name, number in acts.items()} if chaos else None,
+        {name: sender(number) for name, number in signals.items()} if chaos else None,
     )
     dashboard.serve_in_background(listener)
     click.echo(f"  dashboard http://127.0.0.1:{port}{dashboard.path}")

@@ -1,4 +1,4 @@
-"""`comitia explore`: a protocol, a specification or a recording, as an interactive page."""
+"""`comitia explore`: shows a protocol, a specification or a trace on an interactive web page."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from comitia.tla.step_navigation import SavedBehaviour
 
 DEFAULT_PORT = 8137
-"""A fixed port, so that links keep working from one day to the next."""
+"""A fixed port, so that saved links keep working."""
 
 
 @click.command()
@@ -33,7 +33,7 @@ DEFAULT_PORT = 8137
     type=click.IntRange(0),
     default=1,
     show_default=True,
-    help="Another seed, another run.",
+    help="The seed of the simulated run.",
 )
 @click.option(
     "--refines",
@@ -58,8 +58,8 @@ def command(
 ) -> None:
     """Run and break a protocol in your browser, step by step.
 
-    PROTOCOL is one of those that come with Comitia, or MODULE:NAME for one of yours.  FILE is a
-    TLA+ specification, or a trace that `comitia sim` or `comitia check` wrote.
+    PROTOCOL is a built-in protocol, or MODULE:NAME for your own.  FILE is a TLA+ specification, or
+    a trace that `comitia sim` or `comitia check` has written.
 
     Example: comitia explore raft
     """
@@ -72,7 +72,7 @@ def command(
         app = _specification_app(wanted)
     else:
         if config or constants or invariants or properties:
-            raise click.UsageError(f"{what} is no TLA+ specification that could be configured")
+            raise click.UsageError(f"{what} is not a TLA+ specification that could be configured")
         app = _counterexample_app(what) or _protocol_app(what, seed, refines)
     serve(app, f"{what} is at", port, DEFAULT_PORT, not no_browser)
 
@@ -84,7 +84,7 @@ def _specification_app(wanted: SavedBehaviour) -> Starlette:
 
 
 def _counterexample_app(what: str) -> Starlette | None:
-    """Return the page of a run that `comitia check` found in a specification, if it is one."""
+    """Return the app for the file `what` if it is a counterexample of a TLA+ specification."""
     from comitia.tla import SpecError
     from comitia.tla.step_navigation import decode_behaviour
 
@@ -109,7 +109,7 @@ def _protocol_app(what: str, seed: int, refines: str | None) -> Starlette:
         if refines is not None:
             own = with_refinement(own, refines)
         about = {**protocols_data(own), "scenario": {"protocol": own.name, "seed": seed}}
-        if ":" in what:  # a place where a test finds it
+        if ":" in what:  # the module and name from which a generated test imports it
             path, _, name = what.rpartition(":")
             about["own"] = [Path(path).stem if path.endswith(".py") else path, name]
     return Explorer(about, own).app()

@@ -1,4 +1,4 @@
-"""`comitia quorums`: analyses quorum systems, searches for the best, lists the known ones."""
+"""`comitia quorums`: analyzes quorum systems, searches for the best one, and lists known ones."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ else:
 
 
 class ExactNumber(NumberType):
-    """A number such as 0.25 or 1/3, kept exactly."""
+    """A click parameter type that parses 0.25 or 1/3 into an exact `Fraction`."""
 
     name = "number"
 
@@ -70,17 +70,17 @@ def _pair(text: str) -> tuple[str, str]:
 
 
 def _options(command: Any) -> Any:
-    """The common options of analyze and search."""
+    """Add the options that `analyze` and `search` share."""
     for option in (
         click.option("-o", "--output", type=click.Choice(["table", "json"]), default="table"),
         click.option("-f", "--failures", default=0, type=click.IntRange(0),
-                     help="Ask so many that any N may fail without asking again."),
+                     help="Contact enough members that any N of them may fail."),
         click.option("--network-limit", type=ExactNumber(),
-                     help="How many members an operation may ask, on average."),
+                     help="The highest mean number of members that an operation contacts."),
         click.option("--latency-limit", type=ExactNumber(), help="The highest mean latency."),
         click.option("--load-limit", type=ExactNumber(), help="The highest mean load."),
         click.option("--optimize", type=click.Choice(["load", "latency", "network"]),
-                     default="load", show_default=True, help="What the strategy keeps low."),
+                     default="load", show_default=True, help="What the strategy minimizes."),
         click.option("--latency", "latencies", multiple=True, metavar="NAME=TIME",
                      help="How long a member takes to answer. Default: 1."),
         click.option("--capacity", "capacities", multiple=True, metavar="NAME=READ[:WRITE]",
@@ -98,6 +98,7 @@ def _workload(
     capacities: Sequence[str],
     latencies: Sequence[str],
 ) -> Workload:
+    """Build the workload from the options `--reads`, `--capacity` and `--latency`."""
     weights: dict[Fraction, Fraction] = {}
     for text in fractions or ("1/2",):
         part, _, weight = text.partition("=")
@@ -126,7 +127,7 @@ def _known(name: str, ids: Mapping[str, int]) -> int:
 
 
 class QuorumsGroup(click.Group):
-    """Names the package to install when the extra `quorums` is missing."""
+    """A click group that reports a missing optional dependency as an error, without a traceback."""
 
     def invoke(self, ctx: click.Context) -> Any:
         try:
@@ -162,16 +163,18 @@ def command() -> None:
     "--dissemination",
     type=click.IntRange(1),
     metavar="F",
-    help="Fail unless F liars are tolerated, data being signed.",
+    help="Fail unless the system tolerates F Byzantine members, with signed data.",
 )
 @click.option(
     "--masking",
     type=click.IntRange(1),
     metavar="F",
-    help="Fail unless F liars are tolerated, data being unsigned.",
+    help="Fail unless the system tolerates F Byzantine members, with unsigned data.",
 )
-@click.option("--exact", is_flag=True, help="Fractions instead of decimals, proved optimal.")
-@click.option("--plot", metavar="FILE", help="Write a picture (.svg, .png or .pdf).")
+@click.option(
+    "--exact", is_flag=True, help="Compute exact fractions, and prove the strategy optimal."
+)
+@click.option("--plot", metavar="FILE", help="Write a chart (.svg, .png or .pdf).")
 def analyze(
     reads: str,
     writes: str | None,
@@ -197,7 +200,7 @@ def analyze(
     if not 0 <= up <= 1:
         raise click.BadParameter("a probability lies between 0 and 1")
     if writes is None and (dissemination or masking):
-        writes = reads  # the theory of systems with lying members has one kind of quorum
+        writes = reads  # Byzantine quorum systems have only one kind of quorum
     ids, system = _system(reads, writes)
     names = _names(ids)
     workload = _workload(ids, fractions, capacities, latencies)
@@ -229,7 +232,7 @@ def analyze(
     "--survive",
     default=0,
     type=click.IntRange(0),
-    help="Only systems whose reads and writes survive any N failures.",
+    help="Consider only systems whose reads and writes survive any N failures.",
 )
 @click.option("--seconds", default=10.0, show_default=True, help="Stop after this long.")
 def search(
@@ -248,7 +251,8 @@ def search(
 ) -> None:  # fmt: skip
     """Find the best system over MEMBERS, such as a,b,c,d,e.
 
-    Every member occurs once in the read quorums; the write quorums are the dual.
+    The search covers expressions for the read quorums in which every member occurs once; the write
+    quorums are their dual.
 
     Example: comitia quorums search a,b,c,d,e --survive 1 --capacity a=2
     """
@@ -349,7 +353,7 @@ def _members(text: str) -> dict[str, int]:
 
 
 def _fail(why: str) -> NoReturn:
-    """Report the broken property, and exit with 1."""
+    """Print why the quorum system is unsuitable, and exit with code 1."""
     click.echo(f"✘ {why}", err=True)
     raise SystemExit(1)
 

@@ -1,4 +1,4 @@
-"""`comitia check`: explore every reachable state of a small configuration."""
+"""`comitia check`: model-checks a protocol, a Python model or a TLA+ specification."""
 
 from __future__ import annotations
 
@@ -42,17 +42,18 @@ KINDS = {bool: "yes or no", int: "a whole number", float: "a number", str: "a wo
 
 @dataclass(frozen=True)
 class Target:
-    """The model to check, and the promises that it must keep."""
+    """The model to check, and the invariants that must hold in it."""
 
     name: str
     what: Model | System | None
-    """None for a TLA+ specification, which brings its own search."""
+    """The model; None for a TLA+ specification, which has its own checker."""
     promises: tuple[Callable[[], Invariant], ...]
     view: Callable[[Any], View] | None
     codec: Codec | None
     breaks: str
+    """The property that a deliberately faulty model must violate; empty for a correct one."""
     others: tuple[str, ...] = ()
-    """The other models of its protocol."""
+    """The names of the other models of the same protocol."""
 
 
 @click.command(
@@ -66,28 +67,32 @@ class Target:
     type=click.Choice(["breadth", "depth", "walk"]),
     default="breadth",
     show_default=True,
-    help="breadth: every state, and the shortest run to what is broken; depth: every state, and "
-    "some run; walk: runs at random.",
+    help="breadth: all states, with a shortest counterexample; depth: all states, with any "
+    "counterexample; walk: random runs.",
 )
 @click.option("--seed", type=int, default=1, show_default=True, help="The seed of --search walk.")
 @click.option(
-    "--jobs", type=click.IntRange(1), help="Processes of --search breadth.  [default: one a core]"
+    "--jobs",
+    type=click.IntRange(1),
+    help="Worker processes for --search breadth.  [default: one per core]",
 )
 @on_option
 @click.option(
     "--folder",
     type=click.Path(file_okay=False),
-    help="Keep the states in this folder, which all workers see, and not in memory; the same "
-    "command then continues the search.",
+    help="Keep the states in this directory instead of memory; all workers must see it.  The same "
+    "command then resumes the search.",
 )
-@click.option("--depth", type=click.IntRange(1), help="Follow a run for at most so many steps.")
+@click.option(
+    "--depth", type=click.IntRange(1), help="Follow each run for at most this many steps."
+)
 @click.option("--states", type=click.IntRange(1), help="Stop after this many distinct states.")
-@click.option("--seconds", type=float, help="Stop after so many seconds.")
+@click.option("--seconds", type=float, help="Stop after this many seconds.")
 @click.option(
     "--memory",
     type=int,
     metavar="MIB",
-    help="Stop when it uses so much memory.  [default: 80% of what this process may have]",
+    help="Stop when the search uses this much memory.  [default: 80% of what is available]",
 )
 @specification_options
 @click.option(
@@ -95,8 +100,8 @@ class Target:
     is_flag=False,
     flag_value="",
     metavar="[FILE]",
-    help="Check also that each step of PROTOCOL is allowed by this TLA+ specification.  "
-    "[default: the one that comes with PROTOCOL]",
+    help="Also check that this TLA+ specification allows each step of PROTOCOL.  [default: the "
+    "one that comes with PROTOCOL]",
 )
 @click.option(
     "--tlc",
@@ -111,7 +116,7 @@ class Target:
 @click.option(
     "--trace",
     type=click.Path(dir_okay=False),
-    help="Write the counterexample to this file.  [default: one in a temporary folder]",
+    help="Write the counterexample to this file.  [default: one in a temporary directory]",
 )
 @click.option(
     "-o",
@@ -144,9 +149,9 @@ def command(
 ) -> None:
     """Explore every order of events in a small model of PROTOCOL.
 
-    PROTOCOL is one of those that come with Comitia, or MODULE:NAME for your own Protocol, Model or
-    System, or a function that makes one.  MODEL is one of the models it declares, the first by
-    default; --BOUND N changes one of that model's bounds.
+    PROTOCOL is a built-in protocol, or MODULE:NAME for your own Protocol, Model or System, or for a
+    function that returns one.  MODEL is one of the protocol's models, by default the first;
+    --BOUND N changes one of that model's bounds.
 
     PROTOCOL can also be the file of a TLA+ specification, such as TwoPhase.tla.
 
@@ -162,7 +167,7 @@ def command(
     if folder is not None and (search != "breadth" or protocol.endswith(".tla")):
         raise click.UsageError("--folder serves the breadth-first search of a model in Python")
     limits = Limits(
-        states=states, depth=depth, seconds=seconds, memory_mib=memory or _most_memory()
+        states=states, depth=depth, seconds=seconds, memory_mib=memory or _default_memory_limit()
     )
     if refines and not refines.endswith(".tla"):  # the word after the option is a model
         refines, arguments = "", (refines, *arguments)
@@ -185,7 +190,7 @@ def command(
         raise click.UsageError(f"TLC reads TLA+ specifications, and {protocol} is none")
     if allow_exec:
         raise click.UsageError(f"--allow-exec serves TLA+ specifications, and {protocol} is none")
-    # A model of one's own may have bounds with these names.
+    # A Python model may have bounds with the same names as these options for TLA+.
     bounds = [("--config", config)] if config is not None else []
     bounds += [("--constant", value) for value in constants]
     bounds += [("--invariant", value) for value in invariants]
@@ -194,7 +199,7 @@ def command(
     target = _target(protocol, list(words), refines)
     refinement: Any = None if refines is None else target.promises[-1]
     if refinement is not None:
-        refinement.covers = folder is None  # the workers of a folder do not report their actions
+        refinement.covers = folder is None  # a search on disk does not report action coverage
     try:
         if folder is None:
             report = _search(target, search, limits, seed, jobs)
@@ -217,10 +222,10 @@ def command(
         print(_as_text(target, report))
         if isinstance(report.story, Story):
             if trace is None:
-                trace = _usual_place(target)
+                trace = _default_trace_path(target)
                 _write_trace(trace, protocol, target, report)
             print(f"open: comitia explore {shlex.quote(trace)}")
-    sys.exit(_status(target, report))
+    sys.exit(_exit_code(target, report))
 
 
 def _check_specification(
@@ -233,7 +238,10 @@ def _check_specification(
     trace: str | None,
     output: str,
 ) -> NoReturn:
-    """`seed`: that of random runs; None for a search of all states."""
+    """Check a TLA+ specification, print the result, and exit.
+
+    With a `seed` it simulates random behaviors; with None it searches all states.
+    """
     from comitia.tla import SpecError
 
     target = Target(spec.module.name, None, (), None, None, "")
@@ -245,24 +253,24 @@ def _check_specification(
                 report = spec.simulate(limits, show, seed)
     except SpecError as error:
         raise refusal(error) from error
-    other = _by_tlc(spec, wanted.specification, report, limits.seconds) if tlc else []
+    other = _tlc_differences(spec, wanted.specification, report, limits.seconds) if tlc else []
     if output == "json":
-        told = [] if report.story is None else report.story.as_json()
-        print(_as_json(target, report, run=told, **({"tlc": other} if tlc else {})))
+        steps = [] if report.story is None else report.story.as_json()
+        print(_as_json(target, report, run=steps, **({"tlc": other} if tlc else {})))
     else:
         print(_as_text(target, report))
         if tlc:
             print(f"✘ TLC differs: {', '.join(other)}" if other else "✔ TLC finds the same")
     if report.story is not None and (trace is not None or output != "json"):
-        path = Path(trace or _usual_place(target, ".json"))
+        path = Path(trace or _default_trace_path(target, ".json"))
         wanted.of(spec, report).write(path)
         if trace is None:
             print(f"open: comitia explore {shlex.quote(str(path))}")
-    sys.exit(_status(target, report) or int(bool(other)))
+    sys.exit(_exit_code(target, report) or int(bool(other)))
 
 
-def _by_tlc(spec: Spec, path: str, report: Report, seconds: float | None) -> list[str]:
-    """Return what TLC finds otherwise."""
+def _tlc_differences(spec: Spec, path: str, report: Report, seconds: float | None) -> list[str]:
+    """Check the specification with TLC too, and return how its results differ from `report`."""
     from comitia.tla import SpecError
     from comitia.tla.checking import tlc
 
@@ -274,8 +282,8 @@ def _by_tlc(spec: Spec, path: str, report: Report, seconds: float | None) -> lis
         raise click.ClickException(str(error)) from error
 
 
-def _most_memory() -> int | None:
-    """Return 80% of the free memory, in MiB: an infinite model must not take it all."""
+def _default_memory_limit() -> int | None:
+    """Return the default memory limit in MiB: 80% of what this process could use."""
     from comitia.check.report import resident_bytes
 
     free = free_memory()
@@ -308,6 +316,10 @@ def _search_on_disk(
     on: str,
     jobs: int | None,
 ) -> Report:
+    """Run a resumable breadth-first search that keeps its states in `folder`.
+
+    `named_by` holds the command-line arguments from which workers load the model.
+    """
     from comitia import campaigns
 
     load, bundle = partial(_space, *named_by), bundle_of(named_by[0], named_by[2:])
@@ -324,7 +336,7 @@ def _search_on_disk(
 
 
 def _space(protocol: str, words: list[str], refines: str | None) -> Space:
-    """Return the space that a command line names, in the driver or in a worker."""
+    """Build the state space from command-line arguments, in the driver or in a worker."""
     from comitia.campaigns.code_bundle import shipped
     from comitia.check import space_of
 
@@ -333,7 +345,7 @@ def _space(protocol: str, words: list[str], refines: str | None) -> Space:
     return space_of(target.what, target.promises, target.codec)
 
 
-def _usual_place(target: Target, ending: str = ".jsonl") -> str:
+def _default_trace_path(target: Target, ending: str = ".jsonl") -> str:
     return str(default_trace_directory() / f"{re.sub(r'[^A-Za-z0-9]+', '-', target.name)}{ending}")
 
 
@@ -353,6 +365,7 @@ def _write_trace(path: str, protocol: str, target: Target, report: Report) -> No
 
 
 def _target(protocol: str, arguments: list[str], refines: str | None = None) -> Target:
+    """Load the model that PROTOCOL, MODEL and the bounds in `arguments` name.  Raises UsageError."""
     from comitia.check import System
     from comitia.kernel import Model, Protocol
     from comitia.kernel.error_origin import USER_ERRORS, locate_error
@@ -396,7 +409,7 @@ def _target(protocol: str, arguments: list[str], refines: str | None = None) -> 
 
 
 def _three_nodes(protocol: Protocol, nodes: int = 3, crashes: int = 1) -> Model:
-    """Return the model for a protocol that declares none: all possible events, without a bound."""
+    """Return the default model for a protocol that declares none; its events are unbounded."""
     from comitia.kernel import Model
 
     voters = tuple(range(1, nodes + 1))
@@ -404,7 +417,7 @@ def _three_nodes(protocol: Protocol, nodes: int = 3, crashes: int = 1) -> Model:
 
 
 def _name(protocol: Protocol, model: Any) -> str:
-    """Return the name that users type for a model: that of the function that makes it."""
+    """Return the name of a model on the command line: the name of the function that builds it."""
     function = model.func if isinstance(model, partial) else model
     if not isinstance(function, FunctionType):
         raise click.UsageError(
@@ -414,7 +427,7 @@ def _name(protocol: Protocol, model: Any) -> str:
 
 
 def _bounds(make: Callable[..., Any], arguments: list[str]) -> dict[str, Any]:
-    """Read `--name value` and `--name=value` by the signature of `make`."""
+    """Parse `--name value` and `--name=value` into keyword arguments for the function `make`."""
     parameters = {
         name: parameter.default
         for name, parameter in inspect.signature(make).parameters.items()
@@ -494,7 +507,7 @@ def _as_json(target: Target, report: Report, **more: Any) -> str:
     )
 
 
-def _status(target: Target, report: Report) -> int:
+def _exit_code(target: Target, report: Report) -> int:
     if report.outcome == "cut":
         return 3
     return int(report.property != target.breaks)

@@ -1,4 +1,4 @@
-"""`comitia history`: checks whether clients were served correctly."""
+"""`comitia history`: records the operations of clients, and checks their consistency."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ PROPERTIES = ("linearizable", "sequential", "sessions", *ISOLATION_LEVELS)
 
 
 def _check_model(context: click.Context, option: click.Parameter, name: str) -> str:
-    """Refuse an unknown model before any file is read."""
+    """Reject an unknown `--model` before any file is read."""
     if ":" in name:
         try:
             load_model_class(name)
@@ -79,32 +79,36 @@ def command() -> None:
     default="linearizable",
     show_default=True,
     type=click.Choice(PROPERTIES),
-    help="sequential: one order that keeps each client's own; sessions: the four session "
-    "guarantees; the others: isolation of transactions on lists or registers.",
+    help="sequential: sequential consistency; sessions: the four session guarantees; the others "
+    "after them: isolation levels of transactions on lists or registers.",
 )
-@click.option("--html", type=click.Path(dir_okay=False), help="Write a picture here.")
+@click.option("--html", type=click.Path(dir_okay=False), help="Write a visualization to this file.")
 @click.option(
     "--timeout",
     default=60.0,
     show_default=True,
     type=click.FloatRange(0, min_open=True),
-    help="Seconds a file may take, explanation and picture included; if the file is split, "
-    "each of its keys.",
+    help="The seconds allowed for each file, including explanation and visualization; for a file "
+    "that is split, for each key.",
 )
-@click.option("--jobs", type=click.IntRange(1), help="Files at once; default: one a processor.")
+@click.option(
+    "--jobs", type=click.IntRange(1), help="Files to check at once.  [default: one per core]"
+)
 @on_option
 @click.option(
     "--folder",
     type=click.Path(file_okay=False, path_type=Path),
-    help="Split the history by key in this folder, which all workers see; the same command then "
-    "continues.  Default: a temporary folder, for a file that is too large for the memory.",
+    help="Split the history by key in this directory, which all workers must see; the same "
+    "command then resumes the work.  [default: a temporary one, if a file exceeds the "
+    "memory]",
 )
-@click.option("--initial", help="What registers hold at first, as JSON.  Default: null.")
+@click.option("--initial", help="The initial value of registers, as JSON.  [default: null]")
 @click.option("--independent", is_flag=True, help="Values are [key, value] (Jepsen's independent).")
 @click.option(
     "--echo/--no-echo",
     default=None,
-    help="Does an ok repeat the argument of its call, or answer?  Default: guessed from the file.",
+    help="Whether an ok event repeats the argument of its call instead of a result.  [default: "
+    "guessed from the file]",
 )
 @click.option("-o", "--output", default="table", type=click.Choice(("table", "json")))
 def verify(
@@ -123,11 +127,11 @@ def verify(
 ) -> None:
     """Check recorded histories.
 
-    Exit code 0: all histories are correct; 1: one is wrong; 2: one is undecided or unreadable.
+    The command reads JSON (Comitia's lines, elle-cli's arrays), Jepsen's EDN, jepsen.log and
+    history.txt, Porcupine's key-value format and CSV, also compressed with gzip.  For a directory
+    of Jepsen's store, it checks every run.
 
-    Reads JSON (Comitia's lines, elle-cli's arrays), Jepsen's EDN, jepsen.log and history.txt,
-    Porcupine's key-value form and CSV, compressed by gzip or not; of a folder of Jepsen's store,
-    every run.
+    Exit code 0: all histories are correct; 1: one is wrong; 2: one is undecided or unreadable.
 
     Example: comitia history verify run.jsonl other.edn --model register --html out.html
     """
@@ -192,7 +196,7 @@ def record(arguments: tuple[str, ...], out: str) -> None:
 
 
 def _run(arguments: tuple[str, ...], environment: dict[str, str]) -> int:
-    """Run the command to its end and return its exit code, as a shell would."""
+    """Run the command; return its exit code, or 128 plus the signal that ended it."""
     import subprocess
 
     try:
@@ -204,11 +208,11 @@ def _run(arguments: tuple[str, ...], environment: dict[str, str]) -> int:
             code = running.wait()
             return code if code >= 0 else 128 - code
         except KeyboardInterrupt:
-            continue  # the command got the signal, too; records until its end count
+            continue  # the command got the signal too; it may record more before it exits
 
 
 def _count(path: Path) -> tuple[int, list[str]]:
-    """Return the number of operations in a file, and remarks about them."""
+    """Return the number of operations that were recorded in `path`, and notes about the file."""
     from comitia.campaigns.history_files import count_operations
     from comitia.history import HistoryError
 
@@ -221,7 +225,7 @@ def _count(path: Path) -> tuple[int, list[str]]:
 
 
 def _files(path: str) -> list[str]:
-    """Return the histories that a path names: the file itself, or those of the runs in a folder."""
+    """Return `path` if it is a file, or else the histories of the Jepsen runs in it."""
     from comitia.campaigns.history_files import find_histories
     from comitia.history import HistoryError
 
@@ -234,7 +238,7 @@ def _files(path: str) -> list[str]:
 def _verify_by_key(
     files: Sequence[str], options: VerifyOptions, folder: Path, on: str, jobs: int | None
 ) -> Iterator[FileVerdict]:
-    """Judge one file after the other, each in parts and with a folder of its own."""
+    """Verify the files one after another, each split by key in its own subdirectory of `folder`."""
     try:
         with stopping_like_ctrl_c():
             for number, file in enumerate(files, 1):
@@ -276,7 +280,7 @@ def _summary(found: list[FileVerdict]) -> str:
 
 
 def _write_page(path: str, found: list[FileVerdict]) -> None:
-    """Write the picture of the first file that is not correct, or of the first file."""
+    """Write the HTML page of the first incorrect history, or else of the first that has a page."""
     shown = min(found, key=lambda verdict: (verdict.ok is not False, not verdict.page))
     if not shown.page:
         click.echo(f"no picture: {shown.file} gave none in its time", err=True)

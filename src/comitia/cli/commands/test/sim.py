@@ -1,4 +1,4 @@
-"""`comitia sim`: runs many seeds of a protocol under every fault."""
+"""`comitia sim`: simulates a protocol under random faults, for many seeds."""
 
 from __future__ import annotations
 
@@ -34,13 +34,14 @@ FORMS = tuple(SUFFIXES)
 INTERRUPTED = 130
 """The exit code of a campaign that Ctrl-C ended before any failure was found."""
 EXTRA_SEEDS = 300
-"""The number of further seeds that a campaign searches for a shorter story."""
+"""The number of additional seeds that are searched for a shorter counterexample."""
 MAX_PRINTED_FAILURES = 20
 """The most failures that are printed while a campaign runs."""
 NO_PROGRESS = "  note: no node delivered a value or answered a client, so only safety was checked"
 
 
 def _option(text: str) -> tuple[str, Any]:
+    """Parse `--set NAME=VALUE`; the value may be a boolean, an integer or a string."""
     name, separator, value = text.partition("=")
     if not separator:
         raise click.UsageError(f"--set {text}: write NAME=VALUE")
@@ -57,7 +58,7 @@ def _option(text: str) -> tuple[str, Any]:
     default=1000,
     show_default=True,
     metavar="N",
-    help="How many runs.",
+    help="The number of runs.",
 )
 @click.option("--seed", type=click.IntRange(0), help="Run this seed only.")
 @click.option("--first", type=click.IntRange(0), default=0, help="The first seed of --seeds.")
@@ -65,36 +66,38 @@ def _option(text: str) -> tuple[str, Any]:
     "--faults",
     default="all",
     show_default=True,
-    help="Which faults may happen: names and groups; -name takes one away.",
+    help="The faults to inject, by name or group; -name excludes one.",
 )
 @click.option(
-    "--nodes", type=click.IntRange(1), help="Voters at the start.  [default: drawn from the seed]"
+    "--nodes",
+    type=click.IntRange(1),
+    help="The initial number of voters.  [default: drawn from the seed]",
 )
 @click.option(
     "--clients", type=click.IntRange(0), help="How many clients.  [default: drawn from the seed]"
 )
 @click.option(
-    "--steps", type=click.IntRange(1), help="How many steps nodes take before everything heals."
+    "--steps", type=click.IntRange(1), help="The number of steps before all faults are healed."
 )
-@click.option("--jobs", type=click.IntRange(1), help="Processes.  [default: one a core]")
+@click.option("--jobs", type=click.IntRange(1), help="Worker processes.  [default: one per core]")
 @on_option
 @click.option(
     "--out",
     type=click.Path(file_okay=False),
-    metavar="FOLDER",
-    help="Append the results to a file in this folder; the same command then runs only the seeds "
-    "that are missing there.",
+    metavar="DIRECTORY",
+    help="Append the results to a file in this directory; the same command then runs only the "
+    "seeds that are missing there.",
 )
 @click.option(
     "--timeout",
     type=click.FloatRange(0, min_open=True),
     metavar="SECONDS",
-    help="Report a seed of --seeds that takes longer, and go on.  [default: 60 per 1,000 steps]",
+    help="Report a seed that takes longer than this, and continue.  [default: 60 per 1,000 steps]",
 )
 @click.option(
     "--trace",
     type=click.Path(path_type=Path),
-    help="Where traces go: a folder, with --seed a file.  [default: a temporary folder]",
+    help="The directory for traces; with --seed, a file.  [default: a temporary directory]",
 )
 @click.option("--form", type=click.Choice(FORMS), default="jsonl", help="The format of traces.")
 @click.option(
@@ -102,23 +105,30 @@ def _option(text: str) -> tuple[str, Any]:
     "options",
     multiple=True,
     metavar="NAME=VALUE",
-    help="An option of the protocol; may be given often.",
+    help="An option of the protocol; may be repeated.",
 )
 @click.option(
-    "--liars", type=click.IntRange(0), help="How many members lie.  [default: drawn from the seed]"
+    "--liars",
+    type=click.IntRange(0),
+    help="The number of Byzantine nodes.  [default: drawn from the seed]",
 )
 @click.option(
-    "--attacks", default="", metavar="NAMES", help="What liars may do.  [default: everything]"
+    "--attacks",
+    default="",
+    metavar="NAMES",
+    help="The attacks that Byzantine nodes may use.  [default: all]",
 )
 @click.option(
     "--refines",
     is_flag=False,
     flag_value="",
     metavar="[FILE]",
-    help="Check also that each step is allowed by this TLA+ specification.  "
-    "[default: the one that comes with PROTOCOL]",
+    help="Also check that this TLA+ specification allows each step.  [default: the one that comes "
+    "with PROTOCOL]",
 )
-@click.option("--twice", is_flag=True, help="Run every seed twice and compare, step by step.")
+@click.option(
+    "--twice", is_flag=True, help="Check determinism: run every seed twice, and compare the steps."
+)
 def command(
     protocol: str,
     seeds: int,
@@ -142,7 +152,7 @@ def command(
 ) -> None:
     """Simulate PROTOCOL under random faults, one run per seed.
 
-    PROTOCOL is one of those that come with Comitia, or MODULE:NAME for one of yours.
+    PROTOCOL is a built-in protocol, or MODULE:NAME for your own.
 
     Example: comitia sim raft --seeds 10000 --faults all
     """
@@ -182,7 +192,7 @@ def command(
 
 
 def _protocol(name: str, refines: str | None) -> Protocol:
-    """Return the protocol `name`, compared with the specification in the file `refines`, if any."""
+    """Load the protocol `name`; with `refines`, add the check against that TLA+ specification."""
     from comitia.campaigns.code_bundle import shipped
 
     found = protocol_named(name)
@@ -190,14 +200,14 @@ def _protocol(name: str, refines: str | None) -> Protocol:
 
 
 def _check(protocol: Protocol, settings: Settings) -> None:
-    """Raise UsageError if nodes cannot be made this way, or would do nothing in a simulation."""
+    """Raise UsageError if `settings` do not fit the protocol, or its nodes would do nothing."""
     from comitia.kernel import Node
     from comitia.sim.run import build, conduct, serves
 
     voters = tuple(range(1, (settings.nodes or min(protocol.sizes)) + 1))
     lies = protocol.lies
     if lies is None and (settings.liars or settings.attacks):
-        raise click.UsageError(f"{protocol.name} bears no member that lies")
+        raise click.UsageError(f"{protocol.name} tolerates no Byzantine nodes")
     if settings.liars is not None and settings.liars > len(voters):
         raise click.UsageError(
             f"--liars {settings.liars}, but there may be only {len(voters)} nodes"
@@ -234,11 +244,11 @@ class _CampaignRunner:
         self._name, self._settings, self._span = name, settings, span
         self.results = Results()
         self._new = Tally()
-        """The seeds of this run, without those of earlier runs in the file."""
+        """The totals of this run, without the seeds that earlier runs have left in `--out`."""
         self._began = time.monotonic()
 
     def run_in_process(self, protocol: Protocol) -> int:
-        """Run the only seed in this process, where a debugger reaches it; return the exit code."""
+        """Run one seed in this process, where a debugger can reach it; return the exit code."""
         from comitia.campaigns.results import Line
         from comitia.sim.determinism import certain
 
@@ -253,7 +263,7 @@ class _CampaignRunner:
     def run_on_workers(
         self, on: str, jobs: int | None, out: str | None, timeout: float | None
     ) -> int:
-        """Run the seeds on an engine; return the exit code of a campaign without a failure."""
+        """Run the seeds on the engine `on`; return the exit code to use if no seed has failed."""
         from comitia.campaigns import seeds
 
         def run() -> None:
@@ -275,6 +285,7 @@ class _CampaignRunner:
         return self._run_and_report(run, options, out)
 
     def _run_and_report(self, run: Callable[[], None], options: str, out: str | None) -> int:
+        """Call `run`, then print the summary and, if seeds are left, the command that resumes."""
         from comitia.campaigns import CampaignError
         from comitia.kernel.error_origin import locate_error
 
@@ -311,6 +322,7 @@ class _CampaignRunner:
         return sum(map(len, self.results.done.gaps(self._span)))
 
     def _record(self, results: Results, line: Line) -> None:
+        """Take over the `results` so far, and print the failures among the newest seeds."""
         self.results = results
         if self._new.failed < MAX_PRINTED_FAILURES:
             for failure in line.tally.first.values():
@@ -347,8 +359,8 @@ class _CampaignRunner:
         )
         if tally.seeds and not (tally.failed or tally.served or tally.decided):
             click.echo(NO_PROGRESS)
-        for promise, count in sorted(tally.broken.items(), key=lambda item: (-item[1], item[0])):
-            click.echo(f"  {promise}: {count} seeds, the first is {tally.first[promise].seed}")
+        for invariant, count in sorted(tally.broken.items(), key=lambda item: (-item[1], item[0])):
+            click.echo(f"  {invariant}: {count} seeds, the first is {tally.first[invariant].seed}")
         if lost:
             click.echo(
                 f"  lost: {len(lost)} seeds, the first is {min(lost)}, which {lost[min(lost)]}"
@@ -364,17 +376,25 @@ def _print_counterexamples(
     trace: Path | None,
     form: str,
 ) -> None:
-    """Shrink and describe one failure of each promise; write traces if requested."""
+    """Shrink and print one counterexample for each violated invariant, and write its trace.
+
+    If a single `seed` has passed, write its trace only if `trace` asks for it.
+    """
     from comitia.sim.replay.counterexample import record, story
 
     for failure in sorted(tally.first.values(), key=lambda failure: failure.seed):
-        told = story(protocol, failure, settings, 0 if seed is not None else EXTRA_SEEDS)
-        failure = told.failure
-        click.echo(f"\n{told}")
+        counterexample = story(protocol, failure, settings, 0 if seed is not None else EXTRA_SEEDS)
+        failure = counterexample.failure
+        click.echo(f"\n{counterexample}")
         name = f"{protocol.name}-{failure.seed}.{SUFFIXES[form]}"
-        folder = default_trace_directory() if trace is None else trace
+        directory = default_trace_directory() if trace is None else trace
         is_file = trace is not None and seed is not None and not trace.is_dir()
-        _write(folder if is_file else folder / name, form, told.header, told.events)
+        _write(
+            directory if is_file else directory / name,
+            form,
+            counterexample.header,
+            counterexample.events,
+        )
     if not tally.failed and seed is not None and trace is not None:
         name = f"{protocol.name}-{seed}.{SUFFIXES[form]}"
         path = trace / name if trace.is_dir() else trace

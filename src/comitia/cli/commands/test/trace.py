@@ -1,4 +1,4 @@
-"""`comitia trace`: compares what a program has recorded with a TLA+ specification."""
+"""`comitia trace`: validates the steps that a program has recorded against a TLA+ specification."""
 
 from __future__ import annotations
 
@@ -45,14 +45,14 @@ def command() -> None:
 @click.option(
     "--config",
     metavar="FILE",
-    help="Its configuration.  [default: the .cfg file beside it]",
+    help="The specification's configuration.  [default: the .cfg file beside it]",
 )
 @click.option(
     "--constant",
     "constants",
     multiple=True,
     metavar="NAME=VALUE",
-    help="The value of a constant, before that of the configuration.",
+    help="The value of a constant; it overrides the configuration.",
 )
 @click.option(
     "--invariant",
@@ -85,7 +85,7 @@ def check(
     variables after the step.  Each of these may be missing.  TRACE may also be one JSON array of
     such objects.
 
-    TRACE may also be the folder in which the nodes of a cluster have recorded their steps:
+    TRACE may also be the directory in which the nodes of a cluster have recorded their steps:
     see `comitia serve --trace`.
 
     Exit status: 0 all steps are allowed; 1 one is not, or breaks an invariant; 2 wrong usage; 3 a
@@ -98,7 +98,9 @@ def check(
         if config or constants:
             raise click.UsageError("the nodes give the constants: omit --config and --constant")
         if invariants:
-            raise click.UsageError("--invariant serves a file of a program's steps, not a folder")
+            raise click.UsageError(
+                "--invariant serves a file of a program's steps, not a directory"
+            )
         compared = _check_node_traces(Path(trace), protocol, path)
         if output == "json":
             print(json.dumps(compared.as_json()))
@@ -108,7 +110,7 @@ def check(
     if path is None or protocol is not None:
         raise click.UsageError(
             f"{trace} is a file of a program's steps: give only --spec FILE; for the steps of "
-            "nodes, name their folder"
+            "nodes, name their directory"
         )
     spec = load_specification(specification_settings(path, config, constants, invariants, ()))
     try:
@@ -119,7 +121,7 @@ def check(
         raise refusal(error) from error
     except TextError as error:
         raise click.UsageError(
-            f"{trace} is no text ({error}); for the steps of nodes, name their folder"
+            f"{trace} is no text ({error}); for the steps of nodes, name their directory"
         ) from error
     if output == "json":
         print(json.dumps(found.as_json()))
@@ -134,16 +136,20 @@ def check(
     sys.exit(0 if found.holds else 1)
 
 
-def _check_node_traces(folder: Path, protocol: str | None, path: str | None) -> ClusterTraceResult:
+def _check_node_traces(
+    directory: Path, protocol: str | None, path: str | None
+) -> ClusterTraceResult:
+    """Validate the steps that a cluster's nodes have recorded in `directory`."""
     from comitia import protocols
     from comitia.node.step_trace import TraceError, TraceReader
     from comitia.tla import SpecError
     from comitia.tla.trace_validation.cluster_traces import compare
 
     try:
-        recorded = TraceReader(folder)
-        if protocol is None and recorded.protocol not in protocols.names():  # files run no code
-            raise click.UsageError(f"name the protocol of the nodes in {folder} with --protocol")
+        recorded = TraceReader(directory)
+        # Never import a user's module just because a trace file names it.
+        if protocol is None and recorded.protocol not in protocols.names():
+            raise click.UsageError(f"name the protocol of the nodes in {directory} with --protocol")
         with redirect_stdout(sys.stderr):
             return compare(recorded, protocol_named(protocol or recorded.protocol), path)
     except (TraceError, SpecError, OSError) as error:

@@ -1,4 +1,4 @@
-"""`comitia translate`: writes the TLA+ of an algorithm in PlusCal into its file."""
+"""`comitia translate`: writes the TLA+ translation of a PlusCal algorithm into its file."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ from comitia.text_files import TextError, decode, encode_like
 @click.argument(
     "files", nargs=-1, required=True, type=click.Path(exists=True, dir_okay=False, path_type=Path)
 )
-@click.option("--check", is_flag=True, help="Write nothing; only tell which files would change.")
+@click.option("--check", is_flag=True, help="Write nothing; only show which files would change.")
 def command(files: tuple[Path, ...], check: bool) -> None:
-    """Write the TLA+ of a PlusCal algorithm into its file.
+    """Translate a PlusCal algorithm to TLA+, within its file.
 
-    The translation replaces what stands between the lines BEGIN TRANSLATION and END TRANSLATION,
-    or else follows the comment with the algorithm.  Only other tools need it: `comitia check`
+    The translation replaces the text between the lines BEGIN TRANSLATION and END TRANSLATION, or
+    else follows the comment with the algorithm.  Only other tools need it, since `comitia check`
     translates in memory.
 
     Exit status: 0 all translations are current; 1 with --check, one is missing or stale; 2 an

@@ -1,4 +1,4 @@
-"""Snapshot files of etcd, as `etcdctl snapshot save` writes and `snapshot restore` reads them.
+"""Reads and writes the files of `etcdctl snapshot save` and `etcdctl snapshot restore`.
 
 `comitia.wire.etcd.snapshot_file` describes their format.
 """
@@ -24,7 +24,7 @@ HASH_BYTES: Final = 32
 
 @dataclass
 class EtcdSnapshot:
-    """The state of a store at one revision."""
+    """The keys, leases and accounts of an etcd store at one revision."""
 
     revision: int = 1
     records: dict[bytes, bytes] = field(default_factory=dict)
@@ -32,12 +32,13 @@ class EtcdSnapshot:
     leases: dict[int, int] = field(default_factory=dict)
     """The time to live of each lease, in seconds."""
     accounts: list[str] = field(default_factory=list)
-    """The users and roles, which do not move: each as "user NAME" or "role NAME"."""
+    """The users and roles, as "user NAME" or "role NAME"; they are reported, but not copied."""
     authenticates: bool = False
+    """Whether authentication is enabled."""
 
 
 def read(path: Path) -> tuple[EtcdSnapshot, bytes]:
-    """Return the content of a file, and its hash.  Raises Stopped, OSError."""
+    """Return the contents of a snapshot file, and its SHA-256.  Raises MigrationError, OSError."""
     with path.open("rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as content:
         try:
             database = bolt.BoltReader(content)
@@ -47,7 +48,10 @@ def read(path: Path) -> tuple[EtcdSnapshot, bytes]:
 
 
 def _verified(content: mmap.mmap) -> bytes:
-    """Return the hash of the database.  A copy of a member's own file has none to compare with."""
+    """Return the SHA-256 of the database, after checking it against the one at the file's end.
+
+    A copy of a member's own database file has no such trailer.
+    """
     size = len(content) - (HASH_BYTES if len(content) % 512 else 0)
     with memoryview(content) as view:
         digest = hashlib.sha256(view[:size]).digest()
@@ -81,7 +85,7 @@ def _snapshot(database: bolt.BoltReader, path: Path) -> EtcdSnapshot:
 
 
 def write(path: Path, snapshot: EtcdSnapshot) -> None:
-    """Write a file that is compacted at its revision; it appears whole or not at all."""
+    """Write `snapshot` to `path` atomically, as a store that is compacted at its revision."""
     part = path.with_name(f".{path.name}.{os.getpid()}.part")
     try:
         with part.open("w+b") as file:

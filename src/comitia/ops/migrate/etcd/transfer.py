@@ -1,4 +1,4 @@
-"""Loads a snapshot into the etcd front door, and takes one from it, through the JSON gateway."""
+"""Uploads, downloads and compares a cluster's etcd store, through its JSON gateway."""
 
 from __future__ import annotations
 
@@ -25,17 +25,18 @@ from comitia.wire.etcd.protobuf import DecodeError, Values
 from comitia.wire.etcd.snapshot_file import KEY_VALUE
 
 PART_BYTES: Final = 256 << 10
-"""Roughly this many bytes are sent or fetched at a time."""
+"""The approximate size of one request of an upload."""
 LEASES_PER_REQUEST: Final = 5000
-"""This many leases are sent at a time."""
+"""The most leases that one request of an upload carries."""
 REPLY_TIMEOUT_S: Final = 20.0
 RETRYABLE_CODES: Final = (4, 14)
-"""The codes of gRPC for a timeout and for a cluster without a leader."""
+"""The gRPC status codes DEADLINE_EXCEEDED and UNAVAILABLE."""
 EXPIRED_TOKEN: Final = 16
+"""The gRPC status code UNAUTHENTICATED."""
 ALWAYS_ACCEPTED_BYTES: Final = 1 << 10
-"""Every cluster takes a request of this size."""
+"""Every cluster accepts requests up to this size, whatever its settings."""
 TOO_LARGE: Final = ("too large", "larger than max", "the request exceeds")
-"""Parts of the errors for a request beyond a limit."""
+"""Phrases that identify the error for a request that is too large."""
 ADVICE: Final = {
     errors.NO_SPACE.text: (
         "the cluster is out of space: raise etcd_quota_bytes on all members or make room on their "
@@ -43,14 +44,14 @@ ADVICE: Final = {
     ),
     "etcdserver: user name is empty": (
         "the cluster wants to know its client: give the password with --password-file, or the "
-        "folder of a client's certificate with --tls"
+        "directory of a client's certificate with --tls"
     ),
 }
 ACCOUNTS: Final = "users and roles do not move; create it again with etcdctl"
 
 
 class EtcdEndpoints:
-    """The etcd ports of a cluster.  Every request of this module may be repeated."""
+    """A client that fails over between a cluster's etcd endpoints; requests must be idempotent."""
 
     def __init__(self, targets: Sequence[str]) -> None:
         self._targets = list(targets)
@@ -58,7 +59,7 @@ class EtcdEndpoints:
         self._reached = False
 
     def call(self, name: str, **request: Any) -> Values:
-        """Return the answer of any member.  Raises Stopped."""
+        """Call the etcd method `name`, retrying at other members.  Raises MigrationError."""
         deadline_s, reasons = time.monotonic() + RETRY_TIMEOUT_S, {}
         while True:
             at = self._targets[0]
@@ -135,9 +136,9 @@ def load(
     report: MigrationReport,
     on_progress: OnProgress,
 ) -> None:
-    """Make `snapshot` the content of an empty store.  Raises Stopped.
+    """Upload `snapshot` into an empty store.  Raises MigrationError.
 
-    The hash of the file names the import, so the store recognises a repetition.
+    The `digest` of the file identifies the import, so that the store recognizes a repeated one.
     """
     id, count = int.from_bytes(digest[:7]) + 1, len(snapshot.records)
     for account in snapshot.accounts:
@@ -175,7 +176,7 @@ def load(
 
 
 def _too_large(store: EtcdEndpoints, snapshot: EtcdSnapshot) -> dict[str, str]:
-    """Return the keys that no client could write again, each with advice."""
+    """Return a warning for each key that exceeds the cluster's limit on the size of a request."""
 
     def refused(size: int) -> bool:
         try:
@@ -201,7 +202,7 @@ def _too_large(store: EtcdEndpoints, snapshot: EtcdSnapshot) -> dict[str, str]:
 
 
 def compare(store: EtcdEndpoints, source: EtcdSnapshot, on_progress: OnProgress) -> Differences:
-    """Return how a store differs from a snapshot.  Raises Stopped."""
+    """Return how the cluster's store differs from the snapshot `source`.  Raises MigrationError."""
     target, found = download(store, MigrationReport("keys"), on_progress), Differences()
     for key, record in source.records.items():
         ours, theirs = KEY_VALUE.decode(target.records.pop(key, b"")), KEY_VALUE.decode(record)
@@ -229,6 +230,7 @@ def compare(store: EtcdEndpoints, source: EtcdSnapshot, on_progress: OnProgress)
 
 
 def _parts(snapshot: EtcdSnapshot, report: MigrationReport) -> Iterator[Values]:
+    """Split `snapshot` into the requests of an upload: first the leases, then the keys."""
     leases = [{"ID": id, "TTL": ttl_s} for id, ttl_s in snapshot.leases.items()]
     for first in range(0, max(len(leases), 1), LEASES_PER_REQUEST):
         yield {"leases": leases[first : first + LEASES_PER_REQUEST]}
@@ -252,7 +254,7 @@ def _parts(snapshot: EtcdSnapshot, report: MigrationReport) -> Iterator[Values]:
 def download(
     store: EtcdEndpoints, report: MigrationReport, on_progress: OnProgress
 ) -> EtcdSnapshot:
-    """Return the content of a store at its present revision.  Raises Stopped."""
+    """Return the contents of the store at its current revision.  Raises MigrationError."""
     snapshot, attached = EtcdSnapshot(revision=0), set()
     start, limit = b"\0", 8
     while True:
@@ -271,7 +273,7 @@ def download(
         start = kvs[-1]["key"] + b"\0"
         limit = min(2 * limit, 1 + 4 * PART_BYTES * len(kvs) // sum(map(len, records.values())))
     for id in attached | {lease["ID"] for lease in store.call("LeaseLeases").get("leases", ())}:
-        # A lease that has ended since that revision gets one second, so that its keys end too.
+        # A lease that has expired since that revision gets one second, so that its keys expire too.
         snapshot.leases[id] = store.call("LeaseTimeToLive", ID=id).get("grantedTTL", 1)
     for kind in ("user", "role"):
         for name in store.call(f"{kind.title()}List").get(f"{kind}s", ()):

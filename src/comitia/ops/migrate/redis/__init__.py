@@ -1,1 +1,1 @@
-"""Migration from Redis and Valkey, through their saved and append-only files."""
+"""Migration from Redis and Valkey, through their RDB files and append-only files."""

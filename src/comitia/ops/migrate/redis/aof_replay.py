@@ -1,8 +1,9 @@
-"""Executes the commands of an append-only file in memory, as a server does when it loads one.
+"""Replays the commands of an append-only file in memory, as Redis does when it loads one.
 
-No key expires meanwhile: the server executed each command in time, and a later one may have moved
-the deadline.  If a command cannot be executed here, the keys that it writes are *spoiled*: they are
-left out and named, so that no outdated value passes for a complete one.
+No key expires during the replay: the server ran each command while its keys were alive, and a later
+command may have extended their time to live.  If a command cannot be executed here, the keys that
+it writes get an `UnknownValue`.  They are left out of the import and reported, so that no outdated
+value is taken for the current one.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ _ANY_VALUE: Final = frozenset(
     b"DEL UNLINK SET SETEX PSETEX MSET RENAME COPY MOVE RESTORE PERSIST "
     b"EXPIRE PEXPIRE EXPIREAT PEXPIREAT".split()
 )
-"""Commands that delete, replace or move a value without looking at it."""
+"""Commands that delete, replace or move a value without reading it."""
 _FIRST_KEY: Final = frozenset(
     b"BITOP PFMERGE SDIFFSTORE SINTERSTORE SUNIONSTORE ZDIFFSTORE ZINTERSTORE ZUNIONSTORE "
     b"ZRANGESTORE GEOSEARCHSTORE".split()
@@ -39,14 +40,14 @@ _FIRST_KEY: Final = frozenset(
 
 
 class UnknownValue(bytes):
-    """Takes the place of a value that is not known; its bytes give the reason.
+    """A placeholder for a value that the replay could not compute; its bytes give the reason.
 
-    Commands find a wrong type in it, but they can delete, rename and replace it like any value.
+    Commands can delete, rename and overwrite it, but any other use is a type error.
     """
 
 
 class _KeyspaceWithoutExpiry(Keyspace):
-    """A database in which no deadline passes."""
+    """A database whose keys never expire."""
 
     def expired(self, key: bytes) -> bool:
         return False
@@ -66,26 +67,26 @@ class _Databases(Databases):
 
 
 class AofReplay:
-    """The data that the items of a saved file and the commands behind them lead to."""
+    """Builds a dataset in memory from the items of an RDB file and the commands that follow."""
 
     def __init__(self, now_ms: int) -> None:
-        """Commands that count from the present, or note it, take `now_ms` for it."""
+        """`now_ms` is the current time for commands that use it, such as EXPIRE."""
         self.failed: Counter[str] = Counter()
-        """Commands whose effect is not known, or has no place here: how often each reason."""
+        """Counts, by reason, the failed commands whose effects cannot be tied to certain keys."""
         self._databases = _Databases(now_ms)
         self._db = self._databases[0]
-        self._outside = -1  # the number of an invalid database
-        self._apart: list[Item] = []  # scripts, and entries of invalid databases
-        self._spoiled = False  # whether any key was
+        self._invalid_db = -1  # the selected database if it is out of range, otherwise -1
+        self._other_items: list[Item] = []  # scripts, and keys of databases that are out of range
+        self._has_unknown = False  # whether any key has got an UnknownValue
 
     def keep(self, item: Item) -> None:
-        """Add an item of a saved file."""
+        """Add a key, script or function library from an RDB file."""
         if isinstance(item, RdbLibrary):
             self.execute([b"FUNCTION", b"LOAD", b"REPLACE", item.text])
         elif isinstance(item, RdbScript) or item.database >= COUNT:
-            self._apart.append(item)
+            self._other_items.append(item)
         elif isinstance(item.value, UnsupportedValue):
-            self._spoil(self._databases[item.database], [item.key], str(item.value))
+            self._mark_unknown(self._databases[item.database], [item.key], str(item.value))
         else:
             db = self._databases[item.database]
             db.put(item.key, item.value)
@@ -97,12 +98,12 @@ class AofReplay:
         name = args[0].upper()
         if name == b"SELECT" and len(args) == 2 and args[1].isdigit():
             number = int(args[1])
-            self._outside = number if number >= COUNT else -1
+            self._invalid_db = number if number >= COUNT else -1
             self._db = self._databases[min(number, COUNT - 1)]
-        elif self._outside >= 0:
-            self.failed[f"database {self._outside}: there are {COUNT}"] += 1
+        elif self._invalid_db >= 0:
+            self.failed[f"database {self._invalid_db}: there are {COUNT}"] += 1
         elif name == b"SCRIPT" and len(args) == 3 and args[1].upper() == b"LOAD":
-            self._apart.append(RdbScript(args[2]))
+            self._other_items.append(RdbScript(args[2]))
             self._run(name, args)
         elif (rewrite := REWRITES.get(name)) is None:
             self._run(name, args)
@@ -110,7 +111,7 @@ class AofReplay:
             try:
                 commands = rewrite(self._db, args)
             except UnsupportedValue as foreign:
-                self._spoil(self._db, args[1:2], f"{foreign}; {ADVICE}")
+                self._mark_unknown(self._db, args[1:2], f"{foreign}; {ADVICE}")
             except (CommandError, ValueError, LookupError):  # a wrong type, or a form unknown here
                 self._fail(name, args, "cannot be executed here")
             else:
@@ -119,22 +120,22 @@ class AofReplay:
 
     def _run(self, name: bytes, args: Args) -> None:
         db = self._db
-        if self._spoiled and name not in _ANY_VALUE and self._depends_on_spoiled(name, args):
+        if self._has_unknown and name not in _ANY_VALUE and self._reads_unknown(name, args):
             self._fail(name, args, "uses a key that is left out")
             return
         reply = run(db, args)
         if isinstance(reply, Failure):
             self._fail(name, args, f"fails here ({reply.text[:100]})")
-        elif self._spoiled and name == b"MOVE" and reply == 0:  # a spoiled key may be in its way
+        elif self._has_unknown and name == b"MOVE" and reply == 0:  # it may have met an unknown key
             self._fail(name, args, "uses a key that is left out")
 
-    def _depends_on_spoiled(self, name: bytes, args: Args) -> bool:
+    def _reads_unknown(self, name: bytes, args: Args) -> bool:
         if name == b"SORT" and any(b"*" in each for each in args[2:]):  # patterns name more keys
             return True
         return any(type(self._db.value(key)) is UnknownValue for key in _keys_of(args))
 
     def _fail(self, name: bytes, args: Args, why: str) -> None:
-        """Spoil the keys that a command would have written."""
+        """Record that a command has failed: the keys that it would have written become unknown."""
         shown, keys = name[:40].decode("latin-1"), _keys_of(args)
         if DATA.get(name) is None:  # nearly all commands write their first argument alone
             keys = keys or args[1:2]
@@ -144,17 +145,17 @@ class AofReplay:
         elif not keys or name.startswith((b"EVAL", b"FCALL")):  # a script may write any key
             self.failed[f"{shown} {why}"] += 1
         written = keys[:1] if name in _FIRST_KEY else keys
-        self._spoil(self._db, written, f"{shown} {why}; {ADVICE}")
+        self._mark_unknown(self._db, written, f"{shown} {why}; {ADVICE}")
 
-    def _spoil(self, db: Keyspace, keys: Sequence[bytes], why: str) -> None:
-        self._spoiled = True
+    def _mark_unknown(self, db: Keyspace, keys: Sequence[bytes], why: str) -> None:
+        self._has_unknown = True
         for key in keys:
             if type(db.value(key)) is not UnknownValue:  # the first reason is the cause
                 db.put(key, UnknownValue(why.encode(errors="backslashreplace")))
 
     def items(self) -> Iterator[Item]:
-        """Yield the resulting items."""
-        yield from self._apart
+        """Yield the scripts, function libraries and keys of the resulting dataset."""
+        yield from self._other_items
         yield from map(RdbLibrary, self._databases.scripts.libraries.texts.values())
         for db in self._databases:
             for index in range(SHARDS):
@@ -168,7 +169,7 @@ class AofReplay:
 
 
 def _keys_of(args: Args) -> Sequence[bytes]:
-    """Return the keys of a command that is known here, even if it has too many arguments."""
+    """Return the keys of a known command, even if it has too many arguments; else nothing."""
     command = DATA.find(args)
     known = command if isinstance(command, Command) else DATA.get(args[0])
     return known.keys_of(args) if known else ()

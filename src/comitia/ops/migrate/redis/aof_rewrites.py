@@ -1,8 +1,8 @@
-"""Commands that Redis 8 and Valkey 9 write into append-only files, as commands of Redis 7.
+"""Translates commands in the append-only files of Redis 8 and Valkey 9 into those of Redis 7.
 
-Each function takes the database before the command, which it does not change, and returns the
-commands with the same effect.  It raises Foreign if the key gets a value that has no counterpart
-here, Refusal if the key has a wrong type, and ValueError or LookupError for an unknown form.
+Each function takes the database as it is before the command, without changing it, and returns
+commands with the same effect.  It raises Foreign if the key would get a value that Comitia cannot
+represent, Refusal if the key has the wrong type, and ValueError or LookupError for unknown syntax.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ Rewrite = Callable[[Keyspace, Args], Sequence[Args]]
 
 _DEADLINES: Final = frozenset((b"EX", b"PX", b"EXAT", b"PXAT"))
 _POLICIES: Final = frozenset((b"KEEPREF", b"DELREF", b"ACKED"))
-"""The ways in which the removal of a stream's entry treats the groups that refer to it."""
+"""The options that say what deleting a stream entry does to the groups that refer to it."""
 
 
 def _without_effect(db: Keyspace, args: Args) -> Sequence[Args]:
@@ -30,6 +30,8 @@ def _without_effect(db: Keyspace, args: Args) -> Sequence[Args]:
 
 
 def _foreign(what: str) -> Rewrite:
+    """Return a rewrite for a command that always leaves a value that Comitia cannot represent."""
+
     def rewrite(db: Keyspace, args: Args) -> Sequence[Args]:
         raise UnsupportedValue(what)
 
@@ -37,7 +39,10 @@ def _foreign(what: str) -> Rewrite:
 
 
 def _counted(args: Args, at: int, word: bytes, each: int = 1) -> tuple[Args, set[bytes]]:
-    """Return the list that `word` and a count announce, and the other arguments from `at` on."""
+    """Parse `word COUNT item...` in `args[at:]`; return the items, and the remaining options.
+
+    Every item consists of `each` arguments.
+    """
     begin = next((n for n in range(at, len(args)) if args[n].upper() == word), len(args))
     end = begin + 2 + each * int(args[begin + 1])
     if not begin + 2 < end <= len(args):
@@ -49,10 +54,11 @@ def _counted(args: Args, at: int, word: bytes, each: int = 1) -> tuple[Args, set
 
 
 def _set(db: Keyspace, args: Args) -> Sequence[Args]:
+    """Rewrite SET with IFEQ or a related condition, by evaluating the condition here."""
     for at in range(3, len(args) - 1):
         condition = args[at].upper()
         if condition in (b"IFEQ", b"IFNE", b"IFDEQ", b"IFDNE"):
-            by_value = condition in (b"IFEQ", b"IFNE")  # digests: the server logs only a success
+            by_value = condition in (b"IFEQ", b"IFNE")  # a digest check is logged only if met
             if by_value and (db.get(args[1]) == args[at + 1]) != (condition == b"IFEQ"):
                 return ()
             return [[*args[:at], *args[at + 2 :]]]
@@ -71,7 +77,7 @@ def _msetex(db: Keyspace, args: Args) -> Sequence[Args]:
 
 
 def _expire(db: Keyspace, args: Args) -> Sequence[Args]:
-    """In a file that people wrote, a time to live that is over at once deletes the key."""
+    """Rewrite a time to live of zero or less to DEL; only handwritten files contain one."""
     over = len(args) == 3 and is_integer(args[2]) and int(args[2]) <= 0
     return [[b"DEL", args[1]] if over else args]
 
@@ -99,7 +105,7 @@ def _hgetdel(db: Keyspace, args: Args) -> Sequence[Args]:
 
 
 def _trimming(db: Keyspace, args: Args) -> Sequence[Args]:
-    """XADD and XTRIM, without the names of producers and the default policy."""
+    """Rewrite XADD and XTRIM without their options for idempotence and for group references."""
     kept, at, idempotent = [*args[:2]], 2, False
     while at < len(args):
         option = args[at].upper()
@@ -123,7 +129,7 @@ def _trimming(db: Keyspace, args: Args) -> Sequence[Args]:
 
 
 def _removal(db: Keyspace, args: Args) -> Sequence[Args]:
-    """XDELEX, and XACKDEL, which first acknowledges the entries for one group."""
+    """Rewrite XDELEX and XACKDEL to XDEL and XACK."""
     key, acknowledges = args[1], args[0].upper() == b"XACKDEL"
     ids, policy = _counted(args, 2 + acknowledges, b"IDS")
     if not policy <= _POLICIES:
@@ -166,4 +172,4 @@ REWRITES: Final[dict[bytes, Rewrite]] = {
     **_each(b"HPERSIST XCFGSET XIDMPRECORD", _without_effect),
     **_each(b"HEXPIRE HPEXPIRE HEXPIREAT HPEXPIREAT", _foreign(EXPIRING_FIELDS)),
 }
-"""By the name of the command."""
+"""The rewrite for each command name."""

@@ -1,7 +1,7 @@
-"""Compares the items of a Redis file with a cluster, by commands that only read.
+"""Compares the contents of a Redis file with a cluster, using read-only commands.
 
-Each value becomes a series of *probes*: commands with the replies that an equal value gives.  A
-large value is read in pages, so that no probe holds the cluster up.
+Each value is turned into *probes*: commands together with the replies that an equal value gives.
+Large values are read in pages, so that no probe blocks the cluster for long.
 """
 
 from __future__ import annotations
@@ -51,20 +51,20 @@ _DEADLINE: Final = "its time to live"
 
 
 class Probe(NamedTuple):
-    """A command, and the reply that an equal value gives."""
+    """A read-only command, and the reply that is expected if the cluster has the same value."""
 
     aspect: str
-    """The property of the key that differs if the reply does."""
+    """The words with which the report describes a mismatch, such as "its value"."""
     command: Command
     expected: Any
     size: int = 0
-    """The approximate bytes of the reply."""
+    """The approximate size of the reply, in bytes."""
     view: Callable[[Any], Any] = lambda reply: reply
-    """Returns the part of the reply that counts."""
+    """Extracts the part of the reply that is compared with `expected`."""
 
 
 class RedisComparison:
-    """One comparison with the cluster that has the Redis ports `targets`."""
+    """Compares keys, scripts and function libraries with the cluster at `targets`."""
 
     def __init__(self, targets: Sequence[Address]) -> None:
         self._targets = [*targets]
@@ -73,7 +73,7 @@ class RedisComparison:
         self._libraries: set[str] = set()
         self.found = Differences()
         self.unlisted = ""
-        """Why the keys that only the cluster has are not known: registers cannot be listed."""
+        """The error of SCAN if the cluster cannot list its keys, as with register protocols."""
 
     async def run(self, items: Iterable[Item | None], on_progress: OnProgress) -> Differences:
         """Compare all `items` with the cluster, and call `on_progress` regularly.
@@ -95,7 +95,7 @@ class RedisComparison:
                 elif item is None:
                     on_progress()
                 else:
-                    await self._text(item)
+                    await self._compare_code(item)
             if batch:
                 await self._probe(batch)
             await self._find_extra()
@@ -115,13 +115,14 @@ class RedisComparison:
         yield from _of_value(entry.key, entry.value)
 
     async def _probe(self, batch: list[tuple[RdbEntry, Probe]]) -> None:
+        """Send a batch of probes for one database, and record the mismatches."""
         commands = [probe.command for _, probe in batch]
         *replies, now = await self._ask(batch[0][0].database, *commands, [b"TIME"])
         found, now_ms = self.found, cluster_time_ms(now)
         for (entry, probe), reply in zip(batch, replies, strict=True):
             failed, of_deadline = isinstance(reply, hiredis.ReplyError), probe.aspect == _DEADLINE
             if failed and of_deadline and probe.expected == NO_DEADLINE:
-                continue  # registers of ABD know no deadlines
+                continue  # ABD's registers do not support expiry
             if not failed and probe.view(reply) == probe.expected:
                 continue
             name, keys = name_of(entry), self._keys[entry.database]
@@ -129,13 +130,14 @@ class RedisComparison:
                 continue
             found.equal -= 1
             if entry.deadline_ms is not None and entry.deadline_ms <= now_ms:
-                keys.discard(entry.key)  # the source no longer has it
+                keys.discard(entry.key)  # it has expired at the source too
             elif of_deadline and reply == NO_KEY:
                 found.missing[name] = ""
             else:
                 found.different[name] = "its value" if failed else probe.aspect
 
-    async def _text(self, item: RdbLibrary | RdbScript) -> None:
+    async def _compare_code(self, item: RdbLibrary | RdbScript) -> None:
+        """Compare a script or a function library."""
         if isinstance(item, RdbScript):
             digest = sha1(item.text, usedforsecurity=False).hexdigest().encode()
             if await self._ask(0, [b"SCRIPT", b"EXISTS", digest]) != [[1]]:
@@ -156,6 +158,7 @@ class RedisComparison:
         return {name_of(RdbLibrary(text)): text for text in texts}
 
     async def _find_extra(self) -> None:
+        """Record the function libraries and keys that only the cluster has."""
         for name in await self._library_texts():
             if name not in self._libraries:
                 self.found.extra[name] = ""
@@ -173,7 +176,7 @@ class RedisComparison:
                         self.found.extra[key_name(key, database)] = ""
 
     async def _ask(self, database: int, *commands: Command) -> list[Any]:
-        """Return the replies of any member.  Raises Stopped."""
+        """Run `commands` in `database`, retrying at other members.  Raises MigrationError."""
         deadline_s = time.monotonic() + RETRY_TIMEOUT_S
         while True:
             try:
@@ -202,7 +205,7 @@ class RedisComparison:
 
 
 def _pages(elements: Iterable[T], size_of: Callable[[T], int]) -> Iterator[tuple[list[T], int]]:
-    """Yield `elements` in lists, each with its approximate bytes."""
+    """Split `elements` into pages, and yield each page with its approximate size in bytes."""
     page: list[T] = []
     size = 0
     for element in elements:
@@ -224,6 +227,7 @@ def _scores(reply: list[bytes | None]) -> list[float | None]:
 
 
 def _of_value(key: bytes, value: object) -> Iterator[Probe]:
+    """Yield the probes that check whether `key` holds `value`."""
     aspect = "its value"
     match value:
         case bytes():
@@ -256,7 +260,7 @@ def _of_value(key: bytes, value: object) -> Iterator[Probe]:
 
 
 def _of_stream(key: bytes, stream: Stream) -> Iterator[Probe]:
-    """Times are not compared: a replay notes those at which it runs."""
+    """Yield the probes for a stream; they ignore delivery times, which a replay cannot restore."""
 
     def ends(reply: list[Any]) -> tuple[int, bytes]:
         return _fields(reply)[b"length"], _fields(reply)[b"last-generated-id"]

@@ -1,7 +1,7 @@
-"""The files of a Redis or Valkey server: a saved file (RDB), or an append-only one (AOF).
+"""Reads the files of a Redis or Valkey server: RDB files and append-only files (AOF).
 
-An append-only file is a list of commands, so the data are known only at its end.  Its commands are
-executed in memory, and the result is moved into the cluster: so the move can be repeated.
+An append-only file is a list of commands, so its data are known only at its end.  The commands are
+replayed in memory and only the result is copied, which makes an import safe to repeat.
 """
 
 from __future__ import annotations
@@ -26,27 +26,27 @@ from comitia.wire.redis.parser import ProtocolError, split_inline
 
 _has_aof_marker = re.compile(rb"\xfa\x0caof-preamble\xc0\x01|\xfa\x08aof-base\xc0\x01").search
 _HEADER_BYTES: Final = 1 << 10
-"""Within this many bytes, a saved file says whether commands follow it."""
+"""An RDB file says within this many bytes whether it is the base of an append-only file."""
 
 
 class NotRedisFiles(MigrationError):
-    """These are not files of Redis; the text gives the reason, and advice."""
+    """The path names neither an RDB file nor append-only files."""
 
 
 class RedisFiles:
-    """The data to be moved into a cluster."""
+    """The keys, scripts and function libraries in the files of one Redis server."""
 
     def __init__(self, path: Path) -> None:
-        """Raises Unreadable, OSError."""
+        """Find the files that belong to `path`.  Raises NotRedisFiles, OSError."""
         self.files = _files(path)
         self.size = sum(file.stat().st_size for file in self.files)
         """The size of all files, in bytes."""
         self.read = 0
         """The number of bytes read so far."""
         self.damage = ""
-        """The place where the files became unreadable, and the reason."""
+        """Where and why reading had to stop; empty if the files are intact."""
         self.failed: Counter[str] = Counter()
-        """Commands of an append-only file without effect here: how often each, and the reason."""
+        """Counts, by reason, the commands of an append-only file that could not be replayed."""
         self._replay: AofReplay | None = None
         self._open = ExitStack()
 
@@ -61,9 +61,9 @@ class RedisFiles:
             return self._open.enter_context(mmap.mmap(opened.fileno(), 0, access=mmap.ACCESS_READ))
 
     def items(self) -> Iterator[Item | None]:
-        """Yield all items, and None now and then while none is ready.  Raises OSError.
+        """Yield all items; during a replay, yield None regularly so that progress can be shown.
 
-        Append-only files are executed only at the first call.
+        Only the first call replays append-only files.  Raises OSError.
         """
         if self._replay is not None:
             yield from self._replay.items()
@@ -105,13 +105,13 @@ class RedisFiles:
 
 
 def _files(path: Path) -> list[Path]:
-    """Return the files that belong to `path`, in their order."""
+    """Return the files to read for `path`, in order: all files of its manifest, if it has one."""
     if path.is_dir():
         manifests = [*path.glob("*.manifest")]
         if len(manifests) != 1:
             raise NotRedisFiles(
                 f"{path} has {'several' if manifests else 'no'} *.manifest: name a file, or the "
-                "folder in which Redis keeps its append-only files (appendonlydir)"
+                "directory in which Redis keeps its append-only files (appendonlydir)"
             )
         return _listed(manifests[0])
     if path.name.endswith(".manifest"):
@@ -123,7 +123,7 @@ def _files(path: Path) -> list[Path]:
 
 
 def _listed(manifest: Path) -> list[Path]:
-    """Return the files listed in a manifest, without replaced ones."""
+    """Return the base and incremental files of a manifest, without the obsolete ones."""
     found = []
     for line in manifest.read_text("utf-8", "surrogateescape").splitlines():
         words = shlex.split(line, comments=True)
@@ -136,7 +136,7 @@ def _listed(manifest: Path) -> list[Path]:
 
 
 def _replayed(content: ByteSource, replay: AofReplay) -> Iterator[int]:
-    """Execute one file; yield the progress now and then.  Raises Damaged."""
+    """Replay one file, and regularly yield the offset reached.  Raises Damaged."""
     at = 0
     commands = None
     if is_rdb(content):
@@ -150,7 +150,7 @@ def _replayed(content: ByteSource, replay: AofReplay) -> Iterator[int]:
         commands = _inline_commands(content)
     elif content[:1] not in (b"*", b"#", b""):
         raise CorruptRdb(0, "it begins neither as a saved file nor as an append-only one")
-    queued: list[Sequence[bytes]] | None = None  # since MULTI
+    queued: list[Sequence[bytes]] | None = None  # the commands since MULTI
     done = at
     for number, (command, end) in enumerate(commands or _commands(content, at)):
         name = command[0].upper()
@@ -173,7 +173,7 @@ def _replayed(content: ByteSource, replay: AofReplay) -> Iterator[int]:
 
 
 def _commands(content: ByteSource, at: int) -> Iterator[tuple[list[bytes], int]]:
-    """Yield the commands from `at` on, each with its end.  Raises Damaged."""
+    """Yield each RESP command from offset `at` on, with its end offset.  Raises Damaged."""
     size = len(content)
     begin = at
     while begin < size:
@@ -196,13 +196,13 @@ def _commands(content: ByteSource, at: int) -> Iterator[tuple[list[bytes], int]]
 
 
 def _is_inline(content: ByteSource) -> bool:
-    """Return whether `content` begins with a command as people type it, for `redis-cli --pipe`."""
+    """Return whether `content` begins with an inline command, as for `redis-cli --pipe`."""
     name = b"".join(content[:64].split()[:1]).upper()
     return name in (b"SELECT", b"MULTI", *REWRITES) or DATA.get(name) is not None
 
 
 def _inline_commands(content: ByteSource) -> Iterator[tuple[list[bytes], int]]:
-    """Yield commands that stand on one line each, with their ends.  Raises Damaged."""
+    """Yield each inline command, one per line, with its end offset.  Raises Damaged."""
     begin, size = 0, len(content)
     while begin < size:
         end = begin

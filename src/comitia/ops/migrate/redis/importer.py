@@ -1,4 +1,4 @@
-"""Moves keys into a cluster: each appears as a whole, so an interrupted move may be repeated."""
+"""Copies Redis keys into a cluster; each key appears atomically, so a copy can be repeated."""
 
 from __future__ import annotations
 
@@ -28,35 +28,36 @@ from comitia.ops.migrate.report import RETRY_TIMEOUT_S, MigrationError, Migratio
 from comitia.system.addresses import Address
 
 BATCH_BYTES: Final = 128 << 10
-"""Roughly this many bytes are sent at a time."""
+"""The approximate size of one pipelined batch of commands."""
 LARGE_BYTES: Final = 1 << 20
-"""A container with more bytes is built step by step."""
+"""A list, set or other container above this size is built in several steps."""
 STEPS_PER_BATCH: Final = 4
-"""This many steps are sent at a time."""
+"""The number of steps of a large container that are pipelined together."""
 CLIENTS: Final = 4
+"""The number of connections that copy concurrently."""
 REPLY_TIMEOUT_S: Final = 20.0
 RETRY_DELAY_S: Final = 0.3
 RETRYABLE: Final = ("CLUSTERDOWN", "UNKNOWN", "LOADING", "TRYAGAIN", "MISCONF", "MASTERDOWN")
-"""Temporary errors."""
+"""The prefixes of error replies after which a retry may succeed."""
 FATAL: Final = ("OOM", "NOAUTH", "NOPERM", "WRONGPASS")
-"""Errors that would affect every other key as well."""
+"""The prefixes of error replies that every other key would get as well."""
 STAGING_PREFIX: Final = b"comitia:import:"
-"""Begins the name of a large container while it is built."""
+"""The prefix of the temporary key under which a large container is built."""
 
 Command = Sequence[bytes]
 
 
 class RetryableError(Exception):
-    """The cluster could not do it at this moment; the text is its answer."""
+    """The cluster has answered with a temporary error."""
 
 
 class RedisImporter:
-    """Moves items into the cluster with the Redis ports `targets`."""
+    """Copies keys, scripts and function libraries into the cluster at `targets`."""
 
     def __init__(self, targets: Sequence[Address], replace: bool, report: MigrationReport) -> None:
-        """Existing keys stay as they are, unless they are to be replaced."""
+        """Keys that exist in the cluster are overwritten only if `replace` is set."""
         self._targets, self._replace = targets, replace
-        self._now_ms = 0  # by a member's clock: that of this machine may be wrong
+        self._now_ms = 0  # cluster time, because this machine's clock may be wrong
         self._report = report
         report.add({"there_already": 0, "expired": 0})
         self._progress_s = time.monotonic()
@@ -76,9 +77,9 @@ class RedisImporter:
             raise group.exceptions[0] from None
 
     def _batches(self, items: Iterator[Item | None]) -> Iterator[list[Item]]:
-        """Yield the items to send together: those for one database, or a single large one.
+        """Group `items` into batches: small items of one database, or a single large container.
 
-        While nothing is ready, an empty list is yielded now and then.
+        Each None in `items` yields an empty batch.
         """
         batch: list[Item] = []
         size, database = 0, 0
@@ -114,6 +115,7 @@ class RedisImporter:
     async def _client(
         self, number: int, batches: Iterator[list[Item]], on_progress: OnProgress
     ) -> None:
+        """Send batches over one connection; after an error, retry at the next member."""
         client: RedisConnection | None = None
         try:
             for left in batches:
@@ -125,7 +127,7 @@ class RedisImporter:
                             client = await RedisConnection.open(at, REPLY_TIMEOUT_S)
                         left = await self._send(client, left, first)
                     except (OSError, RetryableError) as error:  # a TimeoutError is an OSError, too
-                        await self._rest(str(error) or type(error).__name__)
+                        await self._back_off(str(error) or type(error).__name__)
                         if client is not None:
                             client.close()
                             client = None
@@ -137,8 +139,8 @@ class RedisImporter:
             if client is not None:
                 client.close()
 
-    async def _rest(self, why: str) -> None:
-        """Wait before the next attempt.  Raises Stopped when nothing has succeeded for long."""
+    async def _back_off(self, why: str) -> None:
+        """Wait before a retry.  Raises MigrationError after `RETRY_TIMEOUT_S` without progress."""
         if time.monotonic() - self._progress_s > RETRY_TIMEOUT_S:
             raise MigrationError(
                 f"the cluster has taken nothing for {RETRY_TIMEOUT_S:.0f} s: {why}"
@@ -146,7 +148,10 @@ class RedisImporter:
         await asyncio.sleep(RETRY_DELAY_S)
 
     async def _send(self, client: RedisConnection, items: list[Item], first: bool) -> list[Item]:
-        """Send `items` together; return those to repeat.  Raises Again, Stopped, OSError."""
+        """Send one batch; return the items to retry.  Raises RetryableError, MigrationError.
+
+        `first` is False if the batch has been sent before.
+        """
         database = next((item.database for item in items if isinstance(item, RdbEntry)), 0)
         select = [b"SELECT", b"%d" % database]
         if _is_large(items[0]):
@@ -164,11 +169,11 @@ class RedisImporter:
                 left.append(item)
                 why = str(again)
         if left:
-            await self._rest(why)
+            await self._back_off(why)
         return left
 
     def _command(self, item: Item) -> Command:
-        """Return the command that moves one item."""
+        """Return the command that creates `item` in the cluster."""
         if isinstance(item, RdbLibrary):
             return [b"FUNCTION", b"LOAD", *([b"REPLACE"] if self._replace else []), item.text]
         if isinstance(item, RdbScript):
@@ -186,7 +191,7 @@ class RedisImporter:
         ]  # fmt: skip
 
     async def _build(self, client: RedisConnection, entry: Item) -> Any:
-        """Build a large container; return the last reply."""
+        """Build a large container under a temporary key, and rename it; return the final reply."""
         assert isinstance(entry, RdbEntry) and isinstance(entry.value, Container)
         if not self._replace:
             (there,) = await client.execute([b"EXISTS", entry.key])
@@ -222,7 +227,10 @@ class RedisImporter:
         return done
 
     def _count(self, item: Item, reply: Any, first: bool) -> None:
-        """Count a reply.  Raises Again, Stopped."""
+        """Record in the report what `reply` says about `item`.
+
+        Raises RetryableError, MigrationError.
+        """
         there = isinstance(reply, hiredis.ReplyError) and "already exists" in str(reply)
         if isinstance(reply, hiredis.ReplyError) and not there:
             check_reply(reply)
@@ -231,15 +239,15 @@ class RedisImporter:
             self._report.counts["others"] += not there
         elif first and (there or reply in (None, 0)):
             self._report.counts["there_already"] += 1
-        else:  # an existing key at a second attempt came from the first
+        else:  # on a retry, an existing key was written by the earlier attempt
             self._report.counts["copied"] += 1
         self._progress_s = time.monotonic()
 
 
 async def check_reachable(targets: Sequence[Address]) -> int:
-    """Return the time of the first node that answers, in ms; 0 if it does not tell.
+    """Return the cluster time in ms from the first node that answers; 0 if it refuses TIME.
 
-    Raises Stopped if no node answers at the start: then waiting is useless.
+    Raises MigrationError at once if no node answers, since the addresses are then probably wrong.
     """
     reasons = []
     for at in targets:
@@ -262,7 +270,7 @@ def cluster_time_ms(reply: Any) -> int:
 
 
 def why_unsupported(entry: RdbEntry) -> str | None:
-    """Return why the cluster cannot accept this key, if it cannot."""
+    """Return why the cluster cannot store this key, or None if it can."""
     if isinstance(entry.value, UnsupportedValue):
         return str(entry.value)
     if entry.database >= COUNT:
@@ -273,7 +281,7 @@ def why_unsupported(entry: RdbEntry) -> str | None:
 
 
 def name_of(item: Item) -> str:
-    """Return the name of an item in reports."""
+    """Return the label of a key, script or function library in reports."""
     if isinstance(item, RdbEntry):
         return key_name(item.key, item.database)
     if isinstance(item, RdbScript):
@@ -283,13 +291,13 @@ def name_of(item: Item) -> str:
 
 
 def _size(item: RdbEntry) -> int:
-    """Return the approximate size of the command that moves the item."""
+    """Return the approximate size in bytes of the command that copies `item`."""
     value = item.value
     return value.size() // 3 if isinstance(value, Container) else len(value)  # type: ignore[arg-type]
 
 
 def _is_large(item: Item) -> bool:
-    """Return whether the item must be built step by step."""
+    """Return whether `item` is a container that must be built in several steps."""
     return (
         isinstance(item, RdbEntry)
         and isinstance(item.value, Container)
@@ -298,7 +306,7 @@ def _is_large(item: Item) -> bool:
 
 
 def check_reply(reply: Any) -> None:
-    """Raise Again or Stopped if `reply` is an error that concerns more than one key."""
+    """Raise RetryableError or MigrationError if `reply` is an error that affects other keys too."""
     if isinstance(reply, hiredis.ReplyError):
         if str(reply).startswith(RETRYABLE):
             raise RetryableError(str(reply))

@@ -1,4 +1,4 @@
-"""Reads a data directory of ZooKeeper: the newest sound snapshot, and all transactions since."""
+"""Reads a ZooKeeper data directory: its newest intact snapshot, and all later transactions."""
 
 from __future__ import annotations
 
@@ -21,14 +21,14 @@ from comitia.wire.zookeeper.data_files import (
 )
 
 VERSION_DIRECTORY: Final = "version-2"
-"""ZooKeeper keeps its files in this folder, below `dataDir` and below `dataLogDir`."""
+"""ZooKeeper keeps its files in this subdirectory of `dataDir` and of `dataLogDir`."""
 _NAME: Final = re.compile(r"(snapshot|log)\.([0-9a-f]+)(\.gz|\.snappy)?")
 _COUNTER: Final = 0xFFFF_FFFF
-"""The lower half of a zxid counts the transactions of the epoch in its upper half."""
+"""The mask of a zxid's lower half, which counts the transactions within an epoch."""
 
 
 def is_zookeeper_data(path: Path) -> bool:
-    """Return whether `path` is a file of ZooKeeper, or a folder with some.  Raises OSError."""
+    """Return whether `path` is a ZooKeeper snapshot, log or data directory.  Raises OSError."""
     if path.is_dir():
         return (
             path.name == VERSION_DIRECTORY
@@ -41,33 +41,40 @@ def is_zookeeper_data(path: Path) -> bool:
     return head.startswith((SNAPSHOT, LOG, snappy.MAGIC)) or (named and head.startswith(GZIP))
 
 
-def _files(folder: Path, kind: str) -> list[tuple[int, Path]]:
-    """Return the snapshots or logs of a folder, each with the zxid in its name, oldest first."""
-    folder = folder / VERSION_DIRECTORY if (folder / VERSION_DIRECTORY).is_dir() else folder
-    named = ((_NAME.fullmatch(file.name), file) for file in folder.iterdir())
+def _files(directory: Path, kind: str) -> list[tuple[int, Path]]:
+    """Return the snapshots or logs in a directory, oldest first, with the zxids in their names."""
+    directory = (
+        directory / VERSION_DIRECTORY if (directory / VERSION_DIRECTORY).is_dir() else directory
+    )
+    named = ((_NAME.fullmatch(file.name), file) for file in directory.iterdir())
     return sorted((int(name[2], 16), file) for name, file in named if name and name[1] == kind)
 
 
 def read(
-    path: Path, log_folder: Path | None, report: MigrationReport, on_progress: OnProgress
+    path: Path, log_directory: Path | None, report: MigrationReport, on_progress: OnProgress
 ) -> dict[bytes, Znode]:
-    """Return the nodes that are not ephemeral, by path.  Raises Stopped, OSError.
+    """Return the persistent nodes, by path.  Raises MigrationError, OSError.
 
-    A file stands for its whole data directory, unless it is a snapshot that lies apart from one.
+    If `path` is a file in a data directory, the whole directory is read.  Any other file is read as
+    a single snapshot.
     """
-    folder = path if path.is_dir() else path.absolute().parent
-    logs = _files(log_folder or folder, "log")
-    if path.is_dir() or folder.name == VERSION_DIRECTORY or (logs and _NAME.fullmatch(path.name)):
-        snapshots = _files(folder, "snapshot")
+    directory = path if path.is_dir() else path.absolute().parent
+    logs = _files(log_directory or directory, "log")
+    if (
+        path.is_dir()
+        or directory.name == VERSION_DIRECTORY
+        or (logs and _NAME.fullmatch(path.name))
+    ):
+        snapshots = _files(directory, "snapshot")
         if not snapshots:
             raise MigrationError(
-                f"{folder} has no snapshot, without which its logs may be incomplete: name "
+                f"{directory} has no snapshot, without which its logs may be incomplete: name "
                 "ZooKeeper's dataDir, and give its dataLogDir with --log-dir"
             )
         if not logs:
             raise MigrationError(
-                f"{log_folder or folder} has no transaction log, and a snapshot lacks the latest "
-                "writes: give ZooKeeper's dataLogDir with --log-dir"
+                f"{log_directory or directory} has no transaction log, and a snapshot lacks the "
+                "latest writes: give ZooKeeper's dataLogDir with --log-dir"
             )
     else:
         name = _NAME.fullmatch(path.name)
@@ -92,7 +99,7 @@ def read(
 
 
 def _newest(snapshots: list[tuple[int, Path]]) -> tuple[RecoveredTree, int, str]:
-    """Return the newest sound snapshot, its zxid, and lines about the damage of newer ones."""
+    """Return the newest intact snapshot, its zxid, and a description of newer damaged ones."""
     damage = ""
     for zxid, file in reversed(snapshots):
         try:
@@ -105,7 +112,7 @@ def _newest(snapshots: list[tuple[int, Path]]) -> tuple[RecoveredTree, int, str]
 def _replay(
     database: RecoveredTree, zxid: int, logs: list[tuple[int, Path]], on_progress: OnProgress
 ) -> int:
-    """Apply all transactions above `zxid`; return the last one's."""
+    """Apply all transactions after `zxid` to `database`; return the last zxid."""
     first = max((at for at, (begins, _) in enumerate(logs) if begins <= zxid + 1), default=0)
     for _, file in logs[first:]:
         on_progress()
@@ -131,7 +138,10 @@ def _replay(
 
 
 def _check(database: RecoveredTree) -> None:
-    """Raise Stopped if the nodes are no tree, as when a fuzzy snapshot lacks its transactions."""
+    """Raise MigrationError if a node lacks its parent or its ACL.
+
+    That happens if the transactions that complete a fuzzy snapshot are missing.
+    """
     nodes = database.nodes
     for path, node in nodes.items():
         if node.acl == UNKNOWN_ACL or parent_of(path) not in nodes:

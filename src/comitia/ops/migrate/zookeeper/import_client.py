@@ -1,4 +1,7 @@
-"""A client for the requests of `comitia.machines.zookeeper.bulk_import`, which no library has."""
+"""A client for the bulk import requests that Comitia adds to ZooKeeper's protocol.
+
+`comitia.machines.zookeeper.bulk_import` defines these requests.
+"""
 
 from __future__ import annotations
 
@@ -21,16 +24,16 @@ from comitia.ops.migrate.report import RETRY_TIMEOUT_S, MigrationError
 from comitia.system.addresses import Address
 
 PART_BYTES: Final = 256 << 10
-"""Roughly this many bytes of nodes are sent at a time."""
+"""The approximate size of the nodes in one request."""
 OVERHEAD: Final = 20
-"""The bytes of a request beside its nodes."""
+"""The size of a request without its nodes, in bytes."""
 REPLY_TIMEOUT_S: Final = 20.0
 CONNECT_S: Final = 10.0
-"""The time in which some member must give the first session."""
+"""The timeout for opening the first session with any member."""
 RETRY_DELAY_S: Final = 0.3
 SESSION_TIMEOUT_S: Final = 30.0
 _REFUSALS: Final = {
-    records.UNIMPLEMENTED: "it is no Comitia cluster, or some of its members need an upgrade",
+    records.UNIMPLEMENTED: "it is not a Comitia cluster, or some members need an upgrade",
     records.AUTH_REQUIRED: "it needs the password of an operator (--password-file)",
     records.AUTH_FAILED: "it does not accept the identities (--password-file, --digest-file)",
     records.NO_AUTH: "it needs the password of an operator (--password-file)",
@@ -40,22 +43,22 @@ _encode: Final = msgspec.msgpack.Encoder().encode
 
 
 class ImportClient:
-    """The ZooKeeper ports of a cluster.  Each request is repeated until a member answers it."""
+    """Sends import requests to a cluster, and retries each at other members until one answers."""
 
     def __init__(
         self, targets: Sequence[str], digests: Sequence[str], tls: ssl.SSLContext | None
     ) -> None:
-        """`digests` are the identities of the client, each as USER:PASSWORD."""
+        """`digests` are the client's credentials, each as USER:PASSWORD."""
         self._targets, self._digests, self._tls = [*targets], digests, tls
         self._session: tuple[asyncio.Runner, ZooKeeperClient] | None = None
         self._reached = False
         self.limit = 0
-        """The bytes of the largest request that the cluster takes; known after `check_access`."""
+        """The cluster's limit on the size of a request, in bytes; known after `check_access`."""
         self.zxid = 0
         """The zxid of the latest reply."""
 
     def check_access(self) -> None:
-        """Raise Stopped unless the cluster takes an import from this client."""
+        """Raise MigrationError unless the cluster accepts an import from this client."""
         self.ask(LIMIT, b"")
         self.close()
 
@@ -73,13 +76,13 @@ class ImportClient:
             runner.close()
 
     def fits(self, node: Znode) -> bool:
-        """Return whether a request can carry `node`."""
+        """Return whether `node` fits into one request."""
         room = self.limit - OVERHEAD
         size = len(node.path) + len(node.data or b"") + len(node.acl)
         return size + 100 < room or len(_encode(node)) <= room
 
     def each(self, operation: int, nodes: Iterable[Znode]) -> Iterator[tuple[list[Znode], bytes]]:
-        """Send `nodes`, each of which `fits`; yield them in parts, with the reply to each part."""
+        """Send `nodes` in batches, and yield each batch with its reply; each node must fit."""
         part: list[Znode] = []
         size, room = 0, min(PART_BYTES, self.limit - OVERHEAD)
         for node in nodes:
@@ -104,7 +107,10 @@ class ImportClient:
             raise MigrationError(f"the cluster answered with error {refused.code}") from refused
 
     def ask(self, operation: int, request: bytes) -> bytes:
-        """Return the body of the reply.  Raises Refused for its error, and Stopped."""
+        """Send one request, and return the body of its reply.
+
+        Raises KeeperError for an error reply, and MigrationError if no member answers.
+        """
         began_s, reasons = time.monotonic(), {}
         while True:
             at = self._targets[0]

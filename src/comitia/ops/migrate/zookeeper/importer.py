@@ -1,10 +1,10 @@
-"""Loads a tree of ZooKeeper into a cluster, and compares the two.
+"""Imports a ZooKeeper tree into a cluster, and compares the two.
 
-An import finds the differences, stores the nodes that it may store, and compares again.  So it can
-be repeated after an interruption, and it succeeds only if the cluster has the tree in the end.
+An import finds the differences, stores the nodes that it is allowed to store, and compares again.
+So it can be repeated after an interruption, and it succeeds only if the cluster has the whole tree.
 
-A parent is *provisional* until its children have arrived: its ACL has one more entry, which lets
-the import create them, and it is neither a container nor has it a time to live.
+Until its children are stored, a parent is *provisional*: its ACL has an extra entry that lets the
+import create them, and it cannot expire as a container or by its time to live.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from comitia.ops.migrate.report import MigrationReport, OnProgress
 from comitia.ops.migrate.zookeeper.import_client import ImportClient
 
 NodeComparison = tuple[int, int, int, int]
-"""The fields of a `VERDICT`."""
+"""The cluster's answer about one node: difference flags, version, counter and child count."""
 
 _ASPECTS: Final = {
     bulk_import.OTHER_DATA: "its data",
@@ -42,16 +42,16 @@ _ERRORS: Final = {
     records.EPHEMERAL_PARENT: "its parent in the cluster is ephemeral",
 }
 _LISTED: Final = 10_000
-"""The most nodes that a comparison looks at, among those that only the target has."""
+"""A comparison fetches details for at most this many nodes that only the cluster has."""
 
 
 def name_of(path: bytes) -> str:
-    """Return the name of a node in reports."""
+    """Return the label of a node in reports."""
     return path.decode(errors="backslashreplace")
 
 
 class SourceTree:
-    """The nodes to be imported: the subtree at `root`, without what ZooKeeper would remove."""
+    """The nodes to import: the subtree at `root`, without the reserved subtree /zookeeper."""
 
     def __init__(
         self,
@@ -60,7 +60,7 @@ class SourceTree:
         knows_kinds: bool,
         unread: Container[bytes] = (),
     ) -> None:
-        """Only files tell which nodes are containers or have a time to live: they `know_kinds`."""
+        """`knows_kinds` says whether `nodes` mark containers and TTL nodes, as only files do."""
         inside = root.rstrip(b"/") + b"/"
         self.root, self.knows_kinds = root, knows_kinds
         self.nodes = {
@@ -71,10 +71,10 @@ class SourceTree:
         }
         self.children = Counter(parent_of(path) for path in self.nodes if path != root)
         self.unread = unread
-        """Nodes that the source has, but did not show."""
+        """The paths of nodes that the source has, but did not let this client read."""
 
     def expire(self) -> int:
-        """Drop used containers without children and nodes whose time is over; return how many."""
+        """Drop the containers and TTL nodes that ZooKeeper would delete now; return how many."""
         now_ms, count = time.time_ns() // 1_000_000, len(self.nodes)
         for node in reversed([node for node in self.nodes.values() if node.life]):
             over = node.counter != 0 if node.life == CONTAINER else node.mtime + node.life < now_ms
@@ -85,32 +85,32 @@ class SourceTree:
 
 
 class TreeImporter:
-    """One import, or one comparison."""
+    """Copies a `SourceTree` into a cluster, or compares it with the cluster's tree."""
 
     def __init__(
         self,
         source: SourceTree,
-        link: ImportClient,
+        client: ImportClient,
         report: MigrationReport,
         on_progress: OnProgress,
     ) -> None:
-        self._source, self._link, self._report, self._on_progress = (
+        self._source, self._client, self._report, self._on_progress = (
             source,
-            link,
+            client,
             report,
             on_progress,
         )
-        self._key = b""  # the further entry in the ACL of a provisional node
+        self._extra_grant = b""  # the extra entry in the ACL of a provisional node
         self._refused: set[bytes] = set()  # the nodes that are left out, with all below them
 
     def run(self, digests: Sequence[str], replace: bool) -> Differences:
-        """Store the tree; return the differences that remain.  Raises Stopped.
+        """Store the tree; return the differences that remain.  Raises MigrationError.
 
-        The first of `digests`, or else everybody, has all rights for a provisional node.
+        Provisional nodes grant all permissions to the first of `digests`, or else to everybody.
         """
         source, report = self._source, self._report
         owner = access.digest_of(digests[0].encode()) if digests else access.ANYONE
-        self._key = access.encoded([(access.ALL, *owner)])[4:]
+        self._extra_grant = access.encoded([(access.ALL, *owner)])[4:]
         report.add({"expired": source.expire()})
         self._make_ancestors()
         storing, finishing = self._plan(replace)
@@ -119,19 +119,23 @@ class TreeImporter:
         finishing = [node for node in reversed(finishing) if node.path not in self._refused]
         for _ in self._store(finishing):
             pass
-        if max((max(n.mzxid, n.pzxid) for n in source.nodes.values()), default=0) > self._link.zxid:
+        if (
+            max((max(n.mzxid, n.pzxid) for n in source.nodes.values()), default=0)
+            > self._client.zxid
+        ):
             why = "they are higher than the cluster's, so fencing tokens made of them go back"
             report.leave_out("the zxids", why)
         return self.compare()
 
     def _make_ancestors(self) -> None:
+        """Create the missing nodes above the root of the subtree, empty and open to everybody."""
         path, ancestors = self._source.root, []
         while (path := parent_of(path)) != b"/":
             now_ms, zxid = time.time_ns() // 1_000_000, 1 << 62  # the cluster lowers it to its own
             ancestors.append(
                 Znode(path, b"", access.OPEN, 0, zxid, zxid, now_ms, now_ms, pzxid=zxid)
             )
-        verdicts = self._verdicts(reversed(ancestors))
+        verdicts = self._comparisons(reversed(ancestors))
         missing = [node for node, (flags, *_) in verdicts if flags & bulk_import.MISSING]
         for _ in self._store(missing):
             pass
@@ -139,11 +143,11 @@ class TreeImporter:
         self._report.warnings |= {name_of(node.path): why for node in missing}
 
     def _plan(self, replace: bool) -> tuple[list[Znode], list[Znode]]:
-        """Return the nodes to store, and those to finish when their children have arrived."""
+        """Return the nodes to store first, and those to store again in their final form."""
         storing, finishing, other = [], [], []
-        root = STAT.unpack(self._link.ask(records.EXISTS, string(b"/") + b"\0"))
+        root = STAT.unpack(self._client.ask(records.EXISTS, string(b"/") + b"\0"))
         unused_root = not (root[records.VERSION] or root[records.AVERSION])
-        for node, (flags, version, counter, _) in self._verdicts(self._fitting(), skipping=True):
+        for node, (flags, version, counter, _) in self._comparisons(self._fitting(), skipping=True):
             differs = flags or _behind(node.version, version)
             if flags & bulk_import.MISSING or (
                 differs and (replace or (node.path == b"/" and unused_root))
@@ -155,17 +159,18 @@ class TreeImporter:
                 other.append(self._provisional(node))
             elif _behind(version, node.version) or _behind(counter, node.counter):
                 finishing.append(node)
-        for node, (flags, version, *_) in self._verdicts(other):
-            if not flags and version == node.version:  # an interrupted import has left it so
+        for node, (flags, version, *_) in self._comparisons(other):
+            if not flags and version == node.version:  # left provisional by an earlier import
                 finishing.append(self._source.nodes[node.path])
         finishing += [node for node in storing if self._provisional(node) is not node]
         return storing, sorted(finishing, key=lambda node: node.path)
 
     def _fitting(self) -> Iterator[Znode]:
+        """Yield the nodes that fit into a request; leave out the others and their subtrees."""
         for node in self._source.nodes.values():
             if self._refused and parent_of(node.path) in self._refused:
                 self._refused.add(node.path)
-            elif self._link.fits(self._provisional(node)):
+            elif self._client.fits(self._provisional(node)):
                 yield node
             else:
                 self._refuse(node, self._too_large(node))
@@ -173,21 +178,21 @@ class TreeImporter:
     def _too_large(self, node: Znode) -> str:
         return (
             f"it has {len(node.data or b''):,} bytes, and the cluster takes requests of "
-            f"{self._link.limit:,}: raise zookeeper_max_request_bytes"
+            f"{self._client.limit:,}: raise zookeeper_max_request_bytes"
         )
 
     def _provisional(self, node: Znode) -> Znode:
-        """Return a node as it is while its children arrive."""
+        """Return the provisional form of `node`, or `node` itself if it needs none."""
         if not (node.acl or node.life) or not self._source.children.get(node.path):
             return node
         acl = node.acl
-        if acl and self._key not in acl:
-            acl = INT.pack(INT.unpack_from(acl)[0] + 1) + acl[4:] + self._key
+        if acl and self._extra_grant not in acl:
+            acl = INT.pack(INT.unpack_from(acl)[0] + 1) + acl[4:] + self._extra_grant
         return replaced(node, acl=acl, life=0)
 
     def _store(self, nodes: Iterable[Znode]) -> Iterator[int]:
-        """Yield the number of nodes that each request has stored."""
-        for part, reply in self._link.each(LOAD, nodes):
+        """Store `nodes` in batches, and yield the number of nodes that each batch has stored."""
+        for part, reply in self._client.each(LOAD, nodes):
             errors = struct.unpack(f">{len(part)}i", reply)
             for node, error in zip(part, errors, strict=True):
                 if error and parent_of(node.path) in self._refused:
@@ -206,12 +211,12 @@ class TreeImporter:
 
     # -- the comparison --
 
-    def _verdicts(
+    def _comparisons(
         self, nodes: Iterable[Znode], skipping: bool = False
     ) -> Iterator[tuple[Znode, NodeComparison]]:
-        """Yield each node with its verdict, and each parent before its children.
+        """Yield each node with the result of comparing it with the cluster, parents first.
 
-        With `skipping`, the cluster is not asked about a node whose parent is known to be missing.
+        With `skipping`, children of a missing node count as missing without a request.
         """
         missing: set[bytes] = set()
         skipped: list[Znode] = []
@@ -225,7 +230,7 @@ class TreeImporter:
                 else:
                     yield node
 
-        for part, reply in self._link.each(VERIFY, asked()):
+        for part, reply in self._client.each(VERIFY, asked()):
             for node, verdict in zip(part, VERDICT.iter_unpack(reply), strict=True):
                 if skipping and verdict[0] & bulk_import.MISSING:
                     missing.add(node.path)
@@ -235,7 +240,7 @@ class TreeImporter:
             yield node, (bulk_import.MISSING, 0, 0, 0)
 
     def compare(self) -> Differences:
-        """Return how the cluster differs from the source.  Raises Stopped."""
+        """Return how the cluster differs from the source.  Raises MigrationError."""
         source, found = self._source, Differences()
         source.expire()
         shared = Counter(source.children)  # the children that both have
@@ -244,11 +249,11 @@ class TreeImporter:
         for node in source.nodes.values():
             if node.path in self._refused:
                 shared[parent_of(node.path)] -= 1
-            elif self._link.fits(node):
+            elif self._client.fits(node):
                 fitting.append(node)
             else:
                 missing[node.path] = self._too_large(node)
-        for node, (flags, version, counter, children) in self._verdicts(fitting):
+        for node, (flags, version, counter, children) in self._comparisons(fitting):
             if flags & bulk_import.MISSING:
                 missing[node.path] = ""
             elif flags or version != node.version or _behind(counter, node.counter):
@@ -258,7 +263,7 @@ class TreeImporter:
             if children:
                 parents.append((node.path, children - (node.path == b"/")))  # without /zookeeper
         shared.subtract(map(parent_of, missing))
-        source.expire()  # the time of a node may have ended meanwhile
+        source.expire()  # a node may have expired in the meantime
         found.missing = {
             name_of(path): why for path, why in missing.items() if path in source.nodes
         }
@@ -268,9 +273,9 @@ class TreeImporter:
         return found
 
     def _find_extra(self, parent: bytes, surplus: int, found: Differences) -> None:
-        """Name the children of a node that only the cluster has, unless they are ephemeral."""
+        """Record the persistent children of `parent` that only the cluster has."""
         try:
-            reply = self._link.ask(records.GET_CHILDREN, string(parent) + b"\0")
+            reply = self._client.ask(records.GET_CHILDREN, string(parent) + b"\0")
         except KeeperError as refused:
             if refused.code != records.NO_NODE:
                 why = "this client may not list them (--digest-file)"
@@ -285,7 +290,7 @@ class TreeImporter:
                 found.extra[name_of(path)] = ""
                 continue
             try:
-                stat = STAT.unpack(self._link.ask(records.EXISTS, string(path) + b"\0"))
+                stat = STAT.unpack(self._client.ask(records.EXISTS, string(path) + b"\0"))
             except KeeperError:
                 continue  # a client has deleted it meanwhile
             if not stat[OWNER]:
@@ -300,11 +305,12 @@ def _names(reply: bytes) -> Iterator[bytes]:
 
 
 def _behind(number: int, other: int) -> bool:
-    """Return whether a version or counter is lower than another; both may have wrapped."""
+    """Return whether a version or counter is lower than another, as unsigned 32-bit numbers."""
     return number & 0xFFFF_FFFF < other & 0xFFFF_FFFF
 
 
 def _aspects(node: Znode, flags: int, version: int, counter: int) -> str:
+    """Describe how a node in the cluster differs from `node`."""
     aspects = [text for flag, text in _ASPECTS.items() if flags & flag]
     if version != node.version:
         aspects.append(f"its version is {version:,}, not {node.version:,}")

@@ -1,9 +1,9 @@
-"""Reads a tree from a running ZooKeeper, and copies one to it, with the requests of a client.
+"""Reads a tree from a running ZooKeeper, and copies one to it, using ordinary client requests.
 
-No request sets a node's version or the number of its next sequential child, but programs rely on
-both.  The copy therefore raises them step by step, in transactions that leave no other trace.
+No request can set a node's version or its counter for sequential children, but programs rely on
+both.  The copy therefore increments them, in transactions that leave no other trace.
 
-Every step looks at what the target has already, so an interrupted copy may be repeated.
+Every step first checks what the target already has, so an interrupted copy can be repeated.
 """
 
 from __future__ import annotations
@@ -31,16 +31,16 @@ from comitia.ops.migrate.report import RETRY_TIMEOUT_S, MigrationError, Migratio
 T = TypeVar("T")
 
 MAX_IN_FLIGHT: Final = 200
-"""This many nodes are under way at a time."""
+"""The number of nodes whose requests are in flight at once."""
 STEPS: Final = 500
-"""One transaction raises a number by at most this much."""
+"""One transaction increments a version or counter by at most this much."""
 REQUEST_BYTES: Final = 1_000_000
-"""ZooKeeper refuses requests of 1 MiB."""
+"""Requests up to this size are safe: by default, ZooKeeper's limit is about 1 MiB."""
 ATTEMPTS: Final = 3
-"""A larger request counts as refused if it has cost the connection this often."""
+"""A larger node counts as too large once the target has disconnected this often for it."""
 CONNECT_S: Final = 10.0
 RESERVED: Final = "/zookeeper"
-"""The subtree in which each service describes itself."""
+"""The subtree in which the servers keep their own metadata."""
 SCRATCH: Final = "comitia-import"
 """The child that a transaction creates and deletes again to raise its parent's counter."""
 OPEN: Final = ACL(Permissions.ALL, ANYONE_ID_UNSAFE)
@@ -50,17 +50,17 @@ RETRYABLE: Final = (errors.ConnectionLoss, errors.SessionExpiredError, KazooTime
 
 @dataclass(frozen=True)
 class Ensemble:
-    """The way to a ZooKeeper service."""
+    """The addresses and credentials with which to connect to a ZooKeeper ensemble."""
 
     hosts: str
     """HOST:PORT of its servers, with commas between them."""
     digests: Sequence[str] = ()
-    """The identities of the client, each as USER:PASSWORD."""
+    """The client's credentials, each as USER:PASSWORD."""
     tls: ssl.SSLContext | None = None
 
     @contextlib.contextmanager
     def client(self) -> Iterator[Any]:
-        """Yield a connected client.  Raises Stopped."""
+        """Yield a connected kazoo client.  Raises MigrationError."""
         silent = logging.Logger("kazoo")  # its errors reach the caller as exceptions
         silent.addHandler(logging.NullHandler())
         client = KazooClient(
@@ -86,7 +86,7 @@ class Ensemble:
 
 
 class _Handler(SequentialThreadingHandler):  # type: ignore[misc]
-    """Lets kazoo use the TLS settings of this program."""
+    """A kazoo handler that encrypts its connections with a given `SSLContext`."""
 
     def __init__(self, tls: ssl.SSLContext | None) -> None:
         super().__init__()
@@ -132,21 +132,21 @@ def _znode(node: SourceNode) -> Znode:
 
 
 class TreeReader:
-    """Reads the tree of a connected client."""
+    """Reads a subtree through a connected kazoo client."""
 
     def __init__(self, source: Any, report: MigrationReport, on_progress: OnProgress) -> None:
-        """`on_progress` is called at times."""
+        """`on_progress` is called after each batch of nodes."""
         self._source, self._report, self._on_progress = source, report, on_progress
         self.unread: set[bytes] = set()
-        """The nodes that are left out, with all below them."""
+        """The paths of the nodes that are left out, together with their subtrees."""
 
     def nodes(self, root: str) -> dict[bytes, Znode]:
-        """Return the persistent nodes of the subtree at `root`, by path.  Raises Stopped."""
-        self._patiently(self._find, root)
+        """Return the persistent nodes at and below `root`, by path.  Raises MigrationError."""
+        self._with_retries(self._find, root)
         found, waiting = {}, [root]
         while waiting:
             paths, waiting[-MAX_IN_FLIGHT:] = waiting[-MAX_IN_FLIGHT:], []
-            counts, read = self._patiently(self._read, paths)
+            counts, read = self._with_retries(self._read, paths)
             self._report.add({**counts, "read": len(read)})
             for node, names in read:
                 found[node.path.encode()] = _znode(node)
@@ -158,8 +158,8 @@ class TreeReader:
         if _answer(self._source.exists_async(root)) is None:
             raise MigrationError(f"the source has no node {root}")
 
-    def _patiently(self, step: Callable[[Any], T], argument: Any) -> T:
-        """Repeat `step` until no connection breaks during it.  Raises Stopped."""
+    def _with_retries(self, step: Callable[[Any], T], argument: Any) -> T:
+        """Call `step`, and retry it after a lost connection.  Raises MigrationError."""
         self._progress_s = time.monotonic()
         while True:
             try:
@@ -178,7 +178,7 @@ class TreeReader:
                 return done
 
     def _read(self, paths: list[str]) -> tuple[Counter[str], list[tuple[SourceNode, list[str]]]]:
-        """Return counts, and the persistent nodes among `paths` with their children's names."""
+        """Return counts for the report, and each persistent node with its children's names."""
         counts: Counter[str] = Counter()
         read = []
         source = self._source
@@ -208,7 +208,7 @@ class TreeReader:
 
 
 class TreeCopier(TreeReader):
-    """One copy between two connected clients."""
+    """Copies a subtree from one connected kazoo client to another."""
 
     def __init__(
         self,
@@ -220,27 +220,29 @@ class TreeCopier(TreeReader):
         replace: bool,
         catch_up: int,
     ) -> None:
-        """The copy raises no number by more than `catch_up`."""
+        """Versions and counters that would have to rise by more than `catch_up` are left out."""
         super().__init__(source, report, on_progress)
         self._target, self._replace, self._catch_up = target, replace, catch_up
-        self._key = make_digest_acl(*digests[0].split(":", 1), all=True) if digests else OPEN
-        """The entry that lets the copy work on a protected node until the node is complete."""
+        self._extra_grant = (
+            make_digest_acl(*digests[0].split(":", 1), all=True) if digests else OPEN
+        )
+        """The extra ACL entry that lets the copy change a protected node until it is complete."""
         self._unfinished: dict[str, SourceNode] = {}
-        """The nodes whose numbers or ACL are still to be set, parents before their children."""
+        """The nodes whose version, counter or ACL is still to be set, parents first."""
 
     def run(self, root: str) -> None:
-        """Copy the subtree at `root` to the same path.  Raises Stopped."""
-        self._patiently(self._begin, root)
+        """Copy the subtree at `root` to the same path.  Raises MigrationError."""
+        self._with_retries(self._begin, root)
         waiting = [root]
         while waiting:
             paths, waiting[-MAX_IN_FLIGHT:] = waiting[-MAX_IN_FLIGHT:], []
-            waiting += self._patiently(self._create, paths)
+            waiting += self._with_retries(self._create, paths)
         while self._unfinished:
             count = min(MAX_IN_FLIGHT, len(self._unfinished))
-            self._patiently(self._finish, [self._unfinished.popitem()[1] for _ in range(count)])
+            self._with_retries(self._finish, [self._unfinished.popitem()[1] for _ in range(count)])
 
     def _begin(self, root: str) -> None:
-        """Make sure that the source has `root`, and the target its parent."""
+        """Check that the source has `root`, and create its ancestors in the target."""
         self._find(root)
         _answer(self._target.sync_async("/"))
         if parent := root.rpartition("/")[0]:
@@ -277,11 +279,11 @@ class TreeCopier(TreeReader):
         return children
 
     def _fits(self, node: SourceNode) -> bool:
-        """Return whether the target takes a node.  It answers a larger request by disconnecting."""
+        """Return whether the target accepts a node of this size; if not, it disconnects."""
         if (size := len(node.data or b"")) <= REQUEST_BYTES:
             return True
         for _ in range(ATTEMPTS):
-            self._patiently(lambda path: _answer(self._target.exists_async(path)), "/")
+            self._with_retries(lambda path: _answer(self._target.exists_async(path)), "/")
             trial = self._target.transaction()  # as large as the creation, and bound to fail
             trial.create(node.path, node.data, self._provisional(node))
             trial.check(f"{RESERVED}/{SCRATCH}", 0)
@@ -292,17 +294,17 @@ class TreeCopier(TreeReader):
         return False
 
     def _find_extra(self, parents: list[tuple[SourceNode, list[str]]]) -> None:
-        """Name the children that only the target has, unless they are ephemeral."""
+        """Record the persistent children of `parents` that only the target has."""
         asked = [self._target.get_children_async(node.path) for node, _ in parents]
         for (node, names), result in zip(parents, asked, strict=True):
-            with contextlib.suppress(errors.NoAuthError):  # `_compare` has named the node
+            with contextlib.suppress(errors.NoAuthError):  # `_compare` has reported the node
                 for path in _children(node.path, sorted({*_answer(result)} - {*names})):
                     stat = _answer(self._target.exists_async(path))
                     if stat is not None and not stat.ephemeralOwner:
                         self._report.differences.extra[path] = ""
 
     def _may_exist(self, result: Any, node: SourceNode) -> bool:
-        """Return whether the target has a node that it refused to create."""
+        """Return whether the creation of `node` failed while the target has that node."""
         if isinstance(result.exception, errors.NodeExistsError):
             return True
         if _answer(self._target.exists_async(node.path)) is not None:
@@ -311,7 +313,7 @@ class TreeCopier(TreeReader):
         return False
 
     def _compare(self, nodes: list[SourceNode], counts: Counter[str]) -> None:
-        """Decide what happens to nodes that the target has already."""
+        """Keep, overwrite or leave out each of `nodes`, which the target has already."""
         target = self._target
         asked = [(target.get_async(node.path), target.get_acls_async(node.path)) for node in nodes]
         for node, results in zip(nodes, asked, strict=True):
@@ -335,19 +337,23 @@ class TreeCopier(TreeReader):
                 self._report.leave_out(node.path, "the target has it, closed to this client")
 
     def _provisional(self, node: SourceNode) -> list[Any]:
-        """Return the ACL of a node while it is incomplete."""
-        return node.acl if OPEN in node.acl or self._key in node.acl else [*node.acl, self._key]
+        """Return the ACL that `node` has until it is complete: its own, plus the extra entry."""
+        return (
+            node.acl
+            if OPEN in node.acl or self._extra_grant in node.acl
+            else [*node.acl, self._extra_grant]
+        )
 
     def _remember(self, node: SourceNode) -> None:
-        """Keep the node for the second pass, if creating it and its children is not enough."""
+        """Queue `node` for the second pass if its version, counter or ACL must still be set."""
         stat = node.stat
         if stat.version or sequence_counter(stat) or self._provisional(node) != node.acl:
             self._unfinished[node.path] = SourceNode(node.path, None, node.acl, stat)
 
-    # -- second pass, from the leaves up: numbers and ACLs --
+    # -- second pass, from the leaves up: versions, counters and ACLs --
 
     def _finish(self, nodes: list[SourceNode]) -> None:
-        """Raise the nodes' numbers, then give the nodes their own ACLs."""
+        """Raise the versions and counters of `nodes` to the source's; then set their ACLs."""
         behind = nodes
         while behind:
             asked = [self._target.get_async(node.path) for node in behind]
@@ -370,7 +376,7 @@ class TreeCopier(TreeReader):
             _answer(result)
 
     def _raising(self, node: SourceNode, data: bytes | None, stat: Any) -> Any:
-        """Return a transaction that brings the target's numbers closer to those of the source."""
+        """Return a transaction that brings a node's version or counter closer to the source's."""
         transaction = self._target.transaction()
         versions = self._gap(node, "version", node.stat.version % (1 << 32), stat.version)
         children = self._gap(
@@ -391,7 +397,7 @@ class TreeCopier(TreeReader):
         return transaction
 
     def _gap(self, node: SourceNode, name: str, wanted: int, reached: int) -> int:
-        """Return by how much the copy has to raise a number."""
+        """Return how far a version or counter must rise; 0 if that would exceed `catch_up`."""
         if wanted - reached > self._catch_up:
             why = f"it is {wanted:,} at the source; --catch-up {wanted} raises it so far"
             self._report.leave_out(f"the {name} of {node.path}", why)
@@ -399,7 +405,7 @@ class TreeCopier(TreeReader):
         return max(0, wanted - reached)
 
     def _raised(self, node: SourceNode, results: list[Any]) -> bool:
-        """Return whether a transaction succeeded; note the reason if it did not."""
+        """Return whether a transaction has succeeded; report the reason if it has not."""
         harmless = (errors.RolledBackError, errors.RuntimeInconsistency)
         for result in results:
             if isinstance(result, Exception) and not isinstance(result, harmless):
@@ -411,5 +417,5 @@ class TreeCopier(TreeReader):
 
 
 def _answer(result: Any) -> Any:
-    """Wait for the answer to a request."""
+    """Wait for the result of an asynchronous kazoo request."""
     return result.get(timeout=RETRY_TIMEOUT_S)
