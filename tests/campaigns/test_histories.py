@@ -238,7 +238,7 @@ def test_one_object_is_not_split(tmp_path):
     [
         ("--property sequential --folder f", "each key may be correct and the whole one wrong"),
         ("--property sessions --folder f", "each key may be correct and the whole one wrong"),
-        ("--property serializable --folder f", "a circle of transactions"),
+        ("--property serializable --folder f", "a cycle of transactions"),
         ("--on tcp://127.0.0.1:25001", "need a --folder"),
         ("--folder f", "only if each line is one event"),
     ],

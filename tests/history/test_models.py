@@ -238,7 +238,7 @@ def test_one_wrong_key_among_right_ones_is_found(tmp_path: Path, name: str) -> N
         ("heap", "no model 'heap': register, store"),
         ("my_models:Absent", "no model my_models:Absent"),
         ("no_such_module:X", "No module named"),
-        ("my_models:UNKNOWN", "is no subclass of comitia.history.Model"),
+        ("my_models:UNKNOWN", "is not a subclass of comitia.history.Model"),
     ],
 )
 def test_a_model_that_nobody_has_exits_with_2(tmp_path: Path, model: str, why: str) -> None:

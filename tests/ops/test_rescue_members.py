@@ -114,8 +114,8 @@ def test_the_newest_copy_is_kept_whole_though_older_ones_outnumber_it(
     lines = found(tmp_path / "copy", tmp_path / "making")
     assert "3 keys are left with n1, n2, n3" in lines[0]
     assert lines[1:3] == [
-        "  n1: an older copy of its disk, as the data of n2, n3 tell",
-        "  n2: an older copy of its disk, as the data of n3 tell",
+        "  n1: an older copy of its disk, as the data of n2, n3 show",
+        "  n2: an older copy of its disk, as the data of n3 show",
     ]
     assert lines[3] == (
         "  missing, if there was any: what n1, n2 had acknowledged and n3 never got"

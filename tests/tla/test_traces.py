@@ -175,7 +175,7 @@ def test_a_specification_that_no_trace_can_follow_is_refused(spec, formula, reas
 def test_a_file_that_is_no_text_is_refused(outbox) -> None:
     Path("n1.steps").write_bytes(b"\x80\x04")
     words = ["trace", "check", "n1.steps", "--spec", "Outbox.tla", "--constant", "Messages={a}"]
-    assert "is no text" in CliRunner().invoke(main, words).output
+    assert "is not text" in CliRunner().invoke(main, words).output
 
 
 def test_arguments_alone_need_a_step_that_has_them(spec) -> None:

@@ -114,7 +114,7 @@ class LockedProcess:
         )
 
     def end(self) -> None:
-        """Terminate the command and its descendants; another thread calls it when the lock is lost."""
+        """Terminate the command and its descendants; the `on_lost` callback, in another thread."""
         with self._guard:
             self._lost = True
         if self._process is None:

@@ -140,9 +140,9 @@ def _byzantine_evidence(id: int, found: Mapping[int, NodeStatus], members: int) 
 
     At least one of that many accusers is correct.
     """
-    told = Counter(status.troubles.get(f"n{id}") for status in found.values())
-    lies = (reason for reason in told if reason and reason.startswith(f"n{id} lies: "))
-    return next((reason for reason in lies if told[reason] > (members - 1) // 3), None)
+    accusations = Counter(status.troubles.get(f"n{id}") for status in found.values())
+    lies = (reason for reason in accusations if reason and reason.startswith(f"n{id} lies: "))
+    return next((reason for reason in lies if accusations[reason] > (members - 1) // 3), None)
 
 
 def _troubles(

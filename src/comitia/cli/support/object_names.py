@@ -29,7 +29,7 @@ def protocol_named(name: str) -> Protocol:
     if ":" in name:
         found = load_object(name)
         if not isinstance(found, Protocol):
-            raise click.UsageError(f"{name} is a {type(found).__name__}, and no Protocol")
+            raise click.UsageError(f"{name} is a {type(found).__name__}, not a Protocol")
         return found
     try:
         return protocols.load(name)

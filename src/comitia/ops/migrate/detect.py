@@ -7,7 +7,6 @@ from pathlib import Path
 
 from comitia.ops.migrate.etcd.source import EtcdSource, is_etcd_snapshot
 from comitia.ops.migrate.interface import MigrationSource
-from comitia.ops.migrate.redis.source import RedisSource
 from comitia.ops.migrate.report import InvalidLocation
 from comitia.ops.migrate.zookeeper.data_directory import is_zookeeper_data
 from comitia.ops.migrate.zookeeper.source import ZooKeeperEnsembleSource, ZooKeeperFileSource
@@ -39,4 +38,8 @@ def detect_source(
         return ZooKeeperFileSource(path, log_dir, subtree_root(subtree or ""), digests)
     if subtree or log_dir:
         raise InvalidLocation(f"--subtree and --log-dir: {path} holds no data of ZooKeeper")
-    return EtcdSource(path) if is_etcd_snapshot(path) else RedisSource(path)
+    if is_etcd_snapshot(path):
+        return EtcdSource(path)
+    from comitia.ops.migrate.redis.source import RedisSource  # slow: it loads all Redis commands
+
+    return RedisSource(path)

@@ -150,7 +150,7 @@ class SurvivingData:
         self.survivors = sorted({*voting, *view(newest).learners}.intersection(nodes))
         if not self.survivors:
             raise ValueError(
-                f"{node_names(nodes)} never was a member, as far as its data tell, and may hold "
+                f"{node_names(nodes)} never was a member, according to its data, and may hold "
                 f"next to nothing: name the directory of one that was: {node_names(voting)}"
             )
         self.outdated = {
@@ -263,7 +263,7 @@ class SurvivingData:
         ]
         for id, by in self.outdated.items():
             lines.append(
-                f"  n{id}: an older copy of its disk, as the data of {node_names(by)} tell"
+                f"  n{id}: an older copy of its disk, as the data of {node_names(by)} show"
             )
         for id, count in self.overwritten.items():
             lines.append(f"  n{id}: {count:,} batches are left out that a later leader replaced")

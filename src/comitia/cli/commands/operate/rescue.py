@@ -44,8 +44,8 @@ def command(
     from comitia.ops.rescue.surviving_data import read_surviving_data
     from comitia.ops.restore import check_empty, new_cluster
 
-    log_errors_only()
     check_empty(data)
+    log_errors_only()
     with read_surviving_data(directories, data.absolute().parent, protocol_named) as surviving:
         click.echo("\n".join(surviving.lines()))
         old, size = surviving.identity.cluster, nodes or len(surviving.voters)

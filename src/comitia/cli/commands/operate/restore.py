@@ -59,7 +59,6 @@ def command(
     from comitia.frontends.registry import keeps_log
     from comitia.ops import restore
 
-    log_errors_only()
     with restore.open_backup(file) as backup:
         header = backup.header
         chosen = protocol_named(protocol or header.protocol)
@@ -76,6 +75,7 @@ def command(
         click.echo("\n".join(summary.lines()), err=output == "json")
         print_plan(new, header.cluster, lost=lost, err=True)
         confirm(yes, err=True)
+        log_errors_only()
         restore.restore_backup(backup, new, restore.origins_of(backup, lost))
     if output == "json":
         made = {"cluster": new.name, "protocol": chosen.name, "data": str(data)}

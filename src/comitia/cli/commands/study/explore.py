@@ -129,4 +129,4 @@ def _read_trace(path: Path) -> dict[str, Any]:
     except OSError as error:
         raise click.ClickException(f"{path} cannot be read: {error.strerror}") from error
     except (TraceError, TextError) as error:
-        raise click.ClickException(f"{path} is no trace: {error}") from error
+        raise click.ClickException(f"{path} is not a trace: {error}") from error

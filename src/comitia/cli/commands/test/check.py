@@ -365,7 +365,7 @@ def _write_trace(path: str, protocol: str, target: Target, report: Report) -> No
 
 
 def _target(protocol: str, arguments: list[str], refines: str | None = None) -> Target:
-    """Load the model that PROTOCOL, MODEL and the bounds in `arguments` name.  Raises UsageError."""
+    """Load the model that `protocol` and `arguments` name, with its bounds.  Raises UsageError."""
     from comitia.check import System
     from comitia.kernel import Model, Protocol
     from comitia.kernel.error_origin import USER_ERRORS, locate_error
@@ -389,7 +389,7 @@ def _target(protocol: str, arguments: list[str], refines: str | None = None) -> 
         name = name or next(iter(models))
         found, others = models[name], tuple(other for other in models if other != name)
     elif name:
-        raise click.UsageError(f"{protocol} is no protocol that has models, what is {name}?")
+        raise click.UsageError(f"unexpected {name}: {protocol} is not a protocol with models")
     if callable(found):
         bounds = _bounds(found, arguments)
         try:
@@ -401,7 +401,7 @@ def _target(protocol: str, arguments: list[str], refines: str | None = None) -> 
     elif arguments:
         raise click.UsageError(f"{protocol} has no bounds to turn: {' '.join(arguments)}")
     if not isinstance(found, Model | System):
-        raise click.UsageError(f"{protocol} is no Protocol, Model or System, and makes none")
+        raise click.UsageError(f"{protocol} is not a Protocol, Model or System, and returns none")
     if refines is not None and isinstance(found, Model):
         found = replace(found, symmetry=None)  # a specification distinguishes the nodes
     title = f"{protocol} {name}" if ":" not in protocol else protocol

@@ -121,7 +121,7 @@ def check(
         raise refusal(error) from error
     except TextError as error:
         raise click.UsageError(
-            f"{trace} is no text ({error}); for the steps of nodes, name their directory"
+            f"{trace} is not text ({error}); for the steps of nodes, name their directory"
         ) from error
     if output == "json":
         print(json.dumps(found.as_json()))
@@ -129,7 +129,7 @@ def check(
         print(f"{'✔' if found.holds else '✘'} {found}")
         for name in found.unknown:
             print(
-                f"note: {name} was not compared: it is no variable, and no argument of its action"
+                f"note: {name} was not compared: it is neither a variable nor an action's argument"
             )
         for note in found.notes:
             print(f"note: {note}")
