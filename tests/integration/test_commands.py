@@ -205,7 +205,7 @@ def test_an_operator_sees_moves_adds_and_removes(tmp_path: Path) -> None:
         assert "n4 is a voter" in comitia("members", "promote", "n4", *node)
         assert cluster.client(4).get("x") == b"1"
         assert "n4" in comitia("members", "list", *node)
-        assert "no learner" in comitia("members", "promote", "n4", *node, code=1)
+        assert "not a learner" in comitia("members", "promote", "n4", *node, code=1)
         removed = comitia("members", "remove", "n4", "--yes", *node)
         assert "plan: remove n4; 3 voters remain, 1 of them may fail" in removed
         fourth = cluster.processes.pop(4)
