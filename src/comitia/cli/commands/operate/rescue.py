@@ -14,7 +14,11 @@ from comitia.cli.support.object_names import protocol_named
 
 @click.command(epilog="Example: comitia rescue /var/lib/comitia --data /srv/new")
 @click.argument(
-    "directories", nargs=-1, required=True, type=click.Path(path_type=Path, exists=True)
+    "folders",
+    metavar="DIRECTORIES...",
+    nargs=-1,
+    required=True,
+    type=click.Path(path_type=Path, exists=True),
 )
 @click.option(
     "--data",
@@ -30,7 +34,7 @@ from comitia.cli.support.object_names import protocol_named
 @click.option("--cluster", help="The new cluster's name, to which a random suffix is added.")
 @yes_option
 def command(
-    directories: tuple[Path, ...], data: Path, nodes: int | None, cluster: str | None, yes: bool
+    folders: tuple[Path, ...], data: Path, nodes: int | None, cluster: str | None, yes: bool
 ) -> None:
     """Rebuild a cluster that lost a majority of its disks.
 
@@ -46,7 +50,7 @@ def command(
 
     check_empty(data)
     log_errors_only()
-    with read_surviving_data(directories, data.absolute().parent, protocol_named) as surviving:
+    with read_surviving_data(folders, data.absolute().parent, protocol_named) as surviving:
         click.echo("\n".join(surviving.lines()))
         old, size = surviving.identity.cluster, nodes or len(surviving.voters)
         new = new_cluster(cluster or old, surviving.protocol, size, data)
