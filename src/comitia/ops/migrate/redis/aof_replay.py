@@ -62,7 +62,7 @@ class _KeyspaceWithoutExpiry(Keyspace):
 class _Databases(Databases):
     def __init__(self, now_ms: int) -> None:
         super().__init__(LEVEL)
-        self.time_ms = now_ms
+        self.cluster.time_ms = now_ms
         self._used = {number: _KeyspaceWithoutExpiry(self, number) for number in range(COUNT)}
 
 
