@@ -16,7 +16,7 @@ def test_torture_fills_disks_only_on_linux(platform: str, monkeypatch: pytest.Mo
     for module in (faults, torture):
         monkeypatch.setattr(module, "sys", SimpleNamespace(platform=platform))
     cluster = SimpleNamespace(settings={"protocol": "raft"}, relayed=True)
-    possible = faults.FaultInjector.possible.fget(SimpleNamespace(cluster=cluster, curtain=None))
+    possible = faults.FaultInjector.possible.fget(SimpleNamespace(cluster=cluster, gate=None))
     assert ("full-disk" in possible) == (platform == "linux")
     if platform != "linux":
         with pytest.raises(click.UsageError, match="needs Linux"):
