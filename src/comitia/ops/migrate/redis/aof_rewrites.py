@@ -1,8 +1,9 @@
 """Translates commands in the append-only files of Redis 8 and Valkey 9 into those of Redis 7.
 
 Each function takes the database as it is before the command, without changing it, and returns
-commands with the same effect.  It raises Foreign if the key would get a value that Comitia cannot
-represent, Refusal if the key has the wrong type, and ValueError or LookupError for unknown syntax.
+commands with the same effect.  It raises UnsupportedValue if the key would get a value that Comitia
+cannot represent, CommandError if the key has the wrong type, and ValueError or LookupError for
+unknown syntax.
 """
 
 from __future__ import annotations

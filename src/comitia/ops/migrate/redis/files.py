@@ -136,7 +136,7 @@ def _listed(manifest: Path) -> list[Path]:
 
 
 def _replayed(content: ByteSource, replay: AofReplay) -> Iterator[int]:
-    """Replay one file, and regularly yield the offset reached.  Raises Damaged."""
+    """Replay one file, and regularly yield the offset reached.  Raises CorruptRdb."""
     at = 0
     commands = None
     if is_rdb(content):
@@ -173,7 +173,7 @@ def _replayed(content: ByteSource, replay: AofReplay) -> Iterator[int]:
 
 
 def _commands(content: ByteSource, at: int) -> Iterator[tuple[list[bytes], int]]:
-    """Yield each RESP command from offset `at` on, with its end offset.  Raises Damaged."""
+    """Yield each RESP command from offset `at` on, with its end offset.  Raises CorruptRdb."""
     size = len(content)
     begin = at
     while begin < size:
@@ -202,7 +202,7 @@ def _is_inline(content: ByteSource) -> bool:
 
 
 def _inline_commands(content: ByteSource) -> Iterator[tuple[list[bytes], int]]:
-    """Yield each inline command, one per line, with its end offset.  Raises Damaged."""
+    """Yield each inline command, one per line, with its end offset.  Raises CorruptRdb."""
     begin, size = 0, len(content)
     while begin < size:
         end = begin
