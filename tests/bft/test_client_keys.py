@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from comitia.bft import gateway_process
+from comitia.bft import replica_links
 from comitia.bft.client import BftClient, CommandFailed
-from comitia.bft.gateway_process import GatewaySettings, MemoryAddressBook
+from comitia.bft.replica_links import GatewaySettings, MemoryAddressBook
 from comitia.kernel import NodeId
 from comitia.node.storage.wal_segment import Identity
 from comitia.node.tls.keyring import CLIENT, Keyring, KeysError, generate
@@ -99,7 +99,7 @@ def test_a_program_hears_at_once_that_another_uses_its_key(
                 GatewaySettings(Keyring(keys, CLIENT), at, timeout_ms=200)
             ) as client:
                 assert str(keys / "c1.pem") in await told(client, "c1 runs already")
-            monkeypatch.setattr(gateway_process, "MEMBERSHIP_POLL_S", 0.1)
+            monkeypatch.setattr(replica_links, "MEMBERSHIP_POLL_S", 0.1)
             patient = GatewaySettings(Keyring(keys, CLIENT), at, timeout_ms=10**9)
             async with BftClient(patient) as client:
                 for _ in range(2):  # while it waits, and afterwards

@@ -13,7 +13,6 @@ import pytest
 from door_commands import PATHS, inner, of_etcd, of_zookeeper
 from plain_commands import damaged
 
-from comitia.frontends.etcd.connection import EtcdConnection
 from comitia.frontends.etcd.dispatch import Dispatcher
 from comitia.machines.etcd.key_value import next_record, record
 from comitia.machines.etcd.machine import Etcd, encode
@@ -218,15 +217,12 @@ class Connection:
             SimpleNamespace(protected=False, follow_users=lambda changed: None),
             Config(),
         )
-        door = SimpleNamespace(
-            backend=self, machine=self.machine, intake=SimpleNamespace(full=False, size=0)
-        )
+        door = SimpleNamespace(intake=SimpleNamespace(full=False, size=0))
         door.cluster, door.budget, door.strangers = None, ClientBudget(), {}
         door.budget.scheduler.allowance = lambda connection, size: size  # whatever the clock says
         door.budget.scheduler.write = lambda writer, at_once: writer()
-        services = Dispatcher(door)
-        services.who, services.touch = b"\x08\x01\x10\x02", lambda client: None
-        self.client = EtcdConnection(services)
+        self.client = Dispatcher(door, self, self.machine, None).connection()
+        self.client.writer.who, self.client.writer.touch = b"\x08\x01\x10\x02", lambda client: None
         self.client._transport = SimpleNamespace(
             write=self._write, is_closing=lambda: True, get_write_buffer_size=int
         )
@@ -312,8 +308,8 @@ def test_a_client_of_grpc_gets_the_same_bytes_and_the_log_the_same_commands(nati
 def test_a_lone_call_carries_its_credentials_into_the_log(native, proof: str) -> None:
     connection = Connection()
     client, asked = connection.client, []
-    client.services.access.credentials = lambda *given: asked.append(given) or b"somebody"
-    client.services.access.refusal = lambda call: None
+    client.checker.credentials = lambda *given: asked.append(given) or b"somebody"
+    client.checker.refusal = lambda credentials: None
     client.certified = b"name" if proof == "certificate" else b""
     connection.guard.protected = proof == "password"
     more = [(proof.encode(), b"secret")] if proof in ("token", "authorization") else []

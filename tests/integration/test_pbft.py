@@ -32,7 +32,7 @@ from test_linearizable import Clients
 from test_redis_py import differences
 
 from comitia.bft.client import BftClient, CommandFailed
-from comitia.bft.gateway_process import GatewaySettings
+from comitia.bft.replica_links import GatewaySettings
 from comitia.node.tls.keyring import CLIENT, Keyring
 from comitia.ops.local_cluster import LocalGateway
 from comitia.ops.local_setup import stored_identities

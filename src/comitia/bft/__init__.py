@@ -2,7 +2,7 @@
 one.
 
 `messages.py` defines the messages between clients and replicas, `replica_service.py` the replica's
-part, `gateway.py` the client's part, a backend for front doors; `gateway_process.py` runs it behind
+part, `gateway.py` the client's part, a backend for front doors; `replica_links.py` runs it behind
 a Redis port, and `client.py` inside a program.
 """
 

@@ -12,11 +12,11 @@ import asyncio
 from collections.abc import Sequence
 from typing import Self
 
-from comitia.bft.gateway_process import GatewaySettings, ReplicaLinks
-from comitia.frontends.redis.pipeline_abort import error_of
+from comitia.bft.replica_links import GatewaySettings, ReplicaLinks
 from comitia.machines.redis import only_reads
 from comitia.machines.reply import Failure, Reply
 from comitia.service.outcome import FailedOutcomes, NotExecuted, Unknown
+from comitia.wire.redis import outcomes
 
 
 class CommandFailed(Exception):
@@ -64,8 +64,9 @@ class BftClient:
         reply = replies[0]
         if isinstance(reply, NotExecuted):
             self._check_key()
-        if isinstance(reply, NotExecuted | Unknown):
-            reply = error_of(reply)
+            raise CommandFailed(outcomes.not_executed("CLUSTERDOWN", reply.text))
+        if isinstance(reply, Unknown):
+            raise CommandFailed(outcomes.unknown(reply.text))
         if isinstance(reply, Failure):
             raise CommandFailed(reply.text)
         return reply

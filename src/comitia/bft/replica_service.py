@@ -22,9 +22,9 @@ from comitia.bft.messages import (
     timestamp,
 )
 from comitia.bft.replica_set import designated_replier
-from comitia.frontends.redis.event_dispatch import databases_of
 from comitia.kernel import NodeId, Request, Slot
-from comitia.machines.redis import only_reads
+from comitia.machines.multiplexer import find_machine
+from comitia.machines.redis import Redis, only_reads
 from comitia.machines.sessions import RawBatch, decode_raw_batch
 from comitia.machines.state_machine import StateMachine
 from comitia.node.application import HostAPI
@@ -77,25 +77,30 @@ class ReplicaService(ReplicatedService):
         ] = {}  # asked of the node, by token
         self._ahead: dict[Slot, TentativeBatch] = {}
 
-    # The events of the databases, under names that programs may use: see
-    # `comitia.frontends.redis.event_dispatch`.
+    # Events of the Redis databases, for programs that embed a replica.
+
+    @property
+    def _databases(self) -> Redis:
+        databases = find_machine(self.machine, Redis)
+        assert databases is not None, self.machine
+        return databases
 
     def listen(self, hear: Callable[[Any], None] | None) -> None:
         """Call `hear` with the keys that were touched, after each batch."""
-        databases_of(self).listen(hear)
+        self._databases.listen(hear)
 
     def subscribe(self, deliver: Callable[[Any], None] | None) -> None:
         """Call `deliver` with the published messages, after each batch."""
-        databases_of(self).subscribe(deliver)
+        self._databases.subscribe(deliver)
 
     def track(self, warn: Callable[[Any], None] | None) -> None:
         """Call `warn` with the changed keys, before clients have their replies."""
-        databases_of(self).track(warn)
+        self._databases.track(warn)
 
     @property
     def events(self) -> str:
         """Return which changes of keys are published automatically."""
-        return databases_of(self).events
+        return self._databases.events
 
     def attach(self, host: HostAPI) -> None:
         super().attach(host)

@@ -48,7 +48,7 @@ def test_a_member_imports_the_protocol_only_when_a_client_comes():
         "print(sorted(m for m in sys.modules if m.startswith(ours)))"
     )
     said = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
-    early = ("compactor", "door", "quota", "report")
+    early = ("compactor", "listener", "quota", "status_report")
     assert said.stdout == f"{[f'comitia.frontends.etcd.{name}' for name in early]}\n"
 
 
@@ -92,7 +92,7 @@ def test_a_list_of_fifty_megabytes_is_not_copied_for_a_client_that_does_not_read
         tracemalloc.stop()
     for stream in streams:
         stream.cancel()
-    until(lambda: not connection.lasting and not stage.door()._services._tasks)
+    until(lambda: not connection.lasting and not stage.door()._dispatcher._tasks)
 
 
 def test_a_connection_that_has_ended_is_freed_without_the_collector(stage):
@@ -407,7 +407,7 @@ def test_every_log_carries_the_door_and_its_members_agree(tmp_path, protocol, mo
 
         def noting(call, message):
             if call.method.name == "MoveLeader":
-                answered_under.append(call.client.services.door.cluster.view.leader)
+                answered_under.append(call.client.port.cluster.view.leader)
             send(call, message)
 
         def moved():

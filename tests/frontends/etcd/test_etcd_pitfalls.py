@@ -41,7 +41,7 @@ def fill(stage, count, value=b"v", keys=None):
 
 
 def watches(stage):
-    return stage.door()._services.watches
+    return stage.door()._dispatcher.watches
 
 
 # -- watches --
@@ -146,7 +146,7 @@ def test_a_thousand_watches_that_are_cut_off_leave_nothing(stage):
     for each in plain:
         body = b'{"create_request": {"key": "YQ=="}}'
         each.sendall(b"POST /v3/watch HTTP/1.1\r\nHost: x\r\nContent-Length: 35\r\n\r\n" + body)
-    until(lambda: stage.door()._services and len(watches(stage).current.all) == 1000)
+    until(lambda: stage.door()._dispatcher and len(watches(stage).current.all) == 1000)
     for each in (client, *plain):
         each.close()
     until(lambda: not stage.door().connections)

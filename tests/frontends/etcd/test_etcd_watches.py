@@ -30,7 +30,7 @@ def fill(stage, count, value=b"v"):
 
 
 def served(stage):
-    return stage.door()._services.watches
+    return stage.door()._dispatcher.watches
 
 
 def keys(told):

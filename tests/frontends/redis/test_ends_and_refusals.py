@@ -191,7 +191,7 @@ def test_a_stop_does_not_wait_for_a_client_that_does_not_read(
 def test_what_a_client_sent_behind_a_refused_command_is_refused_as_well(
     first: bytes, stage: Stage, connect: Callable[[], Peer], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(connection, "PATIENCE_S", 60)
+    monkeypatch.setattr(connection, "ABORT_TIMEOUT_S", 60)
     client, other = connect(), connect()
     stage.hurry()
     stage.set(lambda cluster: setattr(cluster, "leader", None))
@@ -233,7 +233,7 @@ def test_a_client_that_is_never_silent_is_told_and_disconnected_and_nothing_more
 ) -> None:
     # With the time-out, less than StackExchange.Redis waits, which shares a connection.
     assert config.TIMEOUT_MS / 1000 + pipeline_abort.ABORT_TIMEOUT_S < 5
-    monkeypatch.setattr(connection, "PATIENCE_S", 0.5)
+    monkeypatch.setattr(connection, "ABORT_TIMEOUT_S", 0.5)
     monkeypatch.setattr(connection, "silence_s", lambda transport: 60)  # however slow this machine
     monkeypatch.setattr(service_connection, "LINGER_S", 60)
     client, other = connect().socket, connect()

@@ -8,7 +8,8 @@ import pytest
 import redis
 from served_member import Stage
 
-from comitia.frontends.redis.commands import pubsub, transaction
+from comitia.frontends.redis import transaction_state
+from comitia.frontends.redis.commands import pubsub
 from comitia.machines.redis import Redis
 from comitia.service import listener as port
 
@@ -58,7 +59,7 @@ def test_the_bound_is_in_snapshots() -> None:
 def test_a_client_watches_and_hears_no_more_than_others_can_keep_in_mind(
     stage: Stage, client: redis.Redis, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(transaction, "MAX_REQUEST", 1000)
+    monkeypatch.setattr(transaction_state, "MAX_REQUEST", 1000)
     monkeypatch.setattr(pubsub, "MAX_SUBSCRIPTION_BYTES", 1000)
     one = client.client()  # one connection
     for round_ in range(3):

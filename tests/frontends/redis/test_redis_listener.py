@@ -23,7 +23,7 @@ from hypothesis import strategies as st
 from redis_peer import Peer
 from served_member import Stage
 
-from comitia.frontends.redis.commands import transaction
+from comitia.frontends.redis import transaction_state
 from comitia.frontends.redis.commands.table import TABLE
 from comitia.machines.reply import Reply
 from comitia.machines.state_machine import Command
@@ -461,7 +461,7 @@ def test_a_long_transaction_is_executed_as_one(port: int, monkeypatch: pytest.Mo
         with pytest.raises(redis.WatchError):
             pipe.execute()
     assert client.dbsize() == 6_001 and client.get("before") == b"2"
-    monkeypatch.setattr(transaction, "MAX_QUEUED", 5_000_000)
+    monkeypatch.setattr(transaction_state, "MAX_QUEUED", 5_000_000)
     with client.pipeline() as pipe:
         for number in range(2):
             pipe.set(f"large:{number}", b"x" * 3_000_000)

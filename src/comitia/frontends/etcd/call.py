@@ -4,19 +4,18 @@ from __future__ import annotations
 
 import asyncio
 import secrets
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Coroutine, Iterable, Iterator
 from functools import partial
 from itertools import chain
 from math import inf
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from comitia.frontends.etcd import call_stats
-from comitia.machines.etcd import errors
+from comitia.frontends.etcd.machine_client import NOT_SENT
 from comitia.machines.etcd.errors import GrpcCode, GrpcStatus
 from comitia.machines.etcd.key_value import Record, repeated_field
-from comitia.machines.reply import Failure
 from comitia.machines.varints import varint
-from comitia.service.outcome import FailedOutcomes, NotExecuted, Reason, Unknown
+from comitia.service.outcome import FailedOutcomes
 from comitia.wire.etcd.messages import RpcMethod
 from comitia.wire.etcd.protobuf import Values
 
@@ -39,19 +38,7 @@ REQUEST_TIMED_OUT = GrpcStatus(
     GrpcCode.DEADLINE_EXCEEDED, "comitia: the request did not arrive in time"
 )
 BAD_TIMEOUT = GrpcStatus(GrpcCode.INTERNAL, "malformed grpc-timeout")
-NOT_SENT = GrpcStatus(GrpcCode.UNAVAILABLE, "there is no connection available")
-"""The only error after which etcd's Go client repeats a write by itself."""
-_PERMANENT = {Reason.DISK_FULL: errors.NO_SPACE, Reason.OUTDATED: errors.NOT_CAPABLE}
 _UNITS_S = dict(zip(b"HMSmun", (3600, 60, 1, 1e-3, 1e-6, 1e-9), strict=True))
-
-
-def status_of(outcome: Failure | NotExecuted | Unknown, writes: bool) -> GrpcStatus:
-    """Return the error for a command that failed or was given up."""
-    if isinstance(outcome, Failure):
-        return GrpcStatus.of(outcome)
-    if isinstance(outcome, Unknown):
-        return errors.TIMED_OUT
-    return _PERMANENT.get(outcome.reason, NOT_SENT if writes else errors.NO_LEADER)
 
 
 def timeout_s(header: bytes) -> float | None:
@@ -129,10 +116,10 @@ class RpcCall:
     def identify(self, token: bytes) -> None:
         """Set the credentials, for a call that has this token or none."""
         client = self.client
-        access = client.services.access
-        self.credentials = access.credentials(client, token)
+        checker = client.checker
+        self.credentials = checker.credentials(client, token)
         if not client.known and self.credentials:
-            client.known = access.refusal(self) is None
+            client.known = checker.refusal(self.credentials) is None
 
     def _keep(self, data: bytes, last: bool) -> None:
         """Add input, and take the requests that it completes."""
@@ -153,16 +140,15 @@ class RpcCall:
 
     def _may_decode(self, size: int) -> bool:
         """Return whether a request of `size` bytes may be decoded; if not, the call waits."""
-        services = self.client.services
-        if size > MAX_UNCHECKED_BYTES and services.access.refusal(self) is not None:
+        if size > MAX_UNCHECKED_BYTES and self.client.checker.refusal(self.credentials) is not None:
             self._checking = True  # this member may be behind
-            services.backend.sync(self._judge)
+            self.client.backend.sync(self._judge)
         return not self._checking
 
     def _judge(self, synced: object) -> None:
         if type(synced) is FailedOutcomes:
             self.end(NOT_SENT)
-        elif (refusal := self.client.services.access.refusal(self)) is not None:
+        elif (refusal := self.client.checker.refusal(self.credentials)) is not None:
             self.end(refusal)
         else:  # later, because the backend is in the middle of its reads
             asyncio.get_running_loop().call_soon(self._accepted)
@@ -216,7 +202,7 @@ class RpcCall:
 
     async def turn(self) -> None:
         """Let others have a turn; only a few calls go on in each."""
-        async with self.client.services.turns:
+        async with self.client.writer.turns:
             await asyncio.sleep(0)
 
     async def free(self) -> None:
@@ -233,7 +219,7 @@ class RpcCall:
     def ended(self, code: int = call_stats.CANCELED) -> None:
         """Note that the call is over, with this status code."""
         if not self.over:
-            self.client.services.counts.ended[self.method.path][code] += 1
+            self.client.stats.ended[self.method.path][code] += 1
         self.over = True
         if self._partial is not None:
             self.client.buffered -= len(self._partial)
@@ -250,3 +236,11 @@ class RpcCall:
         """The call lasts until something happens; `on_end` cleans up after it."""
         self.on_end = on_end
         self.client.lasting[self] = None
+
+
+AsyncHandler = Callable[[RpcCall, Values], Coroutine[Any, Any, Any]]
+"""Serves a call in a task.  It returns the revision and the body of the response, or None if it has
+sent the response itself.
+"""
+Spawn = Callable[[Coroutine[Any, Any, Any]], asyncio.Task[Any]]
+"""Runs a coroutine in a task that is cancelled when the listener closes."""

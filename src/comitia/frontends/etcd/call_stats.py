@@ -4,15 +4,11 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator
-from typing import TYPE_CHECKING
 
 from prometheus_client.core import CounterMetricFamily, Metric
 
 from comitia.machines.etcd.errors import GrpcCode
 from comitia.wire.etcd.messages import METHODS, RpcMethod
-
-if TYPE_CHECKING:
-    from comitia.frontends.etcd.call import RpcCall
 
 OK, CANCELED = 0, 1
 """The codes of a call without an error, and of one that its client gave up."""
@@ -52,9 +48,9 @@ class CallStats:
                     totals["failures" if code in FAILURES else "errors"] += count
         return totals
 
-    def metrics(self, lasting: Iterable[RpcCall]) -> Iterator[Metric]:
+    def metrics(self, in_progress: Iterable[RpcMethod]) -> Iterator[Metric]:
         """Yield the metrics of gRPC servers; the `lasting` calls have started and not ended."""
-        waiting = Counter(call.method.path for call in lasting if not call.over)
+        waiting = Counter(method.path for method in in_progress)
         started = CounterMetricFamily("grpc_server_started", "Calls begun", labels=_LABELS)
         handled = CounterMetricFamily(
             "grpc_server_handled", "Calls ended", labels=[*_LABELS, "grpc_code"]

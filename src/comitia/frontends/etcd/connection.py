@@ -11,25 +11,26 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Coroutine, Sequence
 from functools import partial
 from math import inf
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import Any, Protocol
 
-from comitia.frontends.etcd.call import NOT_SENT, REQUEST_TIMEOUT_S, RpcCall, status_of
-from comitia.frontends.etcd.http1 import Http1Transport
-from comitia.frontends.etcd.http2 import Http2Transport
-from comitia.frontends.etcd.request_limits import estimate_response
+from comitia.frontends.etcd.call import REQUEST_TIMEOUT_S, RpcCall
+from comitia.frontends.etcd.call_stats import CallStats
+from comitia.frontends.etcd.credentials import CredentialChecker
+from comitia.frontends.etcd.machine_client import NOT_SENT, status_of
+from comitia.frontends.etcd.request_limits import RequestLimits, estimate_response
+from comitia.frontends.etcd.response_writer import ResponseWriter
 from comitia.machines.etcd import errors
+from comitia.machines.etcd.machine import Etcd
 from comitia.machines.state_machine import Command
 from comitia.service.batching.pending import MAX_BATCH
-from comitia.service.connection import ClientConnection
+from comitia.service.connection import ClientConnection, ListenerAPI
+from comitia.service.machine_backend import MachineBackend
 from comitia.system.logging import Logger
 from comitia.wire.etcd.protobuf import Values
 from comitia.wire.http2.connection import PREFACE
-
-if TYPE_CHECKING:
-    from comitia.frontends.etcd.dispatch import Dispatcher
 
 MAX_LONG_READS = 8
 """The number of long lists that are sent to one client at a time."""
@@ -49,6 +50,10 @@ log = Logger("comitia")
 
 class Transport(Protocol):
     """The protocol of a connection."""
+
+    @property
+    def multiplexed(self) -> bool:
+        """Return whether the connection carries several calls at a time, as HTTP/2 does."""
 
     @property
     def unfinished(self) -> int:
@@ -78,18 +83,78 @@ class Transport(Protocol):
         """The connection has ended, and with it all calls."""
 
 
+class RequestHandler(Protocol):
+    """Serves the decoded requests of connections: see `dispatch.py`."""
+
+    def welcome(self) -> None:
+        """Note that a client has connected."""
+
+    def handle(self, call: RpcCall, request: Values, size: int) -> None:
+        """Begin to serve a request of `size` bytes."""
+
+    def completed(self, call: RpcCall) -> None:
+        """Note that the client has sent the last request of a stream."""
+
+    def respond(self, call: RpcCall, reply: Any) -> None:
+        """Turn a reply of the state machine into the response to `call`, and send it."""
+
+    def serve_page(self, path: str, query: str, send: Callable[[int, bytes, str], None]) -> None:
+        """Answer an HTTP request that is no call of etcd's API, such as /health."""
+
+    def spawn(self, coroutine: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
+        """Run `coroutine` in a task that is cancelled when the listener closes."""
+
+
 class EtcdConnection(ClientConnection):
     """A connection with its calls."""
 
     __slots__ = (
-        "_check_s", "_expected", "_first", "_held", "_portions", "_sizes", "_speech", "_timer",
-        "answering", "blocked", "buffered", "certified", "choked", "due", "known", "lasting",
-        "lists", "services", "to_read",
+        "_check_s",
+        "_expected",
+        "_first",
+        "_held",
+        "_portions",
+        "_sizes",
+        "_speech",
+        "_timer",
+        "_transport_for",
+        "answering",
+        "backend",
+        "blocked",
+        "buffered",
+        "certified",
+        "checker",
+        "choked",
+        "due",
+        "handler",
+        "known",
+        "lasting",
+        "limits",
+        "lists",
+        "machine",
+        "stats",
+        "to_read",
+        "writer",
     )  # fmt: skip
 
-    def __init__(self, services: Dispatcher) -> None:
-        super().__init__(services.door)
-        self.services = services
+    def __init__(
+        self,
+        listener: ListenerAPI,
+        handler: RequestHandler,
+        transport_for: Callable[[EtcdConnection, bytes], Transport],
+        *,
+        backend: MachineBackend,
+        machine: Etcd,
+        checker: CredentialChecker,
+        limits: RequestLimits,
+        writer: ResponseWriter,
+        stats: CallStats,
+    ) -> None:
+        """`transport_for` chooses the version of HTTP from the client's first bytes."""
+        super().__init__(listener)
+        self.handler, self._transport_for = handler, transport_for
+        self.backend, self.machine = backend, machine
+        self.checker, self.limits, self.writer, self.stats = checker, limits, writer, stats
         self.certified = b""
         """The common name of the client's certificate, if it has shown one."""
         self.known = False
@@ -124,7 +189,7 @@ class EtcdConnection(ClientConnection):
         if certificate := transport.get_extra_info("peercert"):
             subject = dict(pair for part in certificate["subject"] for pair in part)
             self.certified = subject.get("commonName", "-").encode()
-        self.services.welcome()
+        self.handler.welcome()
 
     def connection_lost(self, exc: Exception | None) -> None:
         speech, self._speech = self._speech, None
@@ -137,7 +202,7 @@ class EtcdConnection(ClientConnection):
     def pause_writing(self) -> None:
         super().pause_writing()
         self.choked = True
-        if isinstance(self._speech, Http2Transport) and not (self.closing or self._ended):
+        if self._speech and self._speech.multiplexed and not (self.closing or self._ended):
             self._choked = False  # renewals and cancellations must not wait for large responses
 
     def resume_writing(self) -> None:
@@ -156,8 +221,7 @@ class EtcdConnection(ClientConnection):
 
     @property
     def stranger(self) -> bool:
-        services = self.services
-        guarded = services.backend.guard.protected or bool(services.machine.users.secret)
+        guarded = self.backend.guard.protected or bool(self.machine.users.secret)
         return guarded and not self.known
 
     # -- requests --
@@ -170,7 +234,7 @@ class EtcdConnection(ClientConnection):
             if len(data) < 4 and PREFACE.startswith(data):
                 self._first = data
                 return
-            self._speech = Http2Transport(self) if data[:4] == PREFACE[:4] else Http1Transport(self)
+            self._speech = self._transport_for(self, data)
         unwritten = self._speech.feed(data)
         if self._portions:
             self.hand_in()
@@ -179,8 +243,7 @@ class EtcdConnection(ClientConnection):
 
     def begin(self, call: RpcCall, request: Values, size: int) -> None:
         """Serve a request of `size` bytes, at once unless backpressure holds it."""
-        services = self.services
-        response = estimate_response(services.machine.store, call.method.name, request)
+        response = estimate_response(self.machine.store, call.method.name, request)
         if response > LARGE_RESPONSE_BYTES + MIN_AMPLIFICATION * size:
             call.expected = response
             if self._held or self._is_behind():
@@ -188,7 +251,7 @@ class EtcdConnection(ClientConnection):
                 self.buffered += size
                 return
             self._expect(call)
-        services.handle(call, request, size)
+        self.handler.handle(call, request, size)
 
     def _is_behind(self) -> bool:
         if self._speech is None:
@@ -215,7 +278,7 @@ class EtcdConnection(ClientConnection):
             request, size = self._held.pop(call)
             self.buffered -= size
             self._expect(call)
-            self.services.handle(call, request, size)
+            self.handler.handle(call, request, size)
         self.hand_in()
 
     def submit(self, call: RpcCall, command: Command, size: int, writes: int) -> None:
@@ -237,7 +300,7 @@ class EtcdConnection(ClientConnection):
 
     def hand_in(self) -> None:
         """Give the noted commands to the backend."""
-        backend = self.services.backend
+        backend = self.backend
         while self._portions:
             writes, (commands, calls) = self._portions.popitem()
             self.due += 1
@@ -249,13 +312,13 @@ class EtcdConnection(ClientConnection):
 
     def answer(self, calls: list[RpcCall], writes: bool, outcomes: Sequence[Any]) -> None:
         """Respond to the `calls` of one portion."""
-        services, self.answering = self.services, True
+        handler, self.answering = self.handler, True
         for at, call in enumerate(calls):
             call.due -= 1
             if isinstance(outcome := outcomes[at], _REPLY):
                 if call.expected:
                     self.settle(call)
-                services.respond(call, outcome)
+                handler.respond(call, outcome)
                 if call.complete and call.method.many_requests and not call.due:
                     call.end()
             else:

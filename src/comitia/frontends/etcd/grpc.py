@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from functools import lru_cache
 from math import inf
-from typing import TYPE_CHECKING
 from urllib.parse import quote
 
 from comitia.frontends.etcd import call_stats
 from comitia.frontends.etcd.call import BAD_TIMEOUT, CONGESTION_BYTES, RpcCall, timeout_s
+from comitia.frontends.etcd.connection import EtcdConnection
 from comitia.machines.etcd.errors import RESPONSE_TOO_LARGE, EtcdError, GrpcCode, GrpcStatus
 from comitia.machines.etcd.long_reads import LONGEST_RESPONSE
 from comitia.machines.varints import number
@@ -17,9 +17,6 @@ from comitia.wire.etcd.messages import HEALTH, METHODS
 from comitia.wire.etcd.protobuf import DecodeError
 from comitia.wire.http2 import hpack
 from comitia.wire.http2.connection import FRAME, Http2Connection, Http2Stream
-
-if TYPE_CHECKING:
-    from comitia.frontends.etcd.connection import EtcdConnection
 
 CONNECTION_CONGESTION_BYTES = 16 << 20
 """The bytes that may wait in all streams that a client reads before each of them is congested."""
@@ -71,7 +68,7 @@ def accept(
         call.deadline_s = client.last_s + within_s
         client.check_at(call.deadline_s)
     token = headers.get(b"token") or headers.get(b"authorization", b"")
-    if token or client.certified or client.services.backend.guard.protected:
+    if token or client.certified or client.backend.guard.protected:
         call.identify(token)
     if method.many_responses:
         call.needs_leader = headers.get(b"hasleader") == b"true"
@@ -124,11 +121,11 @@ class GrpcCall(Http2Stream, RpcCall):
         if self._partial or not (self.asked or self.method.many_requests):
             self.end(GrpcStatus(GrpcCode.INTERNAL, "grpc: the request is cut off"))
         elif self.method.many_requests:
-            self.client.services.completed(self)
+            self.client.handler.completed(self)
 
     def _admits(self, compressed: int, size: int) -> bool:
         """Judge a message by its prefix; return whether it may be decoded once it is whole."""
-        if (refusal := self.client.services.limits.too_large(self.method, size)) is not None:
+        if (refusal := self.client.limits.too_large(self.method, size)) is not None:
             self.end(refusal)
         elif compressed:
             self.end(GrpcStatus(GrpcCode.UNIMPLEMENTED, "grpc: this server takes no compression"))
@@ -139,7 +136,7 @@ class GrpcCall(Http2Stream, RpcCall):
     def _request(self, message: bytes) -> None:
         self.asked = True
         try:
-            request = self.client.services.limits.decode(self.method, message)
+            request = self.client.limits.decode(self.method, message)
         except EtcdError as refusal:
             self.end(refusal.status)
         except DecodeError as error:
@@ -148,7 +145,7 @@ class GrpcCall(Http2Stream, RpcCall):
             if len(self.session.streams) > 1:
                 self.client.begin(self, request, len(message))
             else:  # no other response is due or unread
-                self.client.services.handle(self, request, len(message))
+                self.client.handler.handle(self, request, len(message))
 
     def check(self, now_s: float) -> float:
         if self.deadline_s <= now_s and self.queued:  # the status would wait behind these bytes
@@ -162,7 +159,7 @@ class GrpcCall(Http2Stream, RpcCall):
             self.session.begin(self, HEADERS)
         self.session.send(self, data)
         if not self.client.answering:
-            self.client.services.touch(self.client)
+            self.client.writer.touch(self.client)
 
     def send(self, message: bytes) -> None:
         if self.over:
@@ -178,7 +175,7 @@ class GrpcCall(Http2Stream, RpcCall):
             self.session.respond(self, HEADERS, size.to_bytes(_PREFIX) + message, OK)
             self.ended(call_stats.OK)
             if not self.client.answering:
-                self.client.services.touch(self.client)
+                self.client.writer.touch(self.client)
 
     def _framed(self, parts: Iterable[bytes], size: int) -> Iterator[bytes]:
         if size > LONGEST_RESPONSE:
@@ -192,7 +189,7 @@ class GrpcCall(Http2Stream, RpcCall):
             return
         trailers = OK if status is None else _trailers(status)
         self.session.end(self, trailers if self._begun else HEADERS + trailers)
-        self.client.services.touch(self.client)
+        self.client.writer.touch(self.client)
         self.ended(call_stats.OK if status is None else status.code)
 
     def reset(self) -> None:

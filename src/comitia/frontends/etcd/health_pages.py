@@ -3,17 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 from urllib.parse import parse_qs
 
 import msgspec
 
+from comitia.frontends.etcd.call import Spawn
+from comitia.frontends.etcd.machine_client import MachineClient
 from comitia.frontends.etcd.status_report import CLUSTER_VERSION, VERSION, alarm_name, alarms
 from comitia.machines.etcd import errors
 from comitia.machines.etcd.errors import EtcdError
-
-if TYPE_CHECKING:
-    from comitia.frontends.etcd.dispatch import Dispatcher
+from comitia.service.cluster_info import ClusterInfo
 
 JSON, TEXT = "application/json", "text/plain; charset=utf-8"
 CHECKS = {
@@ -32,8 +31,8 @@ _json = msgspec.json.encode
 class HealthPages:
     """The pages of one member; they need no credentials, and show no keys."""
 
-    def __init__(self, services: Dispatcher) -> None:
-        self._services, self._cluster = services, services.door.cluster
+    def __init__(self, etcd: MachineClient, cluster: ClusterInfo, spawn: Spawn) -> None:
+        self._etcd, self._cluster, self._spawn = etcd, cluster, spawn
 
     def serve(self, path: str, query: str, answer: SendPage) -> None:
         """Answer a request for anything but a method, at once or later."""
@@ -43,14 +42,14 @@ class HealthPages:
         elif path == "/metrics":
             answer(200, *self._cluster.metrics())
         elif path == "/health":
-            self._services.spawn(self._health(options, answer))
+            self._spawn(self._health(options, answer))
         elif checks := _checks_at(path):
-            self._services.spawn(self._probe(checks, options, answer))
+            self._spawn(self._probe(checks, options, answer))
         else:
             answer(404, b"404 page not found\n", TEXT)
 
     async def _health(self, options: Query, answer: SendPage) -> None:
-        names = [alarm_name(kind) for _, kind in alarms(self._services.door)]
+        names = [alarm_name(kind) for _, kind in alarms(self._cluster, self._etcd.machine)]
         reasons = [f"ALARM {name}" for name in names if name not in options.get("exclude", ())]
         if not reasons and options.get("serializable") != ["true"]:
             error = await self._failure("linearizable_read")
@@ -80,7 +79,10 @@ class HealthPages:
         if check == "linearizable_read":
             return await self._read_failure()
         if check == "data_corruption":
-            corrupt = any(alarm_name(kind) == "CORRUPT" for _, kind in alarms(self._services.door))
+            corrupt = any(
+                alarm_name(kind) == "CORRUPT"
+                for _, kind in alarms(self._cluster, self._etcd.machine)
+            )
             return "alarm activated: CORRUPT" if corrupt else None
         if check == "disk_space":  # the reason has paths, and is for `comitia status`
             return None if self._cluster.full_disk is None else "the disk takes no writes"
@@ -90,10 +92,10 @@ class HealthPages:
         if self._cluster.view.leader is None:  # a probe would give up before the read does
             return errors.NO_LEADER.text
         try:
-            await self._services.sync()
+            await self._etcd.sync()
         except EtcdError as refused:
             return refused.status.text
-        return errors.NOT_CAPABLE.text if self._services.backend.outdated else None
+        return errors.NOT_CAPABLE.text if self._etcd.backend.outdated else None
 
 
 def _checks_at(path: str) -> tuple[str, ...]:

@@ -5,22 +5,20 @@ from __future__ import annotations
 import asyncio
 from http import HTTPStatus
 from math import inf
-from typing import TYPE_CHECKING
 
 import h11
 
 from comitia.frontends.etcd.call import CONGESTION_BYTES
+from comitia.frontends.etcd.connection import EtcdConnection
 from comitia.frontends.etcd.json_gateway import HttpExchange
 from comitia.machines.etcd.errors import GrpcCode, GrpcStatus
 from comitia.service.connection import BUDGETED_BYTES
-
-if TYPE_CHECKING:
-    from comitia.frontends.etcd.connection import EtcdConnection
 
 
 class Http1Transport(HttpExchange):
     """The `Speech` of a connection that began with a request of HTTP/1."""
 
+    multiplexed = False
     backlog = 0  # the next request is not read before the client has read
 
     def __init__(self, client: EtcdConnection) -> None:
@@ -40,7 +38,7 @@ class Http1Transport(HttpExchange):
         client = self.client
         if self.http.their_state not in (h11.IDLE, h11.SEND_BODY):
             self._ahead += len(data)
-        if self._ahead > (most := client.services.limits.json_bytes):
+        if self._ahead > (most := client.limits.json_bytes):
             client.disconnect(f"it has sent more than {most:,} bytes ahead of its responses")
             return False
         self.http.receive_data(data)
@@ -85,7 +83,7 @@ class Http1Transport(HttpExchange):
         if data := self.http.send(event):
             self._out.append(data)
             self.unread += len(data)
-            self.client.services.touch(self.client)
+            self.client.writer.touch(self.client)
 
     def head(self, code: int, kind: str, size: int | None = None) -> None:
         if self.http.our_state in (h11.IDLE, h11.SEND_RESPONSE):

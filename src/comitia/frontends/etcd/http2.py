@@ -9,20 +9,19 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 from math import inf
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from comitia.extension import USED, native
 from comitia.frontends.etcd import call_stats, grpc
-from comitia.frontends.etcd.call import NOT_SENT, RpcCall, timeout_s
+from comitia.frontends.etcd.call import RpcCall, timeout_s
+from comitia.frontends.etcd.connection import EtcdConnection
 from comitia.frontends.etcd.grpc import CONTENT_TYPE, HEADERS, OK, GrpcCall, congested
 from comitia.frontends.etcd.json_gateway import HttpExchange
+from comitia.frontends.etcd.machine_client import NOT_SENT
 from comitia.service.connection import BUDGETED_BYTES
 from comitia.wire.etcd.messages import METHODS
 from comitia.wire.http2 import hpack
 from comitia.wire.http2.connection import Http2Connection, Http2Error, Http2Stream
-
-if TYPE_CHECKING:
-    from comitia.frontends.etcd.connection import EtcdConnection
 
 WRITES_PER_TURN = 8
 """The most writes to one client in a turn."""
@@ -55,6 +54,7 @@ class Http2Transport:
         "__weakref__", "_alone", "_call", "_deadline_s", "_headers", "_plain", "_writes", "client",
         "session",
     )  # fmt: skip
+    multiplexed = True
 
     def __init__(self, client: EtcdConnection) -> None:
         self.client = client
@@ -107,16 +107,15 @@ class Http2Transport:
     def _take_alone(self, id: int, headers: dict[bytes, bytes], body: bytes) -> bool:
         """Begin a call that the session has admitted; return whether there may be output."""
         client = self.client
-        services = client.services
         if headers is not self._headers:  # the decoder returns the same object for the same block
             self._headers, self._plain = headers, _plain(headers)
-        backend, (writes, within_s) = services.backend, self._plain
+        backend, (writes, within_s) = client.backend, self._plain
         if (
             writes is None
             or client.certified
             or backend.guard.protected
-            or services.machine.users.secret
-            or len(body) > services.limits.request_bytes
+            or client.machine.users.secret
+            or len(body) > client.limits.request_bytes
             or not (request := native.key_request(body, writes))
         ):
             self.session.open(id, stream := self._accept(headers))
@@ -146,12 +145,12 @@ class Http2Transport:
     def _answer_alone(self, outcomes: Sequence[Any]) -> None:
         client, reply = self.client, outcomes[0]
         if self._call is None and not (client.busy or client.choked):
-            frames = native.response(self._alone, client.services.who, reply, HEADERS, OK)
+            frames = native.response(self._alone, client.writer.who, reply, HEADERS, OK)
             if frames and self.session.respond_alone(len(frames) - _FRAMING):
                 self._alone = 0
                 client.due -= 1
                 client.write(frames)
-                client.services.counts.ended[_PUT if self._writes else _RANGE][call_stats.OK] += 1
+                client.stats.ended[_PUT if self._writes else _RANGE][call_stats.OK] += 1
                 return
         call, self._alone, self._call = self._call_alone(), 0, None
         client.answer([call], self._writes, outcomes)
@@ -242,12 +241,12 @@ class HttpStream(Http2Stream, HttpExchange):
             if last:
                 self._over = True
                 self._session.end(self)
-            self.client.services.touch(self.client)
+            self.client.writer.touch(self.client)
 
     def cut_off(self) -> None:
         if not self._over:
             self._session.cancel(self)
-            self.client.services.touch(self.client)
+            self.client.writer.touch(self.client)
 
     @property
     def congested(self) -> bool:

@@ -6,18 +6,16 @@ import json
 import re
 from collections.abc import Iterable, Iterator
 from http import HTTPStatus
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import msgspec
 
 from comitia.frontends.etcd import call_stats
 from comitia.frontends.etcd.call import BAD_TIMEOUT, SLICE_BYTES, RpcCall, timeout_s
+from comitia.frontends.etcd.connection import EtcdConnection
 from comitia.machines.etcd.errors import EtcdError, GrpcCode, GrpcStatus
 from comitia.wire.etcd.messages import HEALTH, METHODS, RpcMethod
 from comitia.wire.etcd.protobuf import DecodeError
-
-if TYPE_CHECKING:
-    from comitia.frontends.etcd.connection import EtcdConnection
 
 JSON = "application/json"
 
@@ -86,7 +84,7 @@ class HttpExchange:
         elif target in _GRPC_PATHS:
             self.refuse(_NO_GRPC, 415 if verb == b"POST" else 405)
         elif path not in _BY_PATH:
-            self.client.services.pages.serve(path, query, self.answer)
+            self.client.handler.serve_page(path, query, self.answer)
         elif verb != b"POST":
             self.refuse(GrpcStatus(GrpcCode.UNIMPLEMENTED, "Method Not Allowed"))
         else:
@@ -127,7 +125,7 @@ class JsonCall(RpcCall):
 
     def received(self, data: bytes, last: bool) -> None:
         """The client has sent a part of the body, which for a stream may hold many requests."""
-        if len(self._partial or b"") + len(data) > (most := self.client.services.limits.json_bytes):
+        if len(self._partial or b"") + len(data) > (most := self.client.limits.json_bytes):
             self.end(GrpcStatus(GrpcCode.RESOURCE_EXHAUSTED, f"the request exceeds {most} bytes"))
         elif not self.over:
             self._closing = self._closing or b"}" in data
@@ -161,12 +159,12 @@ class JsonCall(RpcCall):
         if at:
             self._taken(len(text[:at].encode(errors="surrogateescape")))
         if self._last and many:
-            self.client.services.completed(self)
+            self.client.handler.completed(self)
         elif self._last and not self.asked:
             self._request({})
 
     def _request(self, given: Any) -> None:
-        self.asked, limits = True, self.client.services.limits
+        self.asked, limits = True, self.client.limits
         self.client.begin(self, *limits.from_json(self.method, {} if given is None else given))
 
     def send(self, message: bytes) -> None:
@@ -176,7 +174,7 @@ class JsonCall(RpcCall):
         if self.method.many_responses:
             self._write(_encode({"result": kind.to_json(kind.decode(message))}) + b"\n")
         elif len(message) > SLICE_BYTES:
-            self.last(self.client.services.spawn(self.send_parts([message], len(message))).cancel)
+            self.last(self.client.handler.spawn(self.send_parts([message], len(message))).cancel)
         else:
             self.ended(call_stats.OK)
             self._exchange.answer(200, _encode(kind.to_json(kind.decode(message))))

@@ -30,7 +30,7 @@ class EtcdListener(Listener["EtcdConnection"]):
     def __init__(self, backend: MachineBackend, machine: Etcd) -> None:
         super().__init__(backend.intake)
         self.backend, self.machine = backend, machine
-        self._services: Dispatcher | None = None
+        self._dispatcher: Dispatcher | None = None
         self._compactor = Compactor(backend, machine)
         backend.quota.alarmed = lambda: machine.out_of_space
         self.space = QuotaEnforcer(backend, machine)
@@ -44,25 +44,42 @@ class EtcdListener(Listener["EtcdConnection"]):
         await self.start(listen)
 
     def connection(self) -> EtcdConnection:
-        from comitia.frontends.etcd.connection import EtcdConnection
         from comitia.frontends.etcd.dispatch import Dispatcher
 
-        if self._services is None:
-            self._services = Dispatcher(self)
-        return EtcdConnection(self._services)
+        if self._dispatcher is None:
+            self._dispatcher = Dispatcher(self, self.backend, self.machine, self.space.reclaim)
+        return self._dispatcher.connection()
+
+    @property
+    def _watch_count(self) -> int:
+        return self._dispatcher.watches.count if self._dispatcher else 0
 
     def summary(self) -> Summary:
-        return status_report.add_to_summary(super().summary(), self, self._services)
+        summary, counted = super().summary(), {"requests": 0, "errors": 0, "failures": 0}
+        if self._dispatcher:
+            counted = self._dispatcher.stats.totals()
+        summary.totals = counted | {"rejected_clients": self.rejected}
+        status_report.add_to_summary(summary, self.machine, self._watch_count)
+        self.backend.report(summary, bool(self.port))
+        return summary
 
     def metrics(self) -> Iterable[Metric]:
-        return status_report.metrics(self, self._services) if self.port else ()
+        if not self.port:
+            return
+        store = self.machine.store
+        yield from status_report.metrics(self.cluster, self.backend, store, self._watch_count)
+        if self._dispatcher:
+            calls = (call for client in self.connections.values() for call in client.lasting)
+            yield from self._dispatcher.stats.metrics(
+                call.method for call in calls if not call.over
+            )
 
     def excerpt(self, prefix: bytes) -> Excerpt:
-        return status_report.excerpt(self, prefix)
+        return status_report.excerpt(self.machine, prefix, self.backend.guard.protected)
 
     async def close(self) -> None:
         self._compactor.stop()
         await super().close()
         self.space.stop()
-        if self._services is not None:
-            await self._services.close()
+        if self._dispatcher is not None:
+            await self._dispatcher.close()

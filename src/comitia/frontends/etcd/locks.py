@@ -10,10 +10,14 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Awaitable
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-from comitia.frontends.etcd.call import RpcCall, new_lease
+from comitia.frontends.etcd.call import AsyncHandler, RpcCall, Spawn, new_lease
+from comitia.frontends.etcd.machine_client import MachineClient
+from comitia.frontends.etcd.reads import ReadService
+from comitia.frontends.etcd.response_writer import ResponseWriter
 from comitia.frontends.etcd.watch_events import prefix_end
+from comitia.frontends.etcd.watches import WatchService
 from comitia.machines.etcd import errors, long_reads
 from comitia.machines.etcd.errors import EtcdError, GrpcCode, GrpcStatus
 from comitia.machines.etcd.key_value import Record, is_deletion, key_of, mod_of, numbers_of
@@ -22,9 +26,6 @@ from comitia.machines.etcd.transactions import CREATE, MOD
 from comitia.machines.varints import delimited, number
 from comitia.wire.etcd.messages import MESSAGES
 from comitia.wire.etcd.protobuf import Values
-
-if TYPE_CHECKING:
-    from comitia.frontends.etcd.dispatch import AsyncHandler, Dispatcher
 
 SESSION_S = 60
 """The time to live of the lease for a contender that brings none."""
@@ -39,9 +40,17 @@ NO_LEADER_KEY = GrpcStatus(GrpcCode.UNKNOWN, '"leader" field must be provided')
 class LockService:
     """Serves both services."""
 
-    def __init__(self, services: Dispatcher) -> None:
-        self._services = services
-        self.work: dict[str, AsyncHandler] = {
+    def __init__(
+        self,
+        etcd: MachineClient,
+        reads: ReadService,
+        watches: WatchService,
+        writer: ResponseWriter,
+        spawn: Spawn,
+    ) -> None:
+        self._etcd, self._machine, self._reads = etcd, etcd.machine, reads
+        self._watches, self._writer, self._spawn = watches, writer, spawn
+        self.handlers: dict[str, AsyncHandler] = {
             "Lock": self._lock,
             "Unlock": self._unlock,
             "Campaign": self._campaign,
@@ -56,7 +65,7 @@ class LockService:
         return revision, delimited(2, key)
 
     async def _unlock(self, call: RpcCall, request: Values) -> tuple[int, bytes]:
-        revision, _ = await self._services.ask(b"DELETE", call.credentials, request, True)
+        revision, _ = await self._etcd.ask(b"DELETE", call.credentials, request, True)
         return revision, b""
 
     async def _campaign(self, call: RpcCall, request: Values) -> tuple[int, bytes]:
@@ -66,19 +75,19 @@ class LockService:
 
     async def _contend(self, call: RpcCall, request: Values) -> tuple[int, bytes, int, int]:
         """Wait for the lock; return the revision, and the key with its creation and lease."""
-        services, prefix = self._services, request.get("name", b"") + b"/"
+        prefix = request.get("name", b"") + b"/"
         lease = request.get("lease", 0)
         if not lease:
             grant = {"ID": (lease := new_lease()), "TTL": SESSION_S}
-            await services.ask(b"GRANT", call.credentials, grant, True)
+            await self._etcd.ask(b"GRANT", call.credentials, grant, True)
         key = prefix + b"%x" % lease
         put = {"key": key, "value": request.get("value", b""), "lease": lease}
-        queueing = services.spawn(self._enqueue(call, prefix, put))
+        queueing = self._spawn(self._enqueue(call, prefix, put))
         try:
             _, created = await asyncio.shield(queueing)
             return await self._wait(call, prefix, key, created), key, created, lease
         except BaseException:
-            services.spawn(self._withdraw(call, key, queueing))
+            self._spawn(self._withdraw(call, key, queueing))
             raise
 
     async def _enqueue(self, call: RpcCall, prefix: bytes, put: Values) -> tuple[int, int]:
@@ -94,7 +103,7 @@ class LockService:
             "success": [{"request_put": put}, {"request_range": count}],
             "failure": [{"request_put": again}],
         }
-        revision, body = await self._services.ask(b"TXN", call.credentials, txn, True)
+        revision, body = await self._etcd.ask(b"TXN", call.credentials, txn, True)
         response = MESSAGES["TxnResponse"].decode(body)["responses"][0]
         before = response["response_put"].get("prev_kv")
         return revision, before["create_revision"] if before else revision
@@ -124,12 +133,12 @@ class LockService:
             if (before := (key_of(ahead), numbers_of(ahead)[0])) == (key, created):
                 return revision
             while self._exists(key, created) and self._exists(*before):
-                await self._services.watches.changed([key, before[0]])
+                await self._watches.changed([key, before[0]])
         raise EtcdError(EXPIRED)
 
     def _exists(self, key: bytes, created: int) -> bool:
         """Return whether this member's copy has the key that was created at this revision."""
-        record = self._services.machine.store.live.get(key)
+        record = self._machine.store.live.get(key)
         return record is not None and numbers_of(record)[0] == created
 
     async def _first(self, call: RpcCall, prefix: bytes, **how: int) -> tuple[int, Record | None]:
@@ -138,13 +147,13 @@ class LockService:
         """
         span = {"key": prefix, "range_end": prefix_end(prefix)}
         read = span | {"sort_target": BY_CREATION, "sort_order": ASCEND, "limit": 1} | how
-        revision, records, _ = await self._services.reads.select(call.credentials, read)
+        revision, records, _ = await self._reads.select(call.credentials, read)
         return revision, records[0] if records else None
 
     async def _if(self, call: RpcCall, compare: Values, step: Values) -> tuple[int, bool]:
         """Take `step` if the comparison holds; return the revision, and whether it did."""
         txn = {"compare": [compare], "success": [step]}
-        revision, response = await self._services.ask(b"TXN", call.credentials, txn, True)
+        revision, response = await self._etcd.ask(b"TXN", call.credentials, txn, True)
         return revision, MESSAGES["TxnResponse"].decode(response).get("succeeded", False)
 
     async def _proclaim(self, call: RpcCall, request: Values) -> tuple[int, bytes]:
@@ -168,23 +177,23 @@ class LockService:
 
     async def _observe(self, call: RpcCall, request: Values) -> Any:
         """Send every value of every leader, from the history: only a compaction drops some."""
-        services, prefix = self._services, request.get("name", b"") + b"/"
+        prefix = request.get("name", b"") + b"/"
         revision, leader = await self._first(call, prefix)
         end = prefix_end(prefix)
         told: Record | None = None
         while True:  # `leader` is the first key at `revision`, if that is known
-            store = services.machine.store
+            store = self._machine.store
             if leader is not None and leader != told:
-                call.send(services.header(mod_of(told := leader)) + delimited(2, leader))
+                call.send(self._writer.header(mod_of(told := leader)) + delimited(2, leader))
                 await call.free()
             elif leader is None or revision < store.floor:
-                steps = long_reads.next_leader(services.machine, prefix, end, revision)
-                revision, leader = await services.reads.run(steps)
-                if leader is None and not services.machine.store.count(prefix, end):
-                    await services.watches.changed(prefix=prefix)
+                steps = long_reads.next_leader(self._machine, prefix, end, revision)
+                revision, leader = await self._reads.run(steps)
+                if leader is None and not self._machine.store.count(prefix, end):
+                    await self._watches.changed(prefix=prefix)
             elif (record := store.after(key_of(leader), revision)) is None:
                 revision = store.revision
-                await services.watches.changed([key_of(leader)])
+                await self._watches.changed([key_of(leader)])
             else:
                 revision, leader = mod_of(record), None if is_deletion(record) else record
 

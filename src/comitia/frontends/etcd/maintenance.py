@@ -6,22 +6,24 @@ import asyncio
 import contextlib
 import os
 import tempfile
+from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-from comitia.frontends.etcd.call import RpcCall
+from comitia.frontends.etcd.call import AsyncHandler, RpcCall
+from comitia.frontends.etcd.machine_client import MachineClient
+from comitia.frontends.etcd.response_writer import ResponseWriter
 from comitia.frontends.etcd.status_report import VERSION, alarm_name, alarms
 from comitia.machines.etcd import errors, long_reads
 from comitia.machines.etcd.errors import EtcdError, GrpcCode, GrpcStatus
 from comitia.machines.etcd.machine import GET
 from comitia.machines.varints import delimited, number
+from comitia.service.cluster_info import ClusterInfo
+from comitia.service.sliced_reads import SlicedReads
 from comitia.system.fork import compute_in_fork
 from comitia.wire.etcd import snapshot_file
 from comitia.wire.etcd.messages import MESSAGES
 from comitia.wire.etcd.protobuf import Values
-
-if TYPE_CHECKING:
-    from comitia.frontends.etcd.dispatch import AsyncHandler, Dispatcher
 
 ATTEMPTS, ATTEMPT_S = 4, 2.0
 """How often a successor is asked to lead, and how long it has each time.  Writes wait for a part of
@@ -38,10 +40,18 @@ MEMBERSHIP_REFUSED = GrpcStatus(
 class MaintenanceService:
     """Tells clients about the cluster, in the words of etcd."""
 
-    def __init__(self, services: Dispatcher) -> None:
-        self._services, self._cluster = services, services.door.cluster
+    def __init__(
+        self,
+        etcd: MachineClient,
+        cluster: ClusterInfo,
+        writer: ResponseWriter,
+        sliced_reads: SlicedReads,
+        reclaim_space: Callable[[], Awaitable[None]],
+    ) -> None:
+        self._etcd, self._cluster, self._writer = etcd, cluster, writer
+        self._sliced_reads, self._reclaim_space = sliced_reads, reclaim_space
         changes = ("MemberAdd", "MemberRemove", "MemberUpdate", "MemberPromote")
-        self.work: dict[str, AsyncHandler] = {
+        self.handlers: dict[str, AsyncHandler] = {
             "MemberList": self._members,
             "Status": self._status,
             "Alarm": self._alarm,
@@ -56,11 +66,11 @@ class MaintenanceService:
         self._addresses: dict[int, str] = {}  # a member that is down keeps its last one
 
     def _response(self, name: str, values: Values) -> tuple[int, bytes]:
-        return self._services.machine.store.revision, MESSAGES[name].encode(values)
+        return self._etcd.machine.store.revision, MESSAGES[name].encode(values)
 
     async def _members(self, call: RpcCall, request: Values) -> tuple[int, bytes]:
         if request.get("linearizable"):
-            await self._services.sync()
+            await self._etcd.sync()
         cluster, view = self._cluster, self._cluster.view
         scheme = "https" if cluster.encrypted else "http"
         self._addresses |= {
@@ -81,8 +91,8 @@ class MaintenanceService:
 
     async def _status(self, call: RpcCall, request: Values) -> tuple[int, bytes]:
         view = self._cluster.view
-        size = self._services.backend.quota.size + 1  # tools divide by it
-        raised = alarms(self._services.door)
+        size = self._etcd.backend.quota.size + 1  # tools divide by it
+        raised = alarms(self._cluster, self._etcd.machine)
         troubles = [f"memberID:{id} alarm:{alarm_name(kind)} " for id, kind in raised]
         status = {
             "version": VERSION,
@@ -99,29 +109,29 @@ class MaintenanceService:
 
     async def _alarm(self, call: RpcCall, request: Values) -> Any:
         if request.get("action", GET) != GET:
-            return await self._services.ask(b"ALARM", call.credentials, request, True)
-        await self._services.ask(b"ALARMS", call.credentials, request, False)  # judges the client
+            return await self._etcd.ask(b"ALARM", call.credentials, request, True)
+        await self._etcd.ask(b"ALARMS", call.credentials, request, False)  # judges the client
         listed = [
             {"memberID": id, "alarm": kind}
-            for id, kind in alarms(self._services.door)
+            for id, kind in alarms(self._cluster, self._etcd.machine)
             if request.get("alarm", 0) in (0, kind)
         ]
         return self._response("AlarmResponse", {"alarms": listed})
 
     async def _as_root(self, call: RpcCall) -> None:
-        await self._services.ask(b"ISROOT", call.credentials, {}, False)
+        await self._etcd.ask(b"ISROOT", call.credentials, {}, False)
 
     async def _defragment(self, call: RpcCall, request: Values) -> tuple[int, bytes]:
         """Free all compacted records; there is no file that could have gaps."""
         await self._as_root(call)
-        await self._services.door.space.reclaim()
+        await self._reclaim_space()
         return self._response("DefragmentResponse", {})
 
     async def _hash(self, call: RpcCall, request: Values) -> tuple[int, bytes]:
         """Hash the keys at a revision: the result compares members, but not with etcd's."""
         await self._as_root(call)
-        steps = long_reads.checksum(self._services.machine, request.get("revision", 0))
-        newest, compacted, crc = await self._services.reads.run(steps)
+        steps = long_reads.checksum(self._etcd.machine, request.get("revision", 0))
+        newest, compacted, crc = await self._sliced_reads.run(steps)
         last = number(3, compacted or -1) if call.method.name == "HashKV" else b""
         return newest, number(2, crc) + last
 
@@ -136,9 +146,7 @@ class MaintenanceService:
                 file.seek(0)
                 while blob := file.read(BLOB_BYTES):
                     left -= len(blob)
-                    call.send(
-                        self._services.header(revision) + number(2, left) + delimited(3, blob)
-                    )
+                    call.send(self._writer.header(revision) + number(2, left) + delimited(3, blob))
                     await call.free()
         except OSError as error:
             text = f"comitia: no snapshot could be written to {tempfile.gettempdir()}: {error}"
@@ -147,7 +155,7 @@ class MaintenanceService:
 
     def _save(self, path: str) -> bytes:
         """Write the file, in a copy of this process; return its revision."""
-        store, held = self._services.machine.store, self._services.machine.leases.held
+        store, held = self._etcd.machine.store, self._etcd.machine.leases.held
         with open(path, "r+b") as file:
             leases = {id: lease.ttl_s for id, lease in held.items()}
             snapshot_file.write(file, store.revision, store.live.values(), leases)

@@ -4,12 +4,15 @@ the member serves its other clients and its peers.
 
 from __future__ import annotations
 
+from collections.abc import Callable, Coroutine
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any, TypeVar
 
 import msgspec
 
 from comitia.frontends.etcd.call import RpcCall
+from comitia.frontends.etcd.machine_client import MachineClient
+from comitia.frontends.etcd.response_writer import ResponseWriter
 from comitia.machines.etcd import long_reads, requests
 from comitia.machines.etcd.errors import GrpcStatus
 from comitia.machines.etcd.key_value import Record, repeated_field
@@ -18,10 +21,8 @@ from comitia.machines.etcd.mvcc_store import PAGE
 from comitia.machines.etcd.record_pages import bounded_pages_of, collect
 from comitia.machines.reply import Failure
 from comitia.machines.sliced_work import SlicedWork
+from comitia.service.sliced_reads import SlicedReads
 from comitia.wire.etcd.protobuf import Values
-
-if TYPE_CHECKING:
-    from comitia.frontends.etcd.dispatch import Dispatcher
 
 _SCANS = (
     "revision", "sort_order", "sort_target",
@@ -35,12 +36,22 @@ T = TypeVar("T")
 class ReadService:
     """The reads of all clients of one member."""
 
-    def __init__(self, services: Dispatcher) -> None:
-        self._services, self._machine = services, services.machine
+    def __init__(
+        self,
+        etcd: MachineClient,
+        writer: ResponseWriter,
+        sliced_reads: SlicedReads,
+        start: Callable[[RpcCall, Callable[[], Coroutine[Any, Any, Any]]], None],
+        respond: Callable[[RpcCall, Any], None],
+    ) -> None:
+        """`start` serves a call in a task; `respond` sends it a reply of the state machine."""
+        self._backend, self._machine, self._sync = etcd.backend, etcd.machine, etcd.sync
+        self._writer, self._sliced_reads = writer, sliced_reads
+        self._start, self._respond = start, respond
 
     async def run(self, steps: SlicedWork[T]) -> T:
         """Return the result of `steps`, which take turns with those of all other long reads."""
-        return await self._services.door.budget.sliced_reads.run(steps)
+        return await self._sliced_reads.run(steps)
 
     # -- ranges --
 
@@ -48,7 +59,7 @@ class ReadService:
         """Serve a Range."""
         call.request = request
         if "range_end" in request and self._is_long(request):
-            self._services.start(call, partial(self._long_range, call))
+            self._start(call, partial(self._long_range, call))
         else:
             self._short(call, b"RANGE", request, size, request.get("serializable", False))
 
@@ -64,15 +75,15 @@ class ReadService:
         command = [word, call.credentials, encode(request)]
         if not stale:
             call.client.submit(call, command, size, False)
-        elif isinstance(reply := self._services.backend.read_local(command), Failure):
+        elif isinstance(reply := self._backend.read_local(command), Failure):
             call.end(GrpcStatus.of(reply))
         else:
-            self._services.respond(call, reply)
+            self._respond(call, reply)
 
     async def select(self, credentials: bytes, request: Values) -> tuple[int, list[Record], bytes]:
         """Return the revision, the records of a range, and the last fields of the response."""
         if not request.get("serializable"):
-            await self._services.sync()
+            await self._sync()
         wanted = msgspec.convert(request, requests.Range)
         return await self.run(long_reads.select(self._machine, credentials, wanted))
 
@@ -92,7 +103,7 @@ class ReadService:
 
     async def _send(self, call: RpcCall, revision: int, records: list[Record], last: bytes) -> None:
         pages = await self.run(collect([page] for page in bounded_pages_of(records)))
-        header = self._services.header(revision)
+        header = self._writer.header(revision)
         if len(pages) > 1:
             await call.send_list(header, pages, last)
         else:
@@ -105,14 +116,14 @@ class ReadService:
         steps = [step.get("request_range", {}) for step in _steps(request)]
         stale = bool(steps) and all(step.get("serializable") for step in steps)
         if _has_ranges(request):
-            self._services.start(call, partial(self._long_transaction, call, request, stale))
+            self._start(call, partial(self._long_transaction, call, request, stale))
         else:
             self._short(call, b"READINGTXN", request, size, stale)
 
     async def _long_transaction(self, call: RpcCall, request: Values, stale: bool) -> Any:
         async with call.client.lists:
             if not stale:
-                await self._services.sync()
+                await self._sync()
             wanted = msgspec.convert(request, requests.Txn)
             return await self.run(long_reads.transaction(self._machine, call.credentials, wanted))
 
@@ -121,21 +132,21 @@ class ReadService:
     def time_to_live(self, call: RpcCall, request: Values, size: int) -> None:
         """Serve a LeaseTimeToLive."""
         if request.get("keys"):
-            self._services.start(call, partial(self._attached, call, request))
+            self._start(call, partial(self._attached, call, request))
         else:
             self._short(call, b"TIMETOLIVE", request, size, False)
 
     async def _attached(self, call: RpcCall, request: Values) -> None:
         async with call.client.lists:
-            await self._services.sync()
+            await self._sync()
             wanted = msgspec.convert(request, requests.LeaseRequest)
             reply = await self.run(long_reads.time_to_live(self._machine, call.credentials, wanted))
-        self._services.respond(call, reply)
+        self._respond(call, reply)
 
     async def leases(self, call: RpcCall, request: Values) -> tuple[int, bytes]:
         """Serve a LeaseLeases."""
         async with call.client.lists:
-            await self._services.sync()
+            await self._sync()
             return await self.run(long_reads.leases(self._machine, call.credentials))
 
 

@@ -4,15 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from itertools import islice
-from typing import TYPE_CHECKING
 
 from prometheus_client.core import GaugeMetricFamily, Metric
 
 from comitia.machines.etcd.errors import EtcdError
 from comitia.machines.etcd.key_value import key_of, numbers_of, value_of
-from comitia.machines.etcd.machine import NOSPACE
+from comitia.machines.etcd.machine import NOSPACE, Etcd
 from comitia.machines.etcd.mvcc_store import EVERYTHING, MvccStore
 from comitia.machines.etcd.users import OPERATOR
+from comitia.service.cluster_info import ClusterInfo
+from comitia.service.machine_backend import MachineBackend
 from comitia.system.service_reports import (
     EXAMINED,
     EXCERPT_ITEMS,
@@ -23,10 +24,6 @@ from comitia.system.service_reports import (
     string_key,
     text_of,
 )
-
-if TYPE_CHECKING:
-    from comitia.frontends.etcd.dispatch import Dispatcher
-    from comitia.frontends.etcd.listener import EtcdListener
 
 VERSION, CLUSTER_VERSION = "3.5.21", "3.5.0"
 """Clients choose features by it: Kubernetes only asks for progress from 3.5.13 on."""
@@ -42,32 +39,28 @@ def alarm_name(kind: int) -> str:
     return {NOSPACE: "NOSPACE", 2: "CORRUPT"}.get(kind, "UNKNOWN")
 
 
-def alarms(door: EtcdListener) -> list[tuple[int, int]]:
+def alarms(cluster: ClusterInfo, machine: Etcd) -> list[tuple[int, int]]:
     """Return member and kind of the stored alarms, and NOSPACE while a full disk refuses puts.
 
     That one cannot be written to the log, and ends by itself.
     """
-    member = door.cluster.full_disk
-    return sorted(door.machine.alarms | (set() if member is None else {(member, NOSPACE)}))
+    member = cluster.full_disk
+    return sorted(machine.alarms | (set() if member is None else {(member, NOSPACE)}))
 
 
-def add_to_summary(summary: Summary, door: EtcdListener, services: Dispatcher | None) -> Summary:
+def add_to_summary(summary: Summary, machine: Etcd, watches: int) -> None:
     """Add the figures of etcd to those of its port; `services` exist once a client has come."""
-    machine = door.machine
-    summary.local["watches"] = services.watches.count if services else 0
-    counted = services.counts.totals() if services else {"requests": 0, "errors": 0, "failures": 0}
-    summary.totals = counted | {"rejected_clients": door.rejected}
+    summary.local["watches"] = watches
     summary.stored = {"keys": len(machine.store.live), "leases": len(machine.leases.held)}
     names = sorted({alarm_name(kind) for _, kind in machine.alarms})
     summary.alarms = {name: ADVICE.get(name, "etcdctl alarm disarm ends it") for name in names}
-    door.backend.report(summary, bool(door.port))
-    return summary
 
 
-def metrics(door: EtcdListener, services: Dispatcher | None) -> Iterator[Metric]:
+def metrics(
+    cluster: ClusterInfo, backend: MachineBackend, store: MvccStore, watches: int
+) -> Iterator[Metric]:
     """Yield the metrics of etcd that have a meaning here, except those that every node has."""
-    cluster, store, quota = door.cluster, door.machine.store, door.backend.quota
-    watches = services.watches.count if services else 0
+    quota = backend.quota
     learns = cluster.id in cluster.view.learners
     for name, text, value in (
         ("mvcc_db_total_size_in_bytes", "Memory of the keys and their history", quota.size),
@@ -76,7 +69,7 @@ def metrics(door: EtcdListener, services: Dispatcher | None) -> Iterator[Metric]
         ("debugging_mvcc_watcher_total", "Watches of this member's clients", watches),
         ("debugging_mvcc_current_revision", "The newest revision", store.revision),
         ("debugging_mvcc_compact_revision", "The revision of the last compaction", store.compacted),
-        ("server_proposals_pending", "As comitia_commands_in_flight", door.intake.commands),
+        ("server_proposals_pending", "As comitia_commands_in_flight", backend.intake.commands),
         ("server_is_learner", "Whether this member is a learner", learns),
     ):
         yield GaugeMetricFamily(f"etcd_{name}", text, value)
@@ -90,18 +83,15 @@ def metrics(door: EtcdListener, services: Dispatcher | None) -> Iterator[Metric]
         family = GaugeMetricFamily(f"etcd_{label}", "1, for what clients are told", labels=[label])
         family.add_metric([version], 1)
         yield family
-    if services:
-        lasting = (call for client in door.connections.values() for call in client.lasting)
-        yield from services.counts.metrics(lasting)
 
 
-def excerpt(door: EtcdListener, prefix: bytes) -> Excerpt:
+def excerpt(machine: Etcd, prefix: bytes, protected: bool) -> Excerpt:
     """Return keys and locks, unless etcd's own users protect them from a nameless operator."""
     try:
-        door.machine.users.require_root(OPERATOR if door.backend.guard.protected else b"")
+        machine.users.require_root(OPERATOR if protected else b"")
     except EtcdError:
         return Excerpt(error=PRIVATE)
-    store = door.machine.store
+    store = machine.store
     records = next(store.pages(prefix, EVERYTHING, store.revision, size=EXCERPT_ITEMS + 1), [])
     keys = [string_key(key_of(r), value_of(r)) for r in records if key_of(r).startswith(prefix)]
     return Excerpt(keys=keys[:EXCERPT_ITEMS], more=len(keys) > EXCERPT_ITEMS, held=_locks(store))

@@ -17,22 +17,20 @@ from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from itertools import chain, islice
 from operator import attrgetter, itemgetter
 from time import perf_counter
-from typing import TYPE_CHECKING
 
-from comitia.frontends.etcd.call import RpcCall
+from comitia.frontends.etcd.call import RpcCall, Spawn
+from comitia.frontends.etcd.response_writer import ResponseWriter
 from comitia.frontends.etcd.watch_events import EventBatch, EventsByGroup, Watch, WatchIndex
 from comitia.machines.etcd.errors import EtcdError
 from comitia.machines.etcd.key_value import key_of
 from comitia.machines.etcd.long_reads import LONGEST_RESPONSE
-from comitia.machines.etcd.machine import Change
+from comitia.machines.etcd.machine import Change, Etcd
 from comitia.machines.etcd.mvcc_store import EVERYTHING, PAGE, Event
 from comitia.machines.etcd.users import READ
 from comitia.machines.varints import delimited, number
 from comitia.service.change_stream import ChangeStream
+from comitia.service.machine_backend import MachineBackend
 from comitia.wire.etcd.protobuf import Values
-
-if TYPE_CHECKING:
-    from comitia.frontends.etcd.dispatch import Dispatcher
 
 PROGRESS_S = 5.0
 """How often a quiet watch with `progress_notify` is told the revision."""
@@ -78,7 +76,7 @@ class WatchStream:
         call.last(self._close)
         if call.credentials:  # this member may not know the user, or its permissions, yet
             self._held = []
-            watches.services.backend.sync(lambda _: self._release())
+            watches.backend.sync(lambda _: self._release())
 
     def _release(self) -> None:
         held, self._held = self._held or [], None
@@ -100,7 +98,7 @@ class WatchStream:
             self._watches.tell_progress()
 
     def _create(self, request: Values) -> None:
-        machine, id = self._watches.services.machine, request.get("watch_id", 0)
+        machine, id = self._watches.machine, request.get("watch_id", 0)
         watch = Watch(self, id, request, machine.store.revision)
         reason = ""
         try:
@@ -145,8 +143,8 @@ class WatchStream:
             self.call.client.buffered += len(message)
 
     def _head(self, id: int, revision: int) -> bytes:
-        services = self._watches.services
-        return services.header(revision or services.machine.store.revision) + number(2, id)
+        watches = self._watches
+        return watches.writer.header(revision or watches.machine.store.revision) + number(2, id)
 
     @property
     def congested(self) -> bool:
@@ -174,7 +172,7 @@ class WatchStream:
                 cost += end - at + len(body) // 1000
             else:
                 end = bisect_right(revisions, revisions[at], at)
-                self.sending = self._watches.services.spawn(self._send_long(watch, events, at, end))
+                self.sending = self._watches.spawn(self._send_long(watch, events, at, end))
             at, watch.quiet = end, False
         if watch.next <= until:
             watch.next = until + 1
@@ -186,7 +184,7 @@ class WatchStream:
         head = self._head(watch.id, revision)
         await call.turn()
         if watch.fragment:
-            for at, page in events.pages(first, end, self._watches.services.limits.request_bytes):
+            for at, page in events.pages(first, end, call.client.limits.request_bytes):
                 call.send(head + _FRAGMENT * (at < end) + page)
                 await call.free()
         else:
@@ -214,7 +212,7 @@ class WatchStream:
         """Let the lagging watches go on once the client has read."""
         if self.lagging and self.sending is None:
             self.call.client.blocked[self.call] = self._go_on
-            self._watches.services.touch(self.call.client)
+            self._watches.writer.touch(self.call.client)
 
     def _go_on(self) -> None:
         lagging, self.lagging = self.lagging, {}
@@ -236,8 +234,10 @@ class WatchStream:
 class WatchService:
     """All watches of this member."""
 
-    def __init__(self, services: Dispatcher) -> None:
-        self.services = services
+    def __init__(
+        self, backend: MachineBackend, machine: Etcd, writer: ResponseWriter, spawn: Spawn
+    ) -> None:
+        self.backend, self.machine, self.writer, self.spawn = backend, machine, writer, spawn
         self.asking: dict[WatchStream, None] = {}
         """The streams whose request for progress waits until their watches are current."""
         self.count = 0
@@ -248,14 +248,14 @@ class WatchService:
         self._pass: Steps | None = None
         self._waiting: dict[bytes, dict[asyncio.Future[None], None]] = {}  # see `changed`
         self._waiting_for_any: dict[asyncio.Future[None], bytes] = {}
-        self._told = services.machine.store.revision  # current watches have all events up to here
+        self._told = machine.store.revision  # current watches have all events up to here
         self._reported = self._told  # the machine has reported all changes up to here
         self._untold: list[Change] = []
         self._telling: Steps | None = None
         self._slice_s = SLICE_S  # of the next step of the pass
         self._working = False
         self._noticed_s = 0.0
-        self._changes = ChangeStream(services.machine)
+        self._changes = ChangeStream(machine)
         self._changes.read(self._changed)
 
     def handle(self, call: RpcCall, request: Values, size: int) -> None:
@@ -267,7 +267,7 @@ class WatchService:
 
     def add(self, watch: Watch) -> None:
         """Serve a watch from its `next` revision on."""
-        if watch.next > self.services.machine.store.revision:
+        if watch.next > self.machine.store.revision:
             self.current.add(watch)
         else:
             self._behind[watch] = None
@@ -299,10 +299,10 @@ class WatchService:
         if self._pass is not None or self._behind:
             self._pass = _advance(self._pass or self._catch_up(), self._slice_s)
             self._slice_s = SLICE_S
-        if self.services.machine.store.free() or self._telling or self._pass or self._behind:
+        if self.machine.store.free() or self._telling or self._pass or self._behind:
             self._work_soon()
         self.tell_progress()
-        self.services.flush()
+        self.writer.flush()
 
     def _deliver(self, found: EventsByGroup, until: int) -> Steps:
         for group, events in found.items():
@@ -313,7 +313,7 @@ class WatchService:
     # -- current watches --
 
     def _changed(self, changes: Sequence[Change] | None) -> None:
-        self._reported = self.services.machine.store.revision
+        self._reported = self.machine.store.revision
         if changes is None:
             told, self._told = self._told, self._reported
             self._telling, self._untold = None, []
@@ -339,7 +339,7 @@ class WatchService:
             self._told = self._reported
         if self.asking:
             self.tell_progress()
-        self.services.flush()
+        self.writer.flush()
 
     def _tell(self) -> Steps:
         """Tell current watches of all reported changes; those that come meanwhile go together."""
@@ -365,7 +365,7 @@ class WatchService:
         joining = sorted(self._behind, key=attrgetter("next"), reverse=True)
         index, revision = self._in_pass, 0  # the watches in the pass have all events up to here
         while joining or index.all:
-            store = self.services.machine.store
+            store = self.machine.store
             if index.all and not store.first_event <= revision + 1 <= store.revision:
                 # They are current, or the next pass tells them of the compaction.
                 for watch in (leaving := list(islice(index.all, PAGE))):
@@ -386,7 +386,7 @@ class WatchService:
 
     def _read(self, begin: int, until: int) -> Generator[int, None, int]:
         """Send the events of a page of the history after `begin`; return its last revision."""
-        machine, index = self.services.machine, self._in_pass
+        machine, index = self.machine, self._in_pass
         found: EventsByGroup = {}
         revision, cost = begin, 0
         while revision < until and cost < PAGE:

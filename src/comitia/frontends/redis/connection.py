@@ -22,30 +22,21 @@ import time
 from collections import deque
 from collections.abc import Sequence
 from operator import itemgetter
-from typing import TYPE_CHECKING
 
 from comitia.extension import USED, native
 from comitia.frontends.redis.actions import BlockingCommand, DeferredReply
-from comitia.frontends.redis.blocked_clients import BlockedClient
+from comitia.frontends.redis.client_state import ClientState
 from comitia.frontends.redis.commands.restore import LARGE_PAYLOAD_BYTES
-from comitia.frontends.redis.commands.transaction import Transaction
-from comitia.frontends.redis.member_addresses import ReplicationView
-from comitia.frontends.redis.permissions import PlainCommands
 from comitia.frontends.redis.pipeline import CommandBatch
 from comitia.frontends.redis.pipeline_abort import ABORT_TIMEOUT_S, SILENCE_S, replies_of, silence_s
-from comitia.machines.redis.acl import AclUser
+from comitia.frontends.redis.shared_state import ServerState
 from comitia.machines.redis.databases import with_database
 from comitia.machines.reply import OK, Failure, Reply
 from comitia.service import connection
-from comitia.service.backend import Backend, RefusingBackend
+from comitia.service.backend import RefusingBackend
 from comitia.service.outcome import FailedOutcomes, NotExecuted
-from comitia.system.addresses import Address
 from comitia.wire.redis.encoder import ENCODERS, EncodedReply, join
 from comitia.wire.redis.parser import LARGE_PAYLOAD_COMMANDS, RequestParser
-
-if TYPE_CHECKING:
-    from comitia.frontends.redis.client_cache import TrackingOptions
-    from comitia.frontends.redis.shared_state import ServerState
 
 MAX_UNAUTHENTICATED_BYTES = 64 << 10
 """The longest command of a client that has yet to authenticate, in bytes."""
@@ -59,42 +50,16 @@ WRITE_BYTES = 1 << 20
 _name, _SIZED = itemgetter(0), (bytes, list)
 
 
-class RedisConnection(connection.ClientConnection):
+class RedisConnection(ClientState):
     """A client's state and its place in the event loop."""
 
     __slots__ = (
         "_begun", "_commands", "_due", "_held", "_packed", "_packs", "_portion", "_refused_s",
-        "_refusing", "_replies", "_requests", "copies", "database", "door", "name", "named",
-        "plain", "restricted", "said", "silent", "silent_once", "subscribed", "transaction", "user",
-        "version", "waiter",
+        "_replies", "_requests",
     )  # fmt: skip
 
     def __init__(self, door: ServerState) -> None:
         super().__init__(door)
-        self.door = door
-        self.name = b""
-        self.version = 2
-        """The version of RESP."""
-        self.database = 0
-        self.user: AclUser | None = None
-        """The authenticated user; None as long as the client has yet to authenticate."""
-        self.restricted = False
-        """Whether the user lacks any permission."""
-        self.plain: PlainCommands = {}
-        """The plain commands for this user: see `permissions.py`."""
-        self.silent = self.silent_once = False
-        """Set by CLIENT REPLY OFF, and SKIP."""
-        self.transaction = Transaction()
-        self.said = b""
-        """The client's last command."""
-        self.waiter: BlockedClient | None = None
-        """The command that waits for a key to be filled: see `blocked_clients.py`."""
-        self.subscribed: dict[bytes, dict[bytes, None]] = {}
-        """The client's subscriptions, by kind: see `subscriptions.py`."""
-        self.named = 0
-        """The approximate bytes of their names."""
-        self.copies: TrackingOptions | None = None
-        """Client-side caching: the invalidations that this client wants, see `client_cache.py`."""
         self._requests = RequestParser()
         self._packs = door.packs  # and the next byte begins a command
         self._packed = False  # the latest portion was packed, and so has changed none of the above
@@ -104,15 +69,7 @@ class RedisConnection(connection.ClientConnection):
         self._replies: deque[Reply] = deque()  # not yet written: the client reads slowly
         self._held = 0  # bytes of messages among them
         self._portion = CommandBatch()  # being answered, if its commands go one by one
-        self._refusing: RefusingBackend | None = (
-            None  # replaces the backend; meanwhile replies wait
-        )
-        self._refused_s = 0.0  # since when
-
-    @property
-    def nodes(self) -> ReplicationView:
-        """Return the members, with the addresses for clients that use this one."""
-        return self.door.nodes(Address.parse(self.local_address or "127.0.0.1:0"))
+        self._refused_s = 0.0  # since when its commands are refused
 
     # -- see `comitia.service.connection` --
 
@@ -120,7 +77,7 @@ class RedisConnection(connection.ClientConnection):
         self._commands.clear()
         self._replies.clear()
         super().connection_lost(exc)
-        self.transaction.abandon(self)
+        self.transaction.abandon(self.id, self.door.backend)
 
     def left(self) -> None:
         """The client no longer waits for any key: an element for it would be lost."""
@@ -194,11 +151,6 @@ class RedisConnection(connection.ClientConnection):
         """Return whether the client's commands are simply executed and answered."""
         special = self.transaction.open or self.silent or self.silent_once or self.subscribed
         return not special and self.copies is None
-
-    @property
-    def backend(self) -> Backend:
-        """Return the backend that executes or refuses the client's commands."""
-        return self._refusing or self.door.backend
 
     def _quick(self, commands: list[list[bytes]], size: int) -> bool:
         """Hand plain commands to the backend together; return whether that was possible."""
@@ -337,11 +289,6 @@ class RedisConnection(connection.ClientConnection):
             self.proceed()
         else:
             self._stepped(replies)
-
-    def released(self) -> None:
-        """A pause is over: continue."""
-        self.busy = False
-        self.proceed()
 
     # -- refusals: see `pipeline_abort.py` --
 

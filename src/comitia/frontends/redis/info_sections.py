@@ -8,23 +8,21 @@ import resource
 import sys
 import time
 from collections.abc import Collection, Mapping
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from comitia import __version__
+from comitia.frontends.redis.client_state import ClientState
 from comitia.frontends.redis.commands.client import REDIS_VERSION
 from comitia.frontends.redis.memory_usage import human, total_bytes, used_bytes
+from comitia.frontends.redis.shared_state import ServerState
 from comitia.system.memory import peak_bytes
-
-if TYPE_CHECKING:
-    from comitia.frontends.redis.connection import RedisConnection
-    from comitia.frontends.redis.shared_state import ServerState
 
 ON_REQUEST: Final = ("Commandstats", "Latencystats")
 """Sections that a client only gets if it asks for them, or for all."""
 
 
 def sections(
-    connection: RedisConnection, wanted: Collection[str] = ()
+    connection: ClientState, wanted: Collection[str] = ()
 ) -> Mapping[str, Mapping[str, object]]:
     """Return all facts by section, in the order of Redis; `wanted` names some sections."""
     door = connection.door

@@ -6,7 +6,6 @@ from collections import deque
 from collections.abc import Sequence
 from functools import partial
 from time import perf_counter
-from typing import TYPE_CHECKING
 
 from comitia.frontends.redis.actions import (
     NO_REPLY,
@@ -15,16 +14,13 @@ from comitia.frontends.redis.actions import (
     BlockingCommand,
     NoReply,
 )
+from comitia.frontends.redis.client_state import ClientState
 from comitia.frontends.redis.commands.restore import LARGE_PAYLOAD_BYTES, restore_in_parts
 from comitia.machines.redis.arguments import CommandError
 from comitia.machines.redis.command_spec import OUT_OF_MEMORY, TOO_NEW, Command
 from comitia.machines.redis.databases import with_database
 from comitia.machines.reply import Failure, MultiReply, Reply
 from comitia.wire.redis.parser import MAX_BULK, OversizedCommand
-
-if TYPE_CHECKING:
-    from comitia.frontends.redis.connection import RedisConnection
-
 
 HTTP = frozenset({b"POST", b"HOST:"})
 """HTTP requests begin so: a browser was tricked into connecting, and its body could be commands."""
@@ -34,14 +30,13 @@ class CommandBatch:
     """The commands that are answered together."""
 
     def __init__(self) -> None:
-        self._slots: deque[tuple[bool, Reply | BackendCommand]] = (
-            deque()
-        )  # whether it is answered, and how
+        # For each command: whether the client wants its reply, and the reply or the pending action.
+        self._slots: deque[tuple[bool, Reply | BackendCommand]] = deque()
         self.submitted: list[BackendCommand] = []
         self.paused = False
         """Whether the next command waits, because of CLIENT PAUSE."""
 
-    def take(self, connection: RedisConnection, commands: deque[list[bytes]]) -> None:
+    def take(self, connection: ClientState, commands: deque[list[bytes]]) -> None:
         """Take commands from the left of `commands` until one must wait for earlier replies."""
         while commands and not connection.closing:
             answer = self._answer(connection, commands[0])
@@ -61,61 +56,58 @@ class CommandBatch:
             if isinstance(reply, BackendCommand) and reply.last:
                 return
 
-    def _answer(self, connection: RedisConnection, args: list[bytes]) -> tuple[Action] | None:
-        """Return the answer to one command, or None if it must be the first of a portion."""
-        transaction = connection.transaction
+    def _answer(self, connection: ClientState, args: list[bytes]) -> tuple[Action] | None:
+        """Return the action for one command, or None if it must wait for the next batch.
+
+        The first check that applies decides.  The checks are written out, each behind a cheap
+        condition, so that a command to which none applies pays for no call.
+        """
+        door = connection.door
+
+        # 1. Is the command well-formed?
         if type(args) is OversizedCommand:
-            transaction.spoil()
-            return (Failure(args.text),)
-        command = connection.door.table.find(args)
+            return _reject(connection, Failure(args.text))
+        command = door.table.find(args)
         if isinstance(command, Failure):
-            if args[0].upper() in HTTP:
-                connection.closing = True
-                return (NO_REPLY,)
-            if args[0].upper() == b"EXEC":
-                return (transaction.refuse(connection, command),)
-            transaction.spoil()
-            return (command,)
+            return _reject_invalid(connection, args, command)
         connection.said = command.name.encode()
-        if connection.restricted:
-            denial = connection.door.access.forbids(connection, command, args)
-            if denial is not None:
-                transaction.spoil()
-                return (denial,)
-        if connection.subscribed and (failure := subscriber_error(connection, command)) is not None:
-            transaction.spoil()
-            return (failure,)
-        if connection.door.loading and "loading" not in command.flags:
-            transaction.spoil()
-            return (BackendCommand(args, False),)  # so that it is refused
-        elsewhere = connection.database and not command.local
-        level = max(command.level, 1 if elsewhere else 0)
-        if not connection.door.allows(level):
-            transaction.spoil()
-            return (TOO_NEW,)
-        if connection.door.tight and "denyoom" in command.flags:
-            transaction.spoil()
-            return (OUT_OF_MEMORY,)
-        if connection.door.pause.on and connection.door.pause.holds(
-            command, connection.transaction.commands
+
+        # 2. May this client send it?
+        if (
+            connection.restricted
+            and (denial := door.access.forbids(connection, command, args)) is not None
         ):
+            return _reject(connection, denial)
+        if connection.subscribed and (failure := subscriber_error(connection, command)) is not None:
+            return _reject(connection, failure)
+
+        # 3. Can this member execute it now?
+        if door.loading and "loading" not in command.flags:
+            return _reject(connection, BackendCommand(args, False))  # the backend says LOADING
+        level = max(command.level, 1 if connection.database and not command.local else 0)
+        if level > door.level and not door.allows(level):
+            return _reject(connection, TOO_NEW)
+        if door.tight and "denyoom" in command.flags:
+            return _reject(connection, OUT_OF_MEMORY)
+        if door.pause.on and door.pause.holds(command, connection.transaction.commands):
             self.paused = not self._slots
             return None
-        if transaction.open and not command.at_once:
-            in_parts = connection.door.telling is not None and connection.door.allows(2)
-            return (transaction.queue(command, args, in_parts),)
+
+        # 4. Where does it go: to the transaction, the blocked clients, the backend, or nowhere?
+        if connection.transaction.open and not command.at_once:
+            in_parts = door.telling is not None and door.allows(2)
+            return (connection.transaction.queue(command, args, in_parts),)
         if command.waits is not None and (ms := _timeout_ms(command, args)) is not None:
             return None if self._slots else (BlockingCommand(command, args, ms),)
-        if command.name == "RESTORE" and sum(map(len, args)) - len(args[3]) > MAX_BULK:
-            return (Failure(OversizedCommand.text),)  # only its payload may exceed the limit
-        if command.name == "RESTORE" and len(args[3]) > LARGE_PAYLOAD_BYTES:
-            if connection.door.telling is not None:  # its log may take it in parts
-                return None if self._slots else (restore_in_parts(connection, args),)
-            if len(args[3]) > MAX_BULK:
+        if command.name == "RESTORE":
+            if _is_oversized_restore(args, in_parts=door.telling is not None):
                 return (Failure(OversizedCommand.text),)
+            if len(args[3]) > LARGE_PAYLOAD_BYTES and door.telling is not None:
+                backend, database = connection.backend, connection.database
+                return None if self._slots else (restore_in_parts(backend, database, args),)
         if not command.local:
-            # After the next write, the log says that all members know it.
-            writes = command.writes or level > connection.door.level
+            # A read of a new feature level goes as a write, which records that level in the log.
+            writes = command.writes or level > door.level
             finish = partial(publish_reply, connection, args) if command.group == "pubsub" else None
             return (BackendCommand(for_log(connection, command, args), writes, finish),)
         if self._slots and not command.free:
@@ -145,6 +137,29 @@ class CommandBatch:
         return not self._slots
 
 
+def _reject(connection: ClientState, action: Action) -> tuple[Action]:
+    """Refuse a command with `action`; an open transaction will then fail at EXEC."""
+    connection.transaction.spoil()
+    return (action,)
+
+
+def _reject_invalid(connection: ClientState, args: list[bytes], error: Failure) -> tuple[Action]:
+    """Refuse an unknown command, or one with the wrong number of arguments."""
+    name = args[0].upper()
+    if name in HTTP:
+        connection.closing = True
+        return (NO_REPLY,)
+    if name == b"EXEC":
+        return (connection.transaction.refuse(connection.id, error),)
+    return _reject(connection, error)
+
+
+def _is_oversized_restore(args: Sequence[bytes], in_parts: bool) -> bool:
+    """Return whether a RESTORE is too long; only a payload sent `in_parts` may exceed the limit."""
+    payload = len(args[3])
+    return sum(map(len, args)) - payload > MAX_BULK or (payload > MAX_BULK and not in_parts)
+
+
 def _timeout_ms(command: Command, args: Sequence[bytes]) -> int | None:
     """Return for how many ms a command waits; None if it does not, or is invalid."""
     assert command.waits is not None
@@ -154,7 +169,7 @@ def _timeout_ms(command: Command, args: Sequence[bytes]) -> int | None:
         return None
 
 
-def for_log(connection: RedisConnection, command: Command, args: Sequence[bytes]) -> list[bytes]:
+def for_log(connection: ClientState, command: Command, args: Sequence[bytes]) -> list[bytes]:
     """Return the command in the form of the log: with its database and a script's permissions."""
     addressed = with_database(connection.database, args)
     if command.group != "scripting":
@@ -164,12 +179,12 @@ def for_log(connection: RedisConnection, command: Command, args: Sequence[bytes]
     return [b"TIGHT", *addressed] if connection.door.tight and command.writes else addressed
 
 
-def publish_reply(connection: RedisConnection, args: Sequence[bytes], reply: Reply) -> Reply:
+def publish_reply(connection: ClientState, args: Sequence[bytes], reply: Reply) -> Reply:
     """Return the reply to PUBLISH with this member's subscribers, which the log cannot know."""
     return reply if isinstance(reply, Failure) else connection.door.subscriptions.heard(args)
 
 
-def subscriber_error(connection: RedisConnection, command: Command) -> Failure | None:
+def subscriber_error(connection: ClientState, command: Command) -> Failure | None:
     """Return why a subscribed client may not send `command`, if RESP2 forbids it."""
     allowed = command.group == "pubsub" and command.name.endswith("SUBSCRIBE")
     if connection.version > 2 or allowed or command.name in ("PING", "QUIT", "RESET"):
@@ -180,16 +195,14 @@ def subscriber_error(connection: RedisConnection, command: Command) -> Failure |
     )
 
 
-def execute_locally(connection: RedisConnection, command: Command, args: Sequence[bytes]) -> Action:
+def execute_locally(connection: ClientState, command: Command, args: Sequence[bytes]) -> Action:
     """Return the answer to one of this member's own commands."""
     begun_s = perf_counter()
     try:
         answer: Action = command.function(connection, args)
     except CommandError as refusal:
         answer = refusal.failure
-    if not isinstance(
-        answer, BackendCommand
-    ):  # otherwise the backend counts the commands it executes
+    if not isinstance(answer, BackendCommand):  # the backend counts the commands that it executes
         measures, name = connection.door.stats, command.name.lower().encode()
         measures.count(name, 1, perf_counter() - begun_s)
         if isinstance(answer, Failure):

@@ -5,13 +5,13 @@ from __future__ import annotations
 import asyncio
 import socket
 from collections.abc import Iterable, Mapping
-from typing import TYPE_CHECKING
 
 from comitia import extension
 from comitia.frontends.redis import status_report
 from comitia.frontends.redis.blocked_clients import BlockedClients
 from comitia.frontends.redis.client_cache import TrackingTable
 from comitia.frontends.redis.client_pause import ClientPause
+from comitia.frontends.redis.client_state import ClientState
 from comitia.frontends.redis.command_parsing import RedisCommandNaming
 from comitia.frontends.redis.event_dispatch import databases_of, events_of
 from comitia.frontends.redis.maxmemory import MemoryLimiter
@@ -29,11 +29,8 @@ from comitia.service.replicated import ReplicatedService
 from comitia.system.addresses import Address
 from comitia.system.service_reports import Reporter, Summary
 
-if TYPE_CHECKING:
-    from comitia.frontends.redis.connection import RedisConnection
 
-
-class ServerState(Listener["RedisConnection"]):
+class ServerState(Listener[ClientState]):
     """Accepts Redis clients and passes their commands to `backend`."""
 
     table: CommandTable
@@ -73,7 +70,7 @@ class ServerState(Listener["RedisConnection"]):
         )
         """Counts the clients' commands, and their durations."""
         self.stats.naming = RedisCommandNaming()
-        self.monitors: dict[int, RedisConnection] = {}
+        self.monitors: dict[int, ClientState] = {}
         """The clients that monitor all commands."""
         self.begun_bytes = used_bytes()
         """The memory of this process before there were clients."""
@@ -102,7 +99,12 @@ class ServerState(Listener["RedisConnection"]):
         await super().close()
 
     def summary(self) -> Summary:
-        return status_report.add_to_summary(super().summary(), self)
+        summary = super().summary()
+        summary.local["blocked_clients"] = len(self.room) + len(self.pause)
+        if self.bounds is not None:  # with registers, no member knows all keys
+            summary.stored["keys"] = self.keys
+        status_report.add_to_summary(summary, self.stats, self.bounds, self.tight)
+        return summary
 
     def other_services(self) -> Mapping[str, Reporter]:
         service = self._restored
@@ -137,13 +139,13 @@ class ServerState(Listener["RedisConnection"]):
         self.loading = loading
         self.backend = RefusingBackend(NOT_LOADED) if loading else self._restored
 
-    def welcome(self, connection: RedisConnection, transport: asyncio.Transport) -> None:
+    def welcome(self, connection: ClientState, transport: asyncio.Transport) -> None:
         """A client has connected."""
         super().welcome(connection, transport)
         if connection.id:
             self.access.welcome(connection)
 
-    def goodbye(self, connection: RedisConnection) -> None:
+    def goodbye(self, connection: ClientState) -> None:
         """A client has gone."""
         self.subscriptions.leave(connection)
         self.tracking.end(connection)
@@ -151,7 +153,7 @@ class ServerState(Listener["RedisConnection"]):
         self.hide(connection)
         super().goodbye(connection)
 
-    def kill(self, connections: Iterable[RedisConnection], by: RedisConnection) -> None:
+    def kill(self, connections: Iterable[ClientState], by: ClientState) -> None:
         """Close connections; the client that asks for it gets its answer first."""
         for connection in connections:
             if connection is by:
@@ -159,7 +161,7 @@ class ServerState(Listener["RedisConnection"]):
             else:
                 connection.close()
 
-    def hide(self, connection: RedisConnection) -> None:
+    def hide(self, connection: ClientState) -> None:
         """Stop showing commands to this client."""
         if self.monitors.pop(connection.id, None) and not self.monitors:
             self.stats.monitor = None

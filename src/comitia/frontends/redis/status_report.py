@@ -2,14 +2,10 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
+from comitia.frontends.redis.maxmemory import MemoryLimiter
 from comitia.machines.redis import Redis
 from comitia.service.command_stats import CommandStats
 from comitia.system.service_reports import Reporter, Summary
-
-if TYPE_CHECKING:
-    from comitia.frontends.redis.shared_state import ServerState
 
 OOM = (
     "the data exceed maxmemory, and commands that store more are refused: delete keys, or raise it"
@@ -17,21 +13,20 @@ OOM = (
 LOW_MEMORY = "memory runs out, and commands that store more are refused: delete keys, or add memory"
 
 
-def add_to_summary(summary: Summary, door: ServerState) -> Summary:
-    """Add the figures of Redis to those of its port."""
-    summary.local["blocked_clients"] = len(door.room) + len(door.pause)
-    summary.totals = _requests(door.stats, of_locks=False) | summary.totals
-    summary.totals["requests"] += door.failures
-    if door.bounds is not None:  # registers have no member that knows all keys
-        summary.stored["keys"] = door.keys
-        limit, policy = door.bounds.limit
-        if limit:  # the data are weighed only then
-            summary.stored["size_bytes"] = door.bounds.stored
+def add_to_summary(
+    summary: Summary, stats: CommandStats, limiter: MemoryLimiter | None, out_of_memory: bool
+) -> None:
+    """Add Redis' request counts, data size and memory alarm to its listener's `summary`."""
+    summary.totals = _requests(stats, of_locks=False) | summary.totals
+    summary.totals["requests"] += summary.totals["failures"]
+    if limiter is not None:
+        limit, policy = limiter.limit
+        if limit:  # the size of the data is estimated only under a limit
+            summary.stored["size_bytes"] = limiter.stored
         if limit and policy == "noeviction":  # a cache is meant to be full
             summary.stored["quota_bytes"] = limit
-    if door.tight:
-        summary.alarms["OOM"] = LOW_MEMORY if door.bounds is not None and door.bounds.short else OOM
-    return summary
+    if out_of_memory:
+        summary.alarms["OOM"] = LOW_MEMORY if limiter is not None and limiter.short else OOM
 
 
 class LockReporter(Reporter):

@@ -9,35 +9,41 @@ from __future__ import annotations
 
 import secrets
 from collections import defaultdict
-from typing import TYPE_CHECKING, Final
+from collections.abc import Callable, Mapping
+from typing import Final
 
+from comitia.frontends.zookeeper.client_session import ClientSession
 from comitia.machines.zookeeper import acl
 from comitia.machines.zookeeper.acl import DEFAULT, LOGIN, SASL, SUPER, Identity
-from comitia.machines.zookeeper.records import AUTH_FAILED, KeeperError
-from comitia.service.auth import AccessLevel
+from comitia.machines.zookeeper.machine import ZooKeeper
+from comitia.machines.zookeeper.records import AUTH_FAILED, NO_AUTH, UNIMPLEMENTED, KeeperError
+from comitia.service.auth import AccessLevel, Authenticator
 from comitia.system.login_throttle import LoginThrottle, TooManyAttempts
 from comitia.wire.zookeeper.sasl import DigestHandshake
-
-if TYPE_CHECKING:
-    from comitia.frontends.zookeeper.connection import ZooKeeperConnection
-    from comitia.frontends.zookeeper.listener import ZooKeeperListener
 
 SERVICE: Final = "zookeeper"
 
 
-def _source(client: ZooKeeperConnection) -> str:
+def _source(client: ClientSession) -> str:
     return client.address.rpartition(":")[0].strip("[]")
 
 
 class ClientAuthenticator:
     """Checks the credentials of one member's clients."""
 
-    def __init__(self, door: ZooKeeperListener) -> None:
-        self._door, self._guard = door, door.backend.guard
-        self._exchanges: dict[ZooKeeperConnection, DigestHandshake] = {}
-        self._old: dict[
-            ZooKeeperConnection, list[Identity]
-        ] = {}  # in place of logins, until the upgrade
+    def __init__(
+        self,
+        guard: Authenticator,
+        machine: ZooKeeper,
+        clients: Mapping[int, ClientSession],
+        on_admitted: Callable[[int], None],
+        warn: Callable[[str], None],
+    ) -> None:
+        """`on_admitted` gets the ID of each client that logs in; `warn` logs why one could not."""
+        self._guard, self._machine, self._clients = guard, machine, clients
+        self._on_admitted, self._warn = on_admitted, warn
+        self._exchanges: dict[ClientSession, DigestHandshake] = {}
+        self._old: dict[ClientSession, list[Identity]] = {}  # in place of logins, until the upgrade
         # Every wrong response differs, even for one old password: it must hinder only its user.
         self._guesses: defaultdict[bytes, LoginThrottle] = defaultdict(LoginThrottle)
         self._guard.follow_users(self._review)
@@ -47,16 +53,22 @@ class ClientAuthenticator:
             return AccessLevel.NONE  # it takes any password, and so proves nothing
         return self._guard.right(SERVICE, user.decode("utf-8", "replace"))
 
-    def is_operator(self, client: ZooKeeperConnection) -> bool:
+    def is_operator(self, client: ClientSession) -> bool:
         """Return whether `client` may operate the cluster: without a password, everybody may."""
         users = [name for scheme, name in client.identities if scheme in (LOGIN, SASL)]
         return not self._guard.protected or AccessLevel.OPERATOR in map(self._right, users)
 
-    def prove(self, client: ZooKeeperConnection, *identities: Identity) -> None:
+    def import_error(self, client: ClientSession, usable_level: int) -> int:
+        """Return the error code if `client` may not import a tree, and otherwise 0."""
+        if not self.is_operator(client):
+            return NO_AUTH
+        return UNIMPLEMENTED if usable_level < 3 else 0
+
+    def prove(self, client: ClientSession, *identities: Identity) -> None:
         """`client` has these identities from now on."""
         client.identities = [*dict.fromkeys((*client.identities, *identities))]
         shown = client.identities
-        if not self._door.machine.tree.upgraded:  # older members know no users in ACLs
+        if not self._machine.tree.upgraded:  # older members know no users in ACLs
             shown = [each for each in shown if each[0] not in (LOGIN, SASL)]
             shown += self._old.get(client, ())
         client.credentials = acl.encode_identities(shown)
@@ -64,20 +76,20 @@ class ClientAuthenticator:
     def upgraded(self) -> None:
         """All members know users in ACLs from now on."""
         self._old.clear()
-        for client in self._door.connections.values():
+        for client in self._clients.values():
             self.prove(client)
 
-    def forget(self, client: ZooKeeperConnection) -> None:
+    def forget(self, client: ClientSession) -> None:
         """`client` has gone."""
         self._exchanges.pop(client, None)
         self._old.pop(client, None)
 
-    def _admit(self, client: ZooKeeperConnection, *identities: Identity) -> None:
+    def _admit(self, client: ClientSession, *identities: Identity) -> None:
         client.admitted = True
-        self._door.note_stranger(client.id, False)
+        self._on_admitted(client.id)
         self.prove(client, *identities)
 
-    def digest(self, client: ZooKeeperConnection, secret: bytes) -> None:
+    def digest(self, client: ClientSession, secret: bytes) -> None:
         """`client` has sent `user:password`."""
         name, _, password = secret.partition(b":")
         user = DEFAULT if name == b"super" else name
@@ -86,18 +98,18 @@ class ClientAuthenticator:
         try:
             logs_in = right > AccessLevel.NONE and self._guard.verifies(*words, _source(client))
         except TooManyAttempts as guessing:  # the client tries again, as after any lost connection
-            self._door.complain(str(guessing))
+            self._warn(str(guessing))
             client.close()
             return
         if not logs_in:
             self.prove(client, digest)
             return
-        if not self._door.machine.tree.upgraded:
+        if not self._machine.tree.upgraded:
             self._old[client] = [*dict.fromkeys((*self._old.get(client, ()), digest))]
         supreme = name == b"super" and right is AccessLevel.OPERATOR
         self._admit(client, (LOGIN, user), *[SUPER] * supreme)
 
-    def sasl(self, client: ZooKeeperConnection, token: bytes) -> bytes:
+    def sasl(self, client: ClientSession, token: bytes) -> bytes:
         """Return the answer to a message of SASL; raises Refused."""
         exchange = self._exchanges.pop(client, None)
         if exchange is None:
@@ -121,13 +133,13 @@ class ClientAuthenticator:
         self._admit(client, (LOGIN if user == DEFAULT else SASL, user))
         return confirmation
 
-    def _refusal(self, client: ZooKeeperConnection, reason: str) -> KeeperError:
-        self._door.complain(f"SASL from {client.address}: {reason}")
+    def _refusal(self, client: ClientSession, reason: str) -> KeeperError:
+        self._warn(f"SASL from {client.address}: {reason}")
         return KeeperError(AUTH_FAILED)
 
     def _review(self) -> None:
         """Disconnect the clients whose users have lost their rights."""
-        for client in [*self._door.connections.values()]:
+        for client in [*self._clients.values()]:
             users = [name for scheme, name in client.identities if scheme in (LOGIN, SASL)]
             demoted = SUPER in client.identities and self._right(DEFAULT) < AccessLevel.OPERATOR
             if demoted or AccessLevel.NONE in map(self._right, users):

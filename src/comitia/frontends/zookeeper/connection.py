@@ -25,7 +25,8 @@ from contextlib import nullcontext
 from time import monotonic
 from typing import TYPE_CHECKING, Any, Final
 
-from comitia.frontends.zookeeper import four_letter_words, import_requests, watches
+from comitia.frontends.zookeeper import four_letter_words, watches
+from comitia.frontends.zookeeper.client_session import ClientSession
 from comitia.frontends.zookeeper.local_requests import LOCAL, unknown
 from comitia.frontends.zookeeper.session_renewal import (
     TIMEOUT_FRACTION,
@@ -55,7 +56,7 @@ from comitia.machines.zookeeper.records import (
 )
 from comitia.machines.zookeeper.writes import WORDS
 from comitia.service.backend import ignore_replies
-from comitia.service.connection import BUDGETED_BYTES, UNREAD, ClientConnection
+from comitia.service.connection import BUDGETED_BYTES, UNREAD
 from comitia.service.outcome import FailedOutcomes
 from comitia.system.logging import Logger
 from comitia.wire.zookeeper import jute
@@ -93,31 +94,19 @@ _FATAL_ERRORS: Final = frozenset((records.AUTH_FAILED, records.AUTH_REQUIRED))
 log = Logger("comitia")
 
 
-class ZooKeeperConnection(ClientConnection):
+class ZooKeeperConnection(ClientSession):
     """A connection to a ZooKeeper client."""
 
     # With all these in its dictionary, each object would need a table of their names.
     __slots__ = (
         "_asked_s", "_attachment", "_awaited", "_behind", "_confirmed", "_first", "_frames",
         "_leaving", "_out", "_owed", "_renew_s", "_renewed_s", "_requests", "_serial", "_size",
-        "_speaks_until_s", "_task", "_timer", "admitted", "credentials", "door", "identities",
-        "received", "sent", "session", "timeout_s", "told",
+        "_speaks_until_s", "_task", "_timer", "door",
     )  # fmt: skip
 
     def __init__(self, door: ZooKeeperListener) -> None:
         super().__init__(door)
         self.door = door
-        self.session = b""
-        """The name of its session, once it has one."""
-        self.timeout_s = 0.0
-        self.identities: list[acl.Identity] = []
-        self.credentials = b""
-        """The identities in the form that the machine takes."""
-        self.admitted = False
-        """Whether the client has logged in, or need not."""
-        self.told = 0
-        """No earlier connection of the session was sent an event above this zxid."""
-        self.received = self.sent = 0
         self._first = b""  # the bytes that came before the session
         self._frames = jute.FrameParser(door.backend.settings.zookeeper_max_request_bytes)
         self._requests: deque[jute.Request] = deque()  # not yet answered
@@ -167,7 +156,7 @@ class ZooKeeperConnection(ClientConnection):
     def _begin(self, data: bytes) -> None:
         """Handle bytes before the session: a word of four letters, or the request for a session."""
         data = self._first = self._first + data
-        if (answer := four_letter_words.answer(self.door, data[:4])) is not None:
+        if (answer := four_letter_words.answer(self.door.info, data[:4])) is not None:
             if isinstance(answer, bytes):
                 self._say_last(answer)
             else:
@@ -424,7 +413,7 @@ class ZooKeeperConnection(ClientConnection):
 
     def _write(self, word: bytes, request: bytes, prompt: bool) -> None:
         sender = self._next_sender(prompt)
-        if word == b"LOAD" and import_requests.refusal(self):
+        if word == b"LOAD" and self.door.logins.import_error(self, self.door.backend.usable):
             self.close()  # as after an unknown operation; the gap in the senders stops later writes
             return
         size = 64 + len(request) + len(self.credentials)
@@ -473,7 +462,7 @@ class ZooKeeperConnection(ClientConnection):
                 else:
                     raise KeeperError(records.MALFORMED)
             else:
-                body = LOCAL.get(operation, unknown)(self, request)
+                body = LOCAL.get(operation, unknown)(self.door.local_context, self, request)
         except FAULTS as fault:
             # Java's client reads a token from every reply to SASL, and fails if it is a null one.
             error, body = code_of(fault), INT.pack(-1) * (operation == SASL)

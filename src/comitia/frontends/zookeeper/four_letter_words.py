@@ -11,15 +11,16 @@ import resource
 from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
 from time import monotonic
-from typing import TYPE_CHECKING, Final
+from typing import Any, Final
 
+from comitia.frontends.zookeeper.client_session import ClientSession
+from comitia.frontends.zookeeper.watches import WatchTable
 from comitia.machines.sliced_work import SlicedWork, run_to_completion
+from comitia.machines.zookeeper.machine import ZooKeeper
 from comitia.machines.zookeeper.reads import PAGE, Answer
 from comitia.service.cluster_info import ClusterInfo
-
-if TYPE_CHECKING:
-    from comitia.frontends.zookeeper.connection import ZooKeeperConnection
-    from comitia.frontends.zookeeper.listener import ZooKeeperListener
+from comitia.service.listener import Listener
+from comitia.service.machine_backend import MachineBackend
 
 VERSION: Final = "3.9.3-comitia, built on 01/01/1970 00:00 UTC"
 """Clients choose their requests by the number, and some insist on a date."""
@@ -51,46 +52,63 @@ class LatencyStats:
         return int(1000 * self._least_s), mean_ms, int(1000 * self._most_s)
 
 
+class ServerInfo:
+    """The statistics of one member, and the other sources from which the words are answered."""
+
+    def __init__(
+        self,
+        listener: Listener[Any],
+        backend: MachineBackend,
+        machine: ZooKeeper,
+        watches: WatchTable[ClientSession],
+    ) -> None:
+        self.listener, self.backend = listener, backend
+        self.machine, self.watches = machine, watches
+        self.latency = LatencyStats()
+        self.received = self.sent = 0
+        """The frames received and sent on connections that have ended."""
+
+
 def _text(path: bytes) -> str:
     return path.decode("utf-8", "replace")
 
 
-def _mode(door: ZooKeeperListener) -> str:
-    view = door.cluster.view
-    if door.cluster.id not in view.voters:
+def _mode(info: ServerInfo) -> str:
+    view = info.listener.cluster.view
+    if info.listener.cluster.id not in view.voters:
         return "observer"
     if len(view.voters) == 1 and not view.learners:
         return "standalone"
-    return "leader" if door.backend.leads else "follower"
+    return "leader" if info.backend.leads else "follower"
 
 
-def mntr_values(door: ZooKeeperListener) -> dict[str, object]:
+def mntr_values(info: ServerInfo) -> dict[str, object]:
     """Return the figures of `mntr`, without the prefix of their names."""
-    tree, clients = door.machine.tree, door.connections.values()
-    least_ms, mean_ms, most_ms = door.latency.in_ms()
+    tree, clients = info.machine.tree, info.listener.connections.values()
+    least_ms, mean_ms, most_ms = info.latency.in_ms()
     found: dict[str, object] = {
         "version": VERSION,
-        "server_state": _mode(door),
+        "server_state": _mode(info),
         "avg_latency": mean_ms,
         "max_latency": most_ms,
         "min_latency": least_ms,
-        "packets_received": door.received + sum(each.received for each in clients),
-        "packets_sent": door.sent + sum(each.sent for each in clients),
+        "packets_received": info.received + sum(each.received for each in clients),
+        "packets_sent": info.sent + sum(each.sent for each in clients),
         "num_alive_connections": len(clients),
         "outstanding_requests": sum(each.outstanding for each in clients),
         "znode_count": len(tree),
-        "watch_count": len(door.watches),
+        "watch_count": len(info.watches),
         "ephemerals_count": sum(map(len, tree.ephemerals.values())),
         "approximate_data_size": tree.size,
-        "global_sessions": len(door.machine.sessions),
-        "connection_rejected": door.rejected,
-        "quorum_size": len(door.cluster.view.voters),
-        "uptime": int(1000 * (monotonic() - door.since_s)),
+        "global_sessions": len(info.machine.sessions),
+        "connection_rejected": info.listener.rejected,
+        "quorum_size": len(info.listener.cluster.view.voters),
+        "uptime": int(1000 * (monotonic() - info.listener.since_s)),
         "open_file_descriptor_count": len(os.listdir("/dev/fd")),
         "max_file_descriptor_count": resource.getrlimit(resource.RLIMIT_NOFILE)[0],
     }
     if found["server_state"] == "leader":
-        found |= _followers(door.cluster)
+        found |= _followers(info.listener.cluster)
     return found
 
 
@@ -106,49 +124,49 @@ def _followers(cluster: ClusterInfo) -> dict[str, int]:
     }
 
 
-def _mntr(door: ZooKeeperListener) -> Iterator[str]:
-    return (f"zk_{name}\t{value}" for name, value in mntr_values(door).items())
+def _mntr(info: ServerInfo) -> Iterator[str]:
+    return (f"zk_{name}\t{value}" for name, value in mntr_values(info).items())
 
 
-def _srvr(door: ZooKeeperListener, clients: Iterable[str] = ()) -> Iterator[str]:
-    found = mntr_values(door)
+def _srvr(info: ServerInfo, clients: Iterable[str] = ()) -> Iterator[str]:
+    found = mntr_values(info)
     yield f"Zookeeper version: {VERSION}"
     yield from clients
-    yield "Latency min/avg/max: {}/{}/{}".format(*door.latency.in_ms())
+    yield "Latency min/avg/max: {}/{}/{}".format(*info.latency.in_ms())
     yield f"Received: {found['packets_received']}"
     yield f"Sent: {found['packets_sent']}"
     yield f"Connections: {found['num_alive_connections']}"
     yield f"Outstanding: {found['outstanding_requests']}"
-    yield f"Zxid: {door.machine.tree.zxid:#x}"
+    yield f"Zxid: {info.machine.tree.zxid:#x}"
     yield f"Mode: {found['server_state']}"
     yield f"Node count: {found['znode_count']}"
 
 
-def _client(client: ZooKeeperConnection, brief: bool) -> str:
+def _client(client: ClientSession, brief: bool) -> str:
     facts = f"queued={client.outstanding},recved={client.received},sent={client.sent}"
     if client.session and not brief:
         facts += f",sid={int.from_bytes(client.session):#x},to={client.timeout_s * 1000:.0f}"
     return f" /{client.address}[{int(bool(client.session))}]({facts})"
 
 
-def _cons(door: ZooKeeperListener, brief: bool = False) -> list[str]:
-    return [*(_client(each, brief) for each in door.connections.values()), ""]
+def _cons(info: ServerInfo, brief: bool = False) -> list[str]:
+    return [*(_client(each, brief) for each in info.listener.connections.values()), ""]
 
 
-def _stat(door: ZooKeeperListener) -> Iterator[str]:
-    return _srvr(door, ["Clients:", *_cons(door, brief=True)])
+def _stat(info: ServerInfo) -> Iterator[str]:
+    return _srvr(info, ["Clients:", *_cons(info, brief=True)])
 
 
-def _conf(door: ZooKeeperListener) -> Iterator[str]:
-    yield f"{'secureClientPort' if door.tls else 'clientPort'}={door.port}"
-    yield f"maxClientCnxns={door.max_clients}"
-    yield f"minSessionTimeout={door.backend.settings.zookeeper_min_session_timeout_ms}"
-    yield f"maxSessionTimeout={door.backend.settings.zookeeper_max_session_timeout_ms}"
-    yield f"jute.maxbuffer={door.backend.settings.zookeeper_max_request_bytes}"
-    yield f"serverId={door.backend.facts()['member']}"
+def _conf(info: ServerInfo) -> Iterator[str]:
+    yield f"{'secureClientPort' if info.listener.tls else 'clientPort'}={info.listener.port}"
+    yield f"maxClientCnxns={info.listener.max_clients}"
+    yield f"minSessionTimeout={info.backend.settings.zookeeper_min_session_timeout_ms}"
+    yield f"maxSessionTimeout={info.backend.settings.zookeeper_max_session_timeout_ms}"
+    yield f"jute.maxbuffer={info.backend.settings.zookeeper_max_request_bytes}"
+    yield f"serverId={info.backend.facts()['member']}"
 
 
-def _envi(door: ZooKeeperListener) -> Iterator[str]:
+def _envi(info: ServerInfo) -> Iterator[str]:
     yield "Environment:"
     yield f"zookeeper.version={VERSION}"
     yield f"host.name={platform.node()}"
@@ -158,8 +176,8 @@ def _envi(door: ZooKeeperListener) -> Iterator[str]:
     yield f"os.version={platform.release()}"
 
 
-def _dump(door: ZooKeeperListener) -> Lines:
-    sessions, ephemerals = {**door.machine.sessions}, {**door.machine.tree.ephemerals}
+def _dump(info: ServerInfo) -> Lines:
+    sessions, ephemerals = {**info.machine.sessions}, {**info.machine.tree.ephemerals}
     yield "SessionTracker dump:"
     yield f"Global Sessions({len(sessions)}):"
     for name, session in sessions.items():
@@ -171,37 +189,37 @@ def _dump(door: ZooKeeperListener) -> Lines:
         yield from (f"\t{_text(path)}" for path in [*paths])
 
 
-def _wchs(door: ZooKeeperListener) -> Lines:
+def _wchs(info: ServerInfo) -> Lines:
     paths = 0
-    for _ in door.watches.paths():
+    for _ in info.watches.paths():
         paths += 1
         yield None
-    yield f"{len(door.watches.held)} connections watching {paths} paths"
-    yield f"Total watches:{len(door.watches)}"
+    yield f"{len(info.watches.held)} connections watching {paths} paths"
+    yield f"Total watches:{len(info.watches)}"
 
 
-def _wchc(door: ZooKeeperListener) -> Lines:
-    for client, held in [*door.watches.held.items()]:
+def _wchc(info: ServerInfo) -> Lines:
+    for client, held in [*info.watches.held.items()]:
         yield f"{int.from_bytes(client.session):#x}"
         for mode, path in [*held]:
             listed = any((each, path) in held for each in range(mode))
             yield None if listed else f"\t{_text(path)}"
 
 
-def _wchp(door: ZooKeeperListener) -> Lines:
-    for path in door.watches.paths():
+def _wchp(info: ServerInfo) -> Lines:
+    for path in info.watches.paths():
         yield _text(path)
-        yield from (f"\t{int.from_bytes(each.session):#x}" for each in door.watches.watchers(path))
+        yield from (f"\t{int.from_bytes(each.session):#x}" for each in info.watches.watchers(path))
 
 
-_PUBLIC: Final[dict[bytes, Callable[[ZooKeeperListener], Iterable[str | None]]]] = {
+_PUBLIC: Final[dict[bytes, Callable[[ServerInfo], Iterable[str | None]]]] = {
     b"mntr": _mntr,
     b"srvr": _srvr,
     b"conf": _conf,
     b"wchs": _wchs,
-    b"isro": lambda door: ["rw" if door.cluster.full_disk is None else "ro"],
+    b"isro": lambda info: ["rw" if info.listener.cluster.full_disk is None else "ro"],
 }
-_PRIVATE: Final[dict[bytes, Callable[[ZooKeeperListener], Iterable[str | None]]]] = {
+_PRIVATE: Final[dict[bytes, Callable[[ServerInfo], Iterable[str | None]]]] = {
     b"stat": _stat,
     b"cons": _cons,
     b"envi": _envi,
@@ -214,17 +232,17 @@ _LONG: Final = (b"dump", b"wchs", b"wchc", b"wchp")
 """The cost of these words grows with the data, which may change while they are answered."""
 
 
-def answer(door: ZooKeeperListener, word: bytes) -> Answer | None:
+def answer(info: ServerInfo, word: bytes) -> Answer | None:
     """Return the answer to `word`; None if it is no such word."""
     if word == b"ruok":
         return b"imok"
     if (lines := _PUBLIC.get(word) or _PRIVATE.get(word)) is None:
         return None
-    if word in _PRIVATE and door.backend.guard.protected:
+    if word in _PRIVATE and info.backend.guard.protected:
         return word + b" is not executed because this cluster has a password.\n"
-    if word != b"envi" and (door.backend.outdated or not door.backend.facts()["leader"]):
+    if word != b"envi" and (info.backend.outdated or not info.backend.facts()["leader"]):
         return b"null" if word == b"isro" else NOT_SERVING.encode() + b"\n"
-    steps = _joined(lines(door), "\n" * (word != b"isro"))
+    steps = _joined(lines(info), "\n" * (word != b"isro"))
     return steps if word in _LONG else run_to_completion(steps)
 
 

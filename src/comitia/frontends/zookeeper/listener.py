@@ -12,8 +12,10 @@ from typing import TYPE_CHECKING, Any, Final
 
 from comitia.frontends.zookeeper import status_report
 from comitia.frontends.zookeeper.auth import ClientAuthenticator
+from comitia.frontends.zookeeper.client_session import ClientSession
 from comitia.frontends.zookeeper.ensemble_config import EnsembleConfig
-from comitia.frontends.zookeeper.four_letter_words import LatencyStats
+from comitia.frontends.zookeeper.four_letter_words import ServerInfo
+from comitia.frontends.zookeeper.local_requests import RequestContext
 from comitia.frontends.zookeeper.missed_events import ChangeHistory
 from comitia.frontends.zookeeper.quota import write_when_full
 from comitia.frontends.zookeeper.session_renewal import SessionRenewer
@@ -53,15 +55,23 @@ class ZooKeeperListener(Listener["ZooKeeperConnection"]):
         backend.when_full = partial(write_when_full, backend, machine)
         self.mark = b""
         """Ends each password.  A cluster restored from a backup has another name and mark."""
-        self.watches: WatchTable[ZooKeeperConnection] = WatchTable()
+        self.watches: WatchTable[ClientSession] = WatchTable()
         self.history = ChangeHistory(machine.tree.zxid)
         self.renewals = SessionRenewer(backend)
         self.ensemble = EnsembleConfig(backend, machine)
-        self.logins = ClientAuthenticator(self)
+        self.logins = ClientAuthenticator(
+            backend.guard,
+            machine,
+            self.connections,
+            partial(self.note_stranger, strange=False),
+            self.complain,
+        )
+        self.local_context = RequestContext(
+            backend, machine, self.logins, self.watches, self.history
+        )
         self.long_replies = asyncio.Semaphore(MAX_LONG_REPLIES)
-        self.latency = LatencyStats()
-        self.received = self.sent = 0
-        """The frames of the clients that have gone."""
+        self.info = ServerInfo(self, backend, machine, self.watches)
+        self.latency = self.info.latency
         self.errors = 0
         """The number of replies with an error code."""
         self._attached: dict[bytes, ZooKeeperConnection] = {}
@@ -113,8 +123,8 @@ class ZooKeeperListener(Listener["ZooKeeperConnection"]):
 
     def goodbye(self, connection: ZooKeeperConnection) -> None:
         if connection.id in self.connections:
-            self.received += connection.received
-            self.sent += connection.sent
+            self.info.received += connection.received
+            self.info.sent += connection.sent
         super().goodbye(connection)
         self._unwatch(connection)
         self.logins.forget(connection)
@@ -156,10 +166,12 @@ class ZooKeeperListener(Listener["ZooKeeperConnection"]):
     # -- for operators --
 
     def summary(self) -> Summary:
-        return status_report.add_to_summary(super().summary(), self)
+        summary = super().summary()
+        status_report.add_to_summary(summary, self.info, self.errors)
+        return summary
 
     def metrics(self) -> Iterable[Metric]:
-        return status_report.metrics(self) if self.port else ()
+        return status_report.metrics(self.info) if self.port else ()
 
     def excerpt(self, prefix: bytes) -> Excerpt:
         return status_report.excerpt(self.machine.tree, prefix)
@@ -168,12 +180,13 @@ class ZooKeeperListener(Listener["ZooKeeperConnection"]):
 
     def _follow(self) -> None:
         if not self._follows:
-            self._follows, self.history = True, ChangeHistory(self.machine.tree.zxid)
+            self._follows = True
+            self.history.reset(self.machine.tree.zxid)
             self.machine.follow(self._changed)
 
     def _changed(self, changes: Sequence[Change] | None) -> None:
         if changes is None:  # clients come back with their watches, and learn what they missed
-            self.history = ChangeHistory(self.machine.tree.zxid)
+            self.history.reset(self.machine.tree.zxid)
             self._left.clear()
             for client in [*self.connections.values()]:
                 client.close()
@@ -194,9 +207,9 @@ class ZooKeeperListener(Listener["ZooKeeperConnection"]):
                 watched and kind <= CHILDREN_CHANGED and (watchers := self.watches.fire(kind, path))
             ):
                 event = jute.event(zxid, kind, path)
-                for client in watchers:
-                    if acl == OPEN or permissions(acl, client.credentials) & READ:
-                        client.notify(event)
+                for watcher in watchers:
+                    if acl == OPEN or permissions(acl, watcher.credentials) & READ:
+                        watcher.notify(event)
 
     def flush_soon(self, client: ZooKeeperConnection) -> None:
         """Send the events of `client` when the present batch has been executed."""

@@ -9,46 +9,56 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from functools import partial
 from itertools import islice
-from typing import TYPE_CHECKING, Final
+from typing import Final, NamedTuple
 
-from comitia.frontends.zookeeper import import_requests
-from comitia.frontends.zookeeper.missed_events import WatchRecovery
-from comitia.frontends.zookeeper.watches import MODES_BY_TYPE, PERSISTENT, RECURSIVE
+from comitia.frontends.zookeeper.auth import ClientAuthenticator
+from comitia.frontends.zookeeper.client_session import ClientSession
+from comitia.frontends.zookeeper.missed_events import ChangeHistory, WatchRecovery
+from comitia.frontends.zookeeper.watches import MODES_BY_TYPE, PERSISTENT, RECURSIVE, WatchTable
 from comitia.machines.sliced_work import SlicedWork
 from comitia.machines.zookeeper import acl, bulk_import, records
+from comitia.machines.zookeeper.machine import ZooKeeper
 from comitia.machines.zookeeper.reads import PAGE, Answer, encoded, multi_read
 from comitia.machines.zookeeper.records import INT, LONG, KeeperError, read_string, string
+from comitia.service.machine_backend import MachineBackend
 from comitia.wire.zookeeper import jute
-
-if TYPE_CHECKING:
-    from comitia.frontends.zookeeper.connection import ZooKeeperConnection
 
 MAX_IDENTITIES: Final = 32
 MAX_SECRET: Final = 1024
 
 
-def _ping(client: ZooKeeperConnection, request: bytes) -> bytes:
+class RequestContext(NamedTuple):
+    """The parts of a member that local requests read or change."""
+
+    backend: MachineBackend
+    machine: ZooKeeper
+    logins: ClientAuthenticator
+    watches: WatchTable[ClientSession]
+    history: ChangeHistory
+
+
+def _ping(member: RequestContext, client: ClientSession, request: bytes) -> bytes:
     return b""
 
 
-def _auth(client: ZooKeeperConnection, request: bytes) -> bytes:
+def _auth(member: RequestContext, client: ClientSession, request: bytes) -> bytes:
     scheme, at = read_string(request, 4)
     secret, _ = read_string(request, at)
     if scheme == b"ip":
         return b""  # every client has this identity from the start
     if scheme != b"digest" or len(secret) > MAX_SECRET or len(client.identities) >= MAX_IDENTITIES:
         raise KeeperError(records.AUTH_FAILED)
-    client.door.logins.digest(client, secret)
+    member.logins.digest(client, secret)
     return b""
 
 
-def _sasl(client: ZooKeeperConnection, request: bytes) -> bytes:
+def _sasl(member: RequestContext, client: ClientSession, request: bytes) -> bytes:
     if len(client.identities) >= MAX_IDENTITIES:
         raise KeeperError(records.AUTH_FAILED)
-    return string(client.door.logins.sasl(client, read_string(request, 0)[0]))
+    return string(member.logins.sasl(client, read_string(request, 0)[0]))
 
 
-def _who_am_i(client: ZooKeeperConnection, request: bytes) -> bytes:
+def _who_am_i(member: RequestContext, client: ClientSession, request: bytes) -> bytes:
     users = [
         (b"digest", name.partition(b":")[0]) if scheme in (b"digest", acl.LOGIN) else (scheme, name)
         for scheme, name in client.identities
@@ -56,31 +66,33 @@ def _who_am_i(client: ZooKeeperConnection, request: bytes) -> bytes:
     return INT.pack(len(users)) + acl.encode_identities(users)
 
 
-def _multi_read(client: ZooKeeperConnection, request: bytes) -> Answer:
-    return multi_read(client.door.machine.tree, request, client.credentials)
+def _multi_read(member: RequestContext, client: ClientSession, request: bytes) -> Answer:
+    return multi_read(member.machine.tree, request, client.credentials)
 
 
-def _ephemerals(client: ZooKeeperConnection, request: bytes) -> SlicedWork[bytes]:
+def _ephemerals(member: RequestContext, client: ClientSession, request: bytes) -> SlicedWork[bytes]:
     prefix = read_string(request, 0)[0].strip()
-    paths, found = [*client.door.machine.tree.ephemerals.get(client.session, ())], []
+    paths, found = [*member.machine.tree.ephemerals.get(client.session, ())], []
     for at in range(0, len(paths), PAGE):
         found += [path for path in paths[at : at + PAGE] if path.startswith(prefix)]
         yield
     return b"".join((yield from encoded(found)))
 
 
-def _add_watch(client: ZooKeeperConnection, request: bytes) -> bytes:
+def _add_watch(member: RequestContext, client: ClientSession, request: bytes) -> bytes:
     path, at = read_string(request, 0)
     (mode,) = INT.unpack_from(request, at)
     if mode not in (0, 1):
         raise KeeperError(records.BAD_ARGUMENTS)
-    client.door.watches.add(client, RECURSIVE if mode else PERSISTENT, path)
+    member.watches.add(client, RECURSIVE if mode else PERSISTENT, path)
     return INT.pack(0)
 
 
-def _check_watches(remove: bool, client: ZooKeeperConnection, request: bytes) -> bytes:
+def _check_watches(
+    remove: bool, member: RequestContext, client: ClientSession, request: bytes
+) -> bytes:
     path, at = read_string(request, 0)
-    watches = client.door.watches
+    watches = member.watches
     if (modes := MODES_BY_TYPE.get(INT.unpack_from(request, at)[0])) is None:
         raise KeeperError(records.MALFORMED)
     found = [mode for mode in modes if watches.has(client, mode, path)]
@@ -101,24 +113,42 @@ def _watched(vectors: int, request: bytes) -> Iterator[tuple[int, bytes]]:
             yield index, path
 
 
-def _set_watches(vectors: int, client: ZooKeeperConnection, request: bytes) -> SlicedWork[bytes]:
+def _set_watches(
+    vectors: int, member: RequestContext, client: ClientSession, request: bytes
+) -> SlicedWork[bytes]:
     """Set a page of watches in each step, as if the client had sent several requests."""
-    back, watched = WatchRecovery(client, *LONG.unpack_from(request)), _watched(vectors, request)
+    (seen,) = LONG.unpack_from(request)
+    recovery = WatchRecovery(client, seen, member.machine.tree, member.history, member.watches)
+    watched = _watched(vectors, request)
     while page := [*islice(watched, PAGE)]:
         paths = [[path for index, path in page if index == each] for each in range(5)]
-        for zxid, kind, path, _ in back.events(paths):
+        for zxid, kind, path, _ in recovery.events(paths):
             client.notify(jute.event(zxid, kind, path))
         yield
     return b""
 
 
-def _refuse(code: int, client: ZooKeeperConnection, request: bytes) -> bytes:
+def _import_limit(member: RequestContext, client: ClientSession, request: bytes) -> bytes:
+    """Return the size of the largest request that `comitia import` may send."""
+    if error := member.logins.import_error(client, member.backend.usable):
+        raise KeeperError(error)
+    return INT.pack(member.backend.settings.zookeeper_max_request_bytes)
+
+
+def _import_verify(member: RequestContext, client: ClientSession, request: bytes) -> bytes:
+    """Return how the tree differs from the imported nodes in `request`."""
+    if error := member.logins.import_error(client, member.backend.usable):
+        raise KeeperError(error)
+    return bulk_import.verify(member.machine.tree, request, client.credentials)
+
+
+def _refuse(code: int, member: RequestContext, client: ClientSession, request: bytes) -> bytes:
     raise KeeperError(code)
 
 
 unknown: Final = partial(_refuse, records.UNIMPLEMENTED)
 
-LOCAL: Final[dict[int, Callable[[ZooKeeperConnection, bytes], Answer]]] = {
+LOCAL: Final[dict[int, Callable[[RequestContext, ClientSession, bytes], Answer]]] = {
     records.PING: _ping,
     records.AUTH: _auth,
     records.SASL: _sasl,
@@ -130,7 +160,7 @@ LOCAL: Final[dict[int, Callable[[ZooKeeperConnection, bytes], Answer]]] = {
     records.REMOVE_WATCHES: partial(_check_watches, True),
     records.SET_WATCHES: partial(_set_watches, 3),
     records.SET_WATCHES2: partial(_set_watches, 5),
-    bulk_import.LIMIT: import_requests.limit,
-    bulk_import.VERIFY: import_requests.verify,
+    bulk_import.LIMIT: _import_limit,
+    bulk_import.VERIFY: _import_verify,
     records.RECONFIG: partial(_refuse, records.NO_RECONFIG),
 }

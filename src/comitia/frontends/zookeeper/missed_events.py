@@ -15,9 +15,10 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Iterator, Sequence
 from itertools import chain, takewhile
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-from comitia.frontends.zookeeper.watches import CHILDREN, DATA, PERSISTENT, RECURSIVE
+from comitia.frontends.zookeeper.client_session import ClientSession
+from comitia.frontends.zookeeper.watches import CHILDREN, DATA, PERSISTENT, RECURSIVE, WatchTable
 from comitia.machines.zookeeper.acl import OPEN, READ, permissions
 from comitia.machines.zookeeper.records import CZXID, MZXID, PZXID, STAT
 from comitia.machines.zookeeper.tree import (
@@ -26,11 +27,9 @@ from comitia.machines.zookeeper.tree import (
     DATA_CHANGED,
     DELETED,
     Change,
+    DataTree,
     stat_of,
 )
-
-if TYPE_CHECKING:
-    from comitia.frontends.zookeeper.connection import ZooKeeperConnection
 
 HISTORY_LENGTH: Final = 65_536
 """The number of changes that a member keeps."""
@@ -47,6 +46,11 @@ class ChangeHistory:
         self._changes: deque[Change] = deque(maxlen=HISTORY_LENGTH)
         self.extend = self._changes.extend
 
+    def reset(self, zxid: int) -> None:
+        """Forget all changes: the history begins again after `zxid`."""
+        self._begins = zxid
+        self._changes.clear()
+
     def reaches(self, zxid: int) -> bool:
         """Return whether all changes above `zxid` are kept."""
         return zxid >= (
@@ -61,10 +65,16 @@ class ChangeHistory:
 class WatchRecovery:
     """A client that has seen the zxid `seen` sets its watches again."""
 
-    def __init__(self, client: ZooKeeperConnection, seen: int) -> None:
+    def __init__(
+        self,
+        client: ClientSession,
+        seen: int,
+        tree: DataTree,
+        history: ChangeHistory,
+        watches: WatchTable[ClientSession],
+    ) -> None:
         self._client, self._seen = client, seen
-        door = client.door
-        self._tree, self._history, self._watches = door.machine.tree, door.history, door.watches
+        self._tree, self._history, self._watches = tree, history, watches
 
     def events(self, paths: Sequence[Sequence[bytes]]) -> list[Change]:
         """Return the missed events in order, and set the watches that have not ended with one.

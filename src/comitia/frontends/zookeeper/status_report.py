@@ -6,11 +6,10 @@ import re
 from collections import deque
 from collections.abc import Iterator
 from itertools import islice
-from typing import TYPE_CHECKING
 
 from prometheus_client.core import GaugeMetricFamily, Metric
 
-from comitia.frontends.zookeeper.four_letter_words import mntr_values
+from comitia.frontends.zookeeper.four_letter_words import ServerInfo, mntr_values
 from comitia.machines.zookeeper.acl import READ, permissions
 from comitia.machines.zookeeper.tree import DataTree, acl_of, parent_of, parts_of
 from comitia.system.service_reports import (
@@ -25,30 +24,29 @@ from comitia.system.service_reports import (
     text_of,
 )
 
-if TYPE_CHECKING:
-    from comitia.frontends.zookeeper.listener import ZooKeeperListener
-
 FULL = "writes that need memory are refused: delete nodes, or raise zookeeper_quota_bytes"
 
 _CONTENDER = re.compile(rb"[-_/](?:lock|latch)[-_]+(\d{10})\Z")
 """The end of a node's name in the exclusive locks and elections of Curator and kazoo."""
 
 
-def add_to_summary(summary: Summary, door: ZooKeeperListener) -> Summary:
+def add_to_summary(summary: Summary, info: ServerInfo, errors: int) -> None:
     """Add the figures of ZooKeeper to those of its port."""
-    received = door.received + sum(each.received for each in door.connections.values())
-    summary.local["watches"] = len(door.watches)
-    summary.stored = {"keys": len(door.machine.tree), "sessions": len(door.machine.sessions)}
-    summary.totals = {"requests": received + door.failures, "errors": door.errors} | summary.totals
-    if door.backend.quota.full:
+    received = info.received + sum(each.received for each in info.listener.connections.values())
+    summary.local["watches"] = len(info.watches)
+    summary.stored = {"keys": len(info.machine.tree), "sessions": len(info.machine.sessions)}
+    summary.totals = {
+        "requests": received + info.listener.failures,
+        "errors": errors,
+    } | summary.totals
+    if info.backend.quota.full:
         summary.alarms["QUOTAEXCEEDED"] = FULL
-    door.backend.report(summary, bool(door.port))
-    return summary
+    info.backend.report(summary, bool(info.listener.port))
 
 
-def metrics(door: ZooKeeperListener) -> Iterator[Metric]:
+def metrics(info: ServerInfo) -> Iterator[Metric]:
     """Yield the numbers of `mntr`, which ZooKeeper exports to Prometheus without their prefix."""
-    for name, value in mntr_values(door).items():
+    for name, value in mntr_values(info).items():
         if isinstance(value, int | float):
             yield GaugeMetricFamily(name, f"As zk_{name} of mntr", value)
 

@@ -79,8 +79,8 @@ def command(client: str, members: str, keys: str, **settings: Any) -> None:
     agree on it.  Run the gateway beside the application, which must trust it.  Each running gateway
     needs its own client key.
     """
-    from comitia.bft.gateway_process import GatewaySettings
-    from comitia.bft.gateway_process import run as serve
+    from comitia.bft.replica_links import GatewaySettings
+    from comitia.frontends.bft_redis_gateway import run as serve
     from comitia.node.listen_addresses import PortTaken
     from comitia.node.tls.keyring import Keyring, KeysError, number_of
 

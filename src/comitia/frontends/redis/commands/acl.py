@@ -5,9 +5,9 @@ from __future__ import annotations
 import secrets
 import time
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
 from comitia.frontends.redis.actions import Action, BackendCommand
+from comitia.frontends.redis.client_state import ClientState
 from comitia.frontends.redis.permissions import AccessControl
 from comitia.frontends.redis.pipeline_abort import LOADING
 from comitia.machines.redis.acl import (
@@ -26,9 +26,6 @@ from comitia.machines.reply import OK, Failure, Reply
 from comitia.service import auth
 from comitia.service.replicated import ReplicatedService
 from comitia.wire.zookeeper.sasl import keys_of
-
-if TYPE_CHECKING:
-    from comitia.frontends.redis.connection import RedisConnection
 
 commands = CommandTable(local=True)
 Args = Sequence[bytes]
@@ -49,7 +46,7 @@ commands.container("ACL", since="6.0.0", group="server", summary="About users")
 commands.help("ACL", since="6.0.0")
 
 
-def _submit_change(connection: RedisConnection, submit: BackendCommand) -> Action:
+def _submit_change(connection: ClientState, submit: BackendCommand) -> Action:
     """Send a change of users to the log, if possible."""
     if connection.transaction.open:
         connection.transaction.spoil()
@@ -65,7 +62,7 @@ def _submit_change(connection: RedisConnection, submit: BackendCommand) -> Actio
     "ACL|SETUSER", -3, "admin noscript loading stale", since="6.0.0", group="server",
     summary="Makes or changes a user, at all members", at_once=True,
 )  # fmt: skip
-def setuser(connection: RedisConnection, args: Args) -> Action:
+def setuser(connection: ClientState, args: Args) -> Action:
     """ACL SETUSER username [rule ...]"""
     name, access = args[2], connection.door.access
     if b" " in name or b"\\0" in name or not name:
@@ -126,7 +123,7 @@ def _check(table: CommandTable, rule: bytes, said: bytes) -> None:
     "ACL|DELUSER", -3, "admin noscript loading stale", since="6.0.0", group="server",
     summary="Removes users, and closes their connections", at_once=True,
 )  # fmt: skip
-def deluser(connection: RedisConnection, args: Args) -> Action:
+def deluser(connection: ClientState, args: Args) -> Action:
     """ACL DELUSER username [username ...]"""
     if DEFAULT in args[2:]:
         return Failure("ERR The 'default' user cannot be removed")
@@ -137,7 +134,7 @@ def deluser(connection: RedisConnection, args: Args) -> Action:
     "ACL|GETUSER", 3, "admin noscript loading stale", since="6.0.0", group="server",
     summary="Tells what a user may do",
 )  # fmt: skip
-def getuser(connection: RedisConnection, args: Args) -> Action:
+def getuser(connection: ClientState, args: Args) -> Action:
     """ACL GETUSER username"""
     user = connection.door.access.everybody.get(args[2])
     if user is None:
@@ -169,7 +166,7 @@ def _commands(user: AclUser) -> list[bytes]:
     "ACL|LIST", 2, "admin noscript loading stale", since="6.0.0", group="server",
     summary="Tells all users by the rules that make them",
 )  # fmt: skip
-def list_(connection: RedisConnection, args: Args) -> Action:
+def list_(connection: ClientState, args: Args) -> Action:
     """ACL LIST"""
     users = connection.door.access.everybody.values()
     return [b" ".join([b"user", user.name, *user.words()]) for user in users]
@@ -179,7 +176,7 @@ def list_(connection: RedisConnection, args: Args) -> Action:
     "ACL|USERS", 2, "admin noscript loading stale", since="6.0.0", group="server",
     summary="Names all users",
 )  # fmt: skip
-def users(connection: RedisConnection, args: Args) -> Action:
+def users(connection: ClientState, args: Args) -> Action:
     """ACL USERS"""
     return list(connection.door.access.everybody)
 
@@ -188,7 +185,7 @@ def users(connection: RedisConnection, args: Args) -> Action:
     "ACL|WHOAMI", 2, "noscript loading stale", since="6.0.0", group="server",
     summary="Names the user of this connection",
 )  # fmt: skip
-def whoami(connection: RedisConnection, args: Args) -> Action:
+def whoami(connection: ClientState, args: Args) -> Action:
     """ACL WHOAMI"""
     return DEFAULT if connection.user is None else connection.user.name
 
@@ -197,7 +194,7 @@ def whoami(connection: RedisConnection, args: Args) -> Action:
     "ACL|CAT", -2, "noscript loading stale", since="6.0.0", group="server",
     summary="Names the categories, or the commands of one",
 )  # fmt: skip
-def cat(connection: RedisConnection, args: Args) -> Action:
+def cat(connection: ClientState, args: Args) -> Action:
     """ACL CAT [category]"""
     if len(args) == 2:
         return [each.encode() for each in CATEGORIES]
@@ -215,7 +212,7 @@ def cat(connection: RedisConnection, args: Args) -> Action:
     "ACL|GENPASS", -2, "noscript loading stale", since="6.0.0", group="server",
     summary="Returns a password that nobody guesses",
 )  # fmt: skip
-def genpass(connection: RedisConnection, args: Args) -> Action:
+def genpass(connection: ClientState, args: Args) -> Action:
     """ACL GENPASS [bits]"""
     bits = integer(args[2], _BITS) if len(args) > 2 else 256
     if not 0 < bits <= 4096 or len(args) > 3:
@@ -228,7 +225,7 @@ def genpass(connection: RedisConnection, args: Args) -> Action:
     "ACL|DRYRUN", -4, "admin noscript loading stale", since="7.0.0", group="server",
     summary="Tells whether a user might execute a command",
 )  # fmt: skip
-def dryrun(connection: RedisConnection, args: Args) -> Action:
+def dryrun(connection: ClientState, args: Args) -> Action:
     """ACL DRYRUN username command [arg ...]"""
     user = connection.door.access.everybody.get(args[2])
     if user is None:
@@ -251,7 +248,7 @@ def dryrun(connection: RedisConnection, args: Args) -> Action:
     "ACL|LOG", -2, "admin noscript loading stale", since="6.0.0", group="server",
     summary="Tells whom this member has refused something lately",
 )  # fmt: skip
-def log(connection: RedisConnection, args: Args) -> Action:
+def log(connection: ClientState, args: Args) -> Action:
     """ACL LOG [count | RESET]"""
     access: AccessControl = connection.door.access
     if len(args) > 2 and args[2].upper() == b"RESET":

@@ -4,18 +4,15 @@ from __future__ import annotations
 
 import time
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
 from comitia.frontends.redis.actions import NO_REPLY, Action
+from comitia.frontends.redis.client_state import ClientState
 from comitia.frontends.redis.pipeline_abort import LOADING
 from comitia.machines.redis.acl import DEFAULT, AclDenial
 from comitia.machines.redis.arguments import SYNTAX_ERROR, CommandError, database, integer
 from comitia.machines.redis.command_spec import TOO_NEW, CommandTable, text_of, wrong_arity
 from comitia.machines.reply import NULL_ARRAY, OK, Failure, Reply, Verbatim
 from comitia.system.login_throttle import TooManyAttempts
-
-if TYPE_CHECKING:
-    from comitia.frontends.redis.connection import RedisConnection
 
 REDIS_VERSION = "7.0.15"
 """The version whose behaviour this port shows; clients choose their commands by it."""
@@ -40,7 +37,7 @@ _NO_PASSWORD = Failure(
 )
 
 
-def _authenticate(connection: RedisConnection, name: bytes, password: bytes) -> None:
+def _authenticate(connection: ClientState, name: bytes, password: bytes) -> None:
     """Authenticate the client, or refuse it."""
     door = connection.door
     try:
@@ -56,7 +53,7 @@ def _authenticate(connection: RedisConnection, name: bytes, password: bytes) -> 
     door.access.admit(connection, user)
 
 
-def _name(connection: RedisConnection, name: bytes) -> None:
+def _name(connection: ClientState, name: bytes) -> None:
     if not all(33 <= byte <= 126 for byte in name):
         raise CommandError(_BAD_NAME)
     connection.name = name
@@ -66,7 +63,7 @@ def _name(connection: RedisConnection, name: bytes) -> None:
     "AUTH", -2, "noscript loading stale fast no_auth allow_busy", since="1.0.0",
     group="connection", summary="Says who the client is: a user, by its password",
 )  # fmt: skip
-def auth(connection: RedisConnection, args: Args) -> Action:
+def auth(connection: ClientState, args: Args) -> Action:
     """AUTH [username] password"""
     if len(args) > 3:
         return SYNTAX_ERROR
@@ -80,7 +77,7 @@ def auth(connection: RedisConnection, args: Args) -> Action:
     "HELLO", -1, "noscript loading stale fast no_auth allow_busy", since="6.0.0",
     group="connection", summary="Chooses the version of RESP and tells about the server",
 )  # fmt: skip
-def hello(connection: RedisConnection, args: Args) -> Action:
+def hello(connection: ClientState, args: Args) -> Action:
     """HELLO [version [AUTH username password] [SETNAME name]]"""
     version = connection.version
     if len(args) > 1:
@@ -122,7 +119,7 @@ def hello(connection: RedisConnection, args: Args) -> Action:
     "PING", -1, "fast", since="1.0.0", group="connection",
     summary="Answers, if nothing else", free=True,
 )  # fmt: skip
-def ping(connection: RedisConnection, args: Args) -> Action:
+def ping(connection: ClientState, args: Args) -> Action:
     """PING [message]"""
     if len(args) > 2:
         return wrong_arity("ping")
@@ -135,7 +132,7 @@ def ping(connection: RedisConnection, args: Args) -> Action:
     "ECHO", 2, "loading stale fast", since="1.0.0", group="connection",
     summary="Returns its argument", free=True,
 )  # fmt: skip
-def echo(connection: RedisConnection, args: Args) -> Action:
+def echo(connection: ClientState, args: Args) -> Action:
     """ECHO message"""
     return args[1]
 
@@ -144,7 +141,7 @@ def echo(connection: RedisConnection, args: Args) -> Action:
     "TIME", 1, "loading stale fast", since="2.6.0", group="server",
     summary="Returns this member's clock, in seconds and microseconds", free=True,
 )  # fmt: skip
-def time_(connection: RedisConnection, args: Args) -> Action:
+def time_(connection: ClientState, args: Args) -> Action:
     """TIME"""
     seconds, micros = divmod(time.time_ns() // 1000, 1_000_000)
     return [b"%d" % seconds, b"%d" % micros]
@@ -154,7 +151,7 @@ def time_(connection: RedisConnection, args: Args) -> Action:
     "SELECT", 2, "loading stale fast", since="1.0.0", group="connection",
     summary="Chooses the database, by its number", free=True,
 )  # fmt: skip
-def select(connection: RedisConnection, args: Args) -> Action:
+def select(connection: ClientState, args: Args) -> Action:
     """SELECT index"""
     number = database(args[1], connection.door.databases)
     if number and not connection.door.allows(1):
@@ -167,7 +164,7 @@ def select(connection: RedisConnection, args: Args) -> Action:
     "QUIT", -1, "noscript loading stale fast no_auth allow_busy", since="1.0.0",
     group="connection", summary="Closes the connection", at_once=True,
 )  # fmt: skip
-def quit_(connection: RedisConnection, args: Args) -> Action:
+def quit_(connection: ClientState, args: Args) -> Action:
     """QUIT"""
     connection.closing = True
     return OK
@@ -177,9 +174,9 @@ def quit_(connection: RedisConnection, args: Args) -> Action:
     "RESET", 1, "noscript loading stale fast no_auth allow_busy", since="6.2.0",
     group="connection", summary="Makes the connection as new", at_once=True,
 )  # fmt: skip
-def reset(connection: RedisConnection, args: Args) -> Action:
+def reset(connection: ClientState, args: Args) -> Action:
     """RESET"""
-    connection.transaction.abandon(connection)
+    connection.transaction.abandon(connection.id, connection.door.backend)
     connection.door.subscriptions.leave(connection)
     connection.door.tracking.end(connection)
     connection.door.hide(connection)
@@ -197,7 +194,7 @@ commands.help("CLIENT", since="5.0.0")
     "CLIENT|ID", 2, "noscript loading stale", since="5.0.0", group="connection",
     summary="Returns the number of this connection",
 )  # fmt: skip
-def client_id(connection: RedisConnection, args: Args) -> Action:
+def client_id(connection: ClientState, args: Args) -> Action:
     """CLIENT ID"""
     return connection.id
 
@@ -206,7 +203,7 @@ def client_id(connection: RedisConnection, args: Args) -> Action:
     "CLIENT|GETNAME", 2, "noscript loading stale", since="2.6.9", group="connection",
     summary="Returns the name of this connection",
 )  # fmt: skip
-def client_getname(connection: RedisConnection, args: Args) -> Action:
+def client_getname(connection: ClientState, args: Args) -> Action:
     """CLIENT GETNAME"""
     return connection.name or None
 
@@ -215,7 +212,7 @@ def client_getname(connection: RedisConnection, args: Args) -> Action:
     "CLIENT|SETNAME", 3, "noscript loading stale", since="2.6.9", group="connection",
     summary="Names this connection",
 )  # fmt: skip
-def client_setname(connection: RedisConnection, args: Args) -> Action:
+def client_setname(connection: ClientState, args: Args) -> Action:
     """CLIENT SETNAME name"""
     _name(connection, args[2])
     return OK
@@ -225,7 +222,7 @@ def client_setname(connection: RedisConnection, args: Args) -> Action:
     "CLIENT|SETINFO", 4, "noscript loading stale", since="7.2.0", group="connection",
     summary="Accepted and ignored; client libraries send it on connect",
 )  # fmt: skip
-def client_setinfo(connection: RedisConnection, args: Args) -> Action:
+def client_setinfo(connection: ClientState, args: Args) -> Action:
     """CLIENT SETINFO attribute value"""
     return OK
 
@@ -234,7 +231,7 @@ def client_setinfo(connection: RedisConnection, args: Args) -> Action:
     "CLIENT|INFO", 2, "noscript loading stale", since="6.2.0", group="connection",
     summary="Describes this connection",
 )  # fmt: skip
-def client_info(connection: RedisConnection, args: Args) -> Action:
+def client_info(connection: ClientState, args: Args) -> Action:
     """CLIENT INFO"""
     return Verbatim((b"txt", _describe(connection)))
 
@@ -243,7 +240,7 @@ def client_info(connection: RedisConnection, args: Args) -> Action:
     "CLIENT|LIST", -2, "admin noscript loading stale", since="2.4.0", group="connection",
     summary="Describes all connections of this member",
 )  # fmt: skip
-def client_list(connection: RedisConnection, args: Args) -> Action:
+def client_list(connection: ClientState, args: Args) -> Action:
     """CLIENT LIST [TYPE normal | pubsub] [ID id ...]"""
     everybody = connection.door.connections
     chosen = list(everybody.values())
@@ -259,7 +256,7 @@ def client_list(connection: RedisConnection, args: Args) -> Action:
     return Verbatim((b"txt", b"".join(map(_describe, chosen))))
 
 
-def _of_type(connections: list[RedisConnection], kind: bytes) -> list[RedisConnection]:
+def _of_type(connections: list[ClientState], kind: bytes) -> list[ClientState]:
     """Return the clients that Redis would count as this type; refuse other words."""
     kind = kind.lower()
     if kind not in (b"normal", b"pubsub", b"master", b"replica", b"slave"):
@@ -269,11 +266,11 @@ def _of_type(connections: list[RedisConnection], kind: bytes) -> list[RedisConne
     return [each for each in connections if bool(each.subscribed) is (kind == b"pubsub")]
 
 
-def _user(connection: RedisConnection) -> bytes:
+def _user(connection: ClientState) -> bytes:
     return DEFAULT if connection.user is None else connection.user.name
 
 
-def _flags(connection: RedisConnection) -> str:
+def _flags(connection: ClientState) -> str:
     flags = "P" if connection.subscribed else ""
     flags += "x" if connection.transaction.open else ""
     flags += "b" if connection.waiter else ""
@@ -282,7 +279,7 @@ def _flags(connection: RedisConnection) -> str:
     return flags or "N"
 
 
-def _describe(connection: RedisConnection) -> bytes:
+def _describe(connection: ClientState) -> bytes:
     now_s = time.monotonic()
     multi = len(connection.transaction) if connection.transaction.open else -1
     counts = [len(connection.subscribed.get(kind, ())) for kind in (b"", b"p", b"s")]
@@ -304,7 +301,7 @@ def _describe(connection: RedisConnection) -> bytes:
     "CLIENT|REPLY", 3, "noscript loading stale", since="3.2.0", group="connection",
     summary="Turns replies on or off, or skips the next",
 )  # fmt: skip
-def client_reply(connection: RedisConnection, args: Args) -> Action:
+def client_reply(connection: ClientState, args: Args) -> Action:
     """CLIENT REPLY ON | OFF | SKIP"""
     match args[2].upper():
         case b"ON":
@@ -323,7 +320,7 @@ def client_reply(connection: RedisConnection, args: Args) -> Action:
     "CLIENT|KILL", -3, "admin noscript loading stale", since="2.4.0", group="connection",
     summary="Closes connections by number, address or type",
 )  # fmt: skip
-def client_kill(connection: RedisConnection, args: Args) -> Action:
+def client_kill(connection: ClientState, args: Args) -> Action:
     """CLIENT KILL address | [ID id] [ADDR address] [LADDR address] [TYPE type] [USER name]"""
     everybody = list(connection.door.connections.values())
     if len(args) == 3:
@@ -366,7 +363,7 @@ def client_kill(connection: RedisConnection, args: Args) -> Action:
     "CLIENT|UNBLOCK", -3, "admin noscript loading stale", since="5.0.0", group="connection",
     summary="Ends the wait of another connection, as if its time were up or with an error",
 )  # fmt: skip
-def client_unblock(connection: RedisConnection, args: Args) -> Action:
+def client_unblock(connection: ClientState, args: Args) -> Action:
     """CLIENT UNBLOCK id [TIMEOUT | ERROR]"""
     reply: Reply = NULL_ARRAY
     if len(args) > 3:
@@ -385,7 +382,7 @@ def client_unblock(connection: RedisConnection, args: Args) -> Action:
     "CLIENT|NO-EVICT", 3, "admin noscript loading stale", since="7.0.0", group="connection",
     summary="Changes nothing: no connection is ever evicted",
 )  # fmt: skip
-def client_no_evict(connection: RedisConnection, args: Args) -> Reply:
+def client_no_evict(connection: ClientState, args: Args) -> Reply:
     """CLIENT NO-EVICT ON | OFF"""
     return OK if args[2].upper() in (b"ON", b"OFF") else SYNTAX_ERROR
 
@@ -394,6 +391,6 @@ def client_no_evict(connection: RedisConnection, args: Args) -> Reply:
     "CLIENT|NO-TOUCH", 3, "noscript loading stale", since="7.2.0", group="connection",
     summary="Changes nothing: for `maxmemory`, what this client reads is used, too",
 )  # fmt: skip
-def client_no_touch(connection: RedisConnection, args: Args) -> Reply:
+def client_no_touch(connection: ClientState, args: Args) -> Reply:
     """CLIENT NO-TOUCH ON | OFF"""
     return OK if args[2].upper() in (b"ON", b"OFF") else SYNTAX_ERROR

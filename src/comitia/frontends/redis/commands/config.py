@@ -6,9 +6,11 @@ import re
 from collections import deque
 from collections.abc import Callable, Sequence
 from itertools import islice
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from comitia.frontends.redis.actions import Action, BackendCommand
+from comitia.frontends.redis.client_state import ClientState
+from comitia.frontends.redis.shared_state import ServerState
 from comitia.machines.redis.acl import DEFAULT, hash_password
 from comitia.machines.redis.arguments import INT64_MAX, CommandError, integer
 from comitia.machines.redis.command_spec import TOO_NEW, CommandTable, text_of
@@ -19,10 +21,6 @@ from comitia.machines.reply import OK, Failure, Reply
 from comitia.service.connection import UNREAD
 from comitia.service.listener import KEEP_ALIVE_S
 from comitia.wire.redis.parser import MAX_BULK
-
-if TYPE_CHECKING:
-    from comitia.frontends.redis.connection import RedisConnection
-    from comitia.frontends.redis.shared_state import ServerState
 
 commands = CommandTable(local=True)
 Args = Sequence[bytes]
@@ -178,7 +176,7 @@ commands.help("CONFIG", since="5.0.0")
     "CONFIG|GET", -3, "admin noscript loading stale", since="2.0.0", group="server",
     summary="Returns settings by pattern, in the words of Redis",
 )  # fmt: skip
-def config_get(connection: RedisConnection, args: Args) -> Action:
+def config_get(connection: ClientState, args: Args) -> Action:
     """CONFIG GET pattern [pattern ...]"""
     fits = [matcher(pattern.lower()) for pattern in args[2:]]
     settings = _settings(connection.door)
@@ -189,7 +187,7 @@ def config_get(connection: RedisConnection, args: Args) -> Action:
     "CONFIG|SET", -4, "admin noscript loading stale", since="2.0.0", group="server",
     summary="Changes settings: some for all members, others for this one",
 )  # fmt: skip
-def config_set(connection: RedisConnection, args: Args) -> Action:
+def config_set(connection: ClientState, args: Args) -> Action:
     """CONFIG SET name value [name value ...]"""
     settings = _settings(connection.door)
     if len(args) % 2:
@@ -248,7 +246,7 @@ def config_set(connection: RedisConnection, args: Args) -> Action:
     "CONFIG|RESETSTAT", 2, "admin noscript loading stale", since="2.0.0", group="server",
     summary="Sets the statistics of INFO to zero",
 )  # fmt: skip
-def config_resetstat(connection: RedisConnection, args: Args) -> Action:
+def config_resetstat(connection: ClientState, args: Args) -> Action:
     """CONFIG RESETSTAT"""
     connection.door.accepted = connection.door.rejected = 0
     connection.door.stats.reset()

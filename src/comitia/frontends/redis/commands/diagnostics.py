@@ -5,10 +5,12 @@ from __future__ import annotations
 import time
 from collections.abc import Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Final, cast
+from typing import Final, cast
 
 from comitia.frontends.redis.actions import Action
+from comitia.frontends.redis.client_state import ClientState
 from comitia.frontends.redis.memory_usage import human, total_bytes, used_bytes
+from comitia.frontends.redis.shared_state import ServerState
 from comitia.frontends.redis.subscriptions import PROBE_READ
 from comitia.machines.redis.arguments import integer
 from comitia.machines.redis.command_spec import CommandTable, text_of
@@ -16,10 +18,6 @@ from comitia.machines.redis.transactions import decode_exec, without_restriction
 from comitia.machines.reply import OK, Failure, Reply, Verbatim
 from comitia.machines.state_machine import Command
 from comitia.system.memory import peak_bytes
-
-if TYPE_CHECKING:
-    from comitia.frontends.redis.connection import RedisConnection
-    from comitia.frontends.redis.shared_state import ServerState
 
 commands = CommandTable(local=True)
 Args = Sequence[bytes]
@@ -35,7 +33,7 @@ commands.help("SLOWLOG", since="6.2.0")
     "SLOWLOG|GET", -2, "admin loading stale", since="2.2.12", group="server",
     summary="Returns the newest commands that took long to execute here, 10 or so many",
 )  # fmt: skip
-def slowlog_get(connection: RedisConnection, args: Args) -> Action:
+def slowlog_get(connection: ClientState, args: Args) -> Action:
     """SLOWLOG GET [count]"""
     if len(args) > 3:
         name = text_of(args[1])
@@ -63,7 +61,7 @@ def _client_identity(asker: object) -> tuple[bytes, bytes]:
     "SLOWLOG|LEN", 2, "admin loading stale", since="2.2.12", group="server",
     summary="Counts the slow commands that are kept",
 )  # fmt: skip
-def slowlog_len(connection: RedisConnection, args: Args) -> Action:
+def slowlog_len(connection: ClientState, args: Args) -> Action:
     """SLOWLOG LEN"""
     return len(connection.door.stats.slow_log)
 
@@ -72,7 +70,7 @@ def slowlog_len(connection: RedisConnection, args: Args) -> Action:
     "SLOWLOG|RESET", 2, "admin loading stale", since="2.2.12", group="server",
     summary="Forgets the slow commands",
 )  # fmt: skip
-def slowlog_reset(connection: RedisConnection, args: Args) -> Action:
+def slowlog_reset(connection: ClientState, args: Args) -> Action:
     """SLOWLOG RESET"""
     connection.door.stats.slow_log.clear()
     return OK
@@ -86,7 +84,7 @@ commands.help("LATENCY", since="2.8.13")
     "LATENCY|LATEST", 2, "admin noscript loading stale", since="2.8.13", group="server",
     summary="Returns of each event when it last took long, how long, and the longest ever",
 )  # fmt: skip
-def latency_latest(connection: RedisConnection, args: Args) -> Action:
+def latency_latest(connection: ClientState, args: Args) -> Action:
     """LATENCY LATEST"""
     measures = connection.door.stats
     return [
@@ -99,7 +97,7 @@ def latency_latest(connection: RedisConnection, args: Args) -> Action:
     "LATENCY|HISTORY", 3, "admin noscript loading stale", since="2.8.13", group="server",
     summary="Returns when an event took long, and how many ms",
 )  # fmt: skip
-def latency_history(connection: RedisConnection, args: Args) -> Action:
+def latency_history(connection: ClientState, args: Args) -> Action:
     """LATENCY HISTORY event"""
     return [list(each) for each in connection.door.stats.spikes.get(text_of(args[2]), ())]
 
@@ -108,7 +106,7 @@ def latency_history(connection: RedisConnection, args: Args) -> Action:
     "LATENCY|RESET", -2, "admin noscript loading stale", since="2.8.13", group="server",
     summary="Forgets what took long, of some events or of all; returns of how many",
 )  # fmt: skip
-def latency_reset(connection: RedisConnection, args: Args) -> Action:
+def latency_reset(connection: ClientState, args: Args) -> Action:
     """LATENCY RESET [event ...]"""
     measures = connection.door.stats
     wanted = [text_of(arg) for arg in args[2:]] or [*measures.spikes]
@@ -122,7 +120,7 @@ def latency_reset(connection: RedisConnection, args: Args) -> Action:
     "LATENCY|HISTOGRAM", -2, "admin noscript loading stale", since="7.0.0", group="server",
     summary="Returns of commands how many calls took up to 1, 2, 4, ... microseconds",
 )  # fmt: skip
-def latency_histogram(connection: RedisConnection, args: Args) -> Action:
+def latency_histogram(connection: ClientState, args: Args) -> Action:
     """LATENCY HISTOGRAM [command ...]"""
     wanted = {text_of(arg.lower()) for arg in args[2:]}
     table, told = connection.door.table, dict[bytes, Reply]()
@@ -141,7 +139,7 @@ def latency_histogram(connection: RedisConnection, args: Args) -> Action:
     "LATENCY|DOCTOR", 2, "admin noscript loading stale", since="2.8.13", group="server",
     summary="Says what took long, and what to do",
 )  # fmt: skip
-def latency_doctor(connection: RedisConnection, args: Args) -> Action:
+def latency_doctor(connection: ClientState, args: Args) -> Action:
     """LATENCY DOCTOR"""
     measures = connection.door.stats
     lines = []
@@ -170,7 +168,7 @@ def latency_doctor(connection: RedisConnection, args: Args) -> Action:
     "MONITOR", 1, "admin noscript loading stale", since="1.0.0", group="server",
     summary="Shows every command that this member's clients send, until the client leaves",
 )  # fmt: skip
-def monitor(connection: RedisConnection, args: Args) -> Action:
+def monitor(connection: ClientState, args: Args) -> Action:
     """MONITOR"""
     connection.door.monitors[connection.id] = connection
     connection.door.stats.monitor = partial(show, connection.door)
@@ -241,7 +239,7 @@ commands.help("MEMORY", since="4.0.0")
     "MEMORY|STATS", 2, since="4.0.0", group="server",
     summary="Tells how much memory this member takes, and for how many keys",
 )  # fmt: skip
-def memory_stats(connection: RedisConnection, args: Args) -> Action:
+def memory_stats(connection: ClientState, args: Args) -> Action:
     """MEMORY STATS"""
     door = connection.door
     used = used_bytes()
@@ -263,7 +261,7 @@ def memory_stats(connection: RedisConnection, args: Args) -> Action:
     "MEMORY|DOCTOR", 2, since="4.0.0", group="server",
     summary="Says whether this member takes too much memory, and what to do",
 )  # fmt: skip
-def memory_doctor(connection: RedisConnection, args: Args) -> Action:
+def memory_doctor(connection: ClientState, args: Args) -> Action:
     """MEMORY DOCTOR"""
     used, total = used_bytes(), total_bytes()
     text = f"This member takes {human(used)} of the {human(total)} of its machine"
@@ -282,6 +280,6 @@ def memory_doctor(connection: RedisConnection, args: Args) -> Action:
     "MEMORY|PURGE", 2, since="4.0.0", group="server",
     summary="Changes nothing: memory that is not used is given back by itself",
 )  # fmt: skip
-def memory_purge(connection: RedisConnection, args: Args) -> Action:
+def memory_purge(connection: ClientState, args: Args) -> Action:
     """MEMORY PURGE"""
     return OK

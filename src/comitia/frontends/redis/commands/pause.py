@@ -3,15 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
 from comitia.frontends.redis.actions import Action
+from comitia.frontends.redis.client_state import ClientState
 from comitia.machines.redis.arguments import integer
 from comitia.machines.redis.command_spec import CommandTable, subcommand_syntax_error
 from comitia.machines.reply import OK, Failure
-
-if TYPE_CHECKING:
-    from comitia.frontends.redis.connection import RedisConnection
 
 commands = CommandTable(local=True)
 Args = Sequence[bytes]
@@ -28,7 +25,7 @@ commands.help("CLIENT", since="5.0.0")
     "CLIENT|PAUSE", -3, "admin noscript loading stale", since="3.0.0", group="connection",
     summary="Lets this member's clients wait, all of them or those that write",
 )  # fmt: skip
-def client_pause(connection: RedisConnection, args: Args) -> Action:
+def client_pause(connection: ClientState, args: Args) -> Action:
     """CLIENT PAUSE ms [WRITE | ALL]"""
     if len(args) > 4:
         return subcommand_syntax_error(args)
@@ -46,7 +43,7 @@ def client_pause(connection: RedisConnection, args: Args) -> Action:
     "CLIENT|UNPAUSE", 2, "admin noscript loading stale", since="6.2.0", group="connection",
     summary="Lets the clients of this member go on",
 )  # fmt: skip
-def client_unpause(connection: RedisConnection, args: Args) -> Action:
+def client_unpause(connection: ClientState, args: Args) -> Action:
     """CLIENT UNPAUSE"""
     connection.door.pause.end()
     return OK

@@ -4,15 +4,12 @@ from __future__ import annotations
 
 import time
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
 from comitia.frontends.redis.actions import Action
+from comitia.frontends.redis.client_state import ClientState
 from comitia.machines.redis.arguments import SYNTAX_ERROR
 from comitia.machines.redis.command_spec import CommandTable
 from comitia.machines.reply import OK
-
-if TYPE_CHECKING:
-    from comitia.frontends.redis.connection import RedisConnection
 
 commands = CommandTable(local=True)
 Args = Sequence[bytes]
@@ -22,7 +19,7 @@ Args = Sequence[bytes]
     "SAVE", 1, "admin noscript no_async_loading no_multi", since="1.0.0", group="server",
     summary="Changes nothing: every acknowledged write is on disks",
 )  # fmt: skip
-def save(connection: RedisConnection, args: Args) -> Action:
+def save(connection: ClientState, args: Args) -> Action:
     """SAVE"""
     return OK
 
@@ -31,7 +28,7 @@ def save(connection: RedisConnection, args: Args) -> Action:
     "BGSAVE", -1, "admin noscript no_async_loading", since="1.0.0", group="server",
     summary="Changes nothing, as SAVE; `comitia backup` makes a copy",
 )  # fmt: skip
-def bgsave(connection: RedisConnection, args: Args) -> Action:
+def bgsave(connection: ClientState, args: Args) -> Action:
     """BGSAVE [SCHEDULE]"""
     if [arg.upper() for arg in args[1:]] not in ([], [b"SCHEDULE"]):
         return SYNTAX_ERROR
@@ -42,7 +39,7 @@ def bgsave(connection: RedisConnection, args: Args) -> Action:
     "BGREWRITEAOF", 1, "admin noscript no_async_loading", since="1.0.0", group="server",
     summary="Changes nothing: members shorten their logs by themselves",
 )  # fmt: skip
-def bgrewriteaof(connection: RedisConnection, args: Args) -> Action:
+def bgrewriteaof(connection: ClientState, args: Args) -> Action:
     """BGREWRITEAOF"""
     return "Background append only file rewriting started"
 
@@ -51,7 +48,7 @@ def bgrewriteaof(connection: RedisConnection, args: Args) -> Action:
     "LASTSAVE", 1, "loading stale fast", since="1.0.0", group="server",
     summary="Returns the time, in seconds since 1970: all is saved", categories="admin dangerous",
 )  # fmt: skip
-def lastsave(connection: RedisConnection, args: Args) -> Action:
+def lastsave(connection: ClientState, args: Args) -> Action:
     """LASTSAVE"""
     return int(time.time())
 
@@ -64,6 +61,6 @@ commands.help("MODULE", since="5.0.0")
     "MODULE|LIST", 2, "admin noscript", since="4.0.0", group="server",
     summary="Returns nothing: there are no modules",
 )  # fmt: skip
-def module_list(connection: RedisConnection, args: Args) -> Action:
+def module_list(connection: ClientState, args: Args) -> Action:
     """MODULE LIST"""
     return []

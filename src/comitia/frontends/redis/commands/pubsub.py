@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING
 
 from comitia.frontends.redis.actions import Action, BackendCommand, DeferredReply
+from comitia.frontends.redis.client_state import ClientState
 from comitia.frontends.redis.subscriptions import (
     CHANNEL,
     NAME_OVERHEAD,
@@ -18,9 +18,6 @@ from comitia.frontends.redis.subscriptions import (
 )
 from comitia.machines.redis.command_spec import CommandTable
 from comitia.machines.reply import Failure, MultiReply, Push, Reply
-
-if TYPE_CHECKING:
-    from comitia.frontends.redis.connection import RedisConnection
 
 commands = CommandTable(local=True)
 Args = Sequence[bytes]
@@ -39,16 +36,14 @@ _TOO_MUCH = Failure(
 _KINDS = {CHANNEL: "channels", PATTERN: "patterns", SHARD: "channels of SPUBLISH"}
 
 
-def _confirmation(
-    connection: RedisConnection, kind: bytes, verb: bytes, name: bytes | None
-) -> Push:
+def _confirmation(connection: ClientState, kind: bytes, verb: bytes, name: bytes | None) -> Push:
     kinds = (SHARD,) if kind == SHARD else (CHANNEL, PATTERN)
     count = sum(len(connection.subscribed.get(each, ())) for each in kinds)
     return Push([kind + verb, name, count])
 
 
-def _subscribe_command(kind: bytes) -> Callable[[RedisConnection, Args], Action]:
-    def subscribe(connection: RedisConnection, args: Args) -> Action:
+def _subscribe_command(kind: bytes) -> Callable[[ClientState, Args], Action]:
+    def subscribe(connection: ClientState, args: Args) -> Action:
         subscriptions = connection.door.subscriptions
         if (
             connection.named + sum(map(len, args[1:])) + NAME_OVERHEAD * (len(args) - 1)
@@ -79,8 +74,8 @@ def _subscribe_command(kind: bytes) -> Callable[[RedisConnection, Args], Action]
     return subscribe
 
 
-def _unsubscribe_command(kind: bytes) -> Callable[[RedisConnection, Args], Action]:
-    def unsubscribe(connection: RedisConnection, args: Args) -> Action:
+def _unsubscribe_command(kind: bytes) -> Callable[[ClientState, Args], Action]:
+    def unsubscribe(connection: ClientState, args: Args) -> Action:
         told: list[Reply] = []
         for name in args[1:] or list(connection.subscribed.get(kind, ())):
             connection.door.subscriptions.remove(connection, kind, name)
@@ -113,7 +108,7 @@ commands.help("PUBSUB", since="6.2.0")
 
 
 def _count_subscribers(
-    connection: RedisConnection, question: SubscriberQuery, tell: Callable[[Counter[bytes]], Reply]
+    connection: ClientState, question: SubscriberQuery, tell: Callable[[Counter[bytes]], Reply]
 ) -> Action:
     """Answer with the result of `tell` for the subscribers at all members."""
     subscriptions = connection.door.subscriptions
@@ -124,8 +119,8 @@ def _count_subscribers(
     return DeferredReply(begin, tell(subscriptions.count(question)))
 
 
-def _channels_command(kind: bytes) -> Callable[[RedisConnection, Args], Action]:
-    def channels(connection: RedisConnection, args: Args) -> Action:
+def _channels_command(kind: bytes) -> Callable[[ClientState, Args], Action]:
+    def channels(connection: ClientState, args: Args) -> Action:
         if len(args) > 3:
             return _TOO_MANY
         pattern = args[2] if len(args) > 2 else b"*"
@@ -134,8 +129,8 @@ def _channels_command(kind: bytes) -> Callable[[RedisConnection, Args], Action]:
     return channels
 
 
-def _numsub_command(kind: bytes) -> Callable[[RedisConnection, Args], Action]:
-    def numsub(connection: RedisConnection, args: Args) -> Action:
+def _numsub_command(kind: bytes) -> Callable[[ClientState, Args], Action]:
+    def numsub(connection: ClientState, args: Args) -> Action:
         names = list(args[2:])
         return _count_subscribers(
             connection,
@@ -165,6 +160,6 @@ for _kind, _name, _since in ((CHANNEL, "", "2.8.0"), (SHARD, "SHARD", "7.0.0")):
     "PUBSUB|NUMPAT", 2, "pubsub loading stale", since="2.8.0", group="pubsub",
     summary="Counts the patterns that anybody subscribes to",
 )  # fmt: skip
-def numpat(connection: RedisConnection, args: Args) -> Action:
+def numpat(connection: ClientState, args: Args) -> Action:
     """PUBSUB NUMPAT"""
     return _count_subscribers(connection, SubscriberQuery(PATTERN, [], b"*"), len)

@@ -10,7 +10,7 @@ import asyncio
 import secrets
 import time
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from comitia.frontends.redis.actions import Action, DeferredReply, ResultCallback
 from comitia.frontends.redis.large_commands import NO_CLIENT, MultipartWrite, failure_in
@@ -24,10 +24,8 @@ from comitia.machines.redis.transactions import encode_exec
 from comitia.machines.redis.types.container import Container, Value
 from comitia.machines.reply import OK, Failure, Reply
 from comitia.machines.state_machine import Command
+from comitia.service.backend import Backend
 from comitia.service.outcome import FailedOutcomes
-
-if TYPE_CHECKING:
-    from comitia.frontends.redis.connection import RedisConnection
 
 LARGE_PAYLOAD_BYTES: Final = 1 << 20
 """A payload with more bytes is sent in parts."""
@@ -35,15 +33,13 @@ MAX_VALUE_BYTES: Final = 1 << 30
 """The most bytes that its value may have."""
 
 
-def restore_in_parts(connection: RedisConnection, args: Sequence[bytes]) -> Action:
+def restore_in_parts(backend: Backend, database: int, args: Sequence[bytes]) -> Action:
     """Return the answer to a RESTORE with a large payload."""
     try:
         replace, absolute = options_of(args)
         ttl_ms = ttl_of(args) or None
     except CommandError as refusal:
         return refusal.failure
-
-    backend, database = connection.backend, connection.database
 
     def begin(tell: ResultCallback) -> None:
         def read() -> Value | Failure:

@@ -9,17 +9,14 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING
 
 from comitia.frontends.redis.actions import Action, DeferredReply
+from comitia.frontends.redis.client_state import ClientState
 from comitia.frontends.redis.member_addresses import ReplicationView
 from comitia.kernel import NodeId
 from comitia.machines.redis.arguments import CommandError, integer
 from comitia.machines.redis.command_spec import CommandTable
 from comitia.machines.reply import NULL_ARRAY, Failure, Reply
-
-if TYPE_CHECKING:
-    from comitia.frontends.redis.connection import RedisConnection
 
 commands = CommandTable(local=True)
 Args = Sequence[bytes]
@@ -37,7 +34,7 @@ _NO_LEADER = Failure("ERR no leader is known: try again")
     "ROLE", 1, "noscript loading stale fast", since="2.8.12", group="server",
     summary="Tells whether this member leads, and who else is there", categories="admin dangerous",
 )  # fmt: skip
-def role(connection: RedisConnection, args: Args) -> Action:
+def role(connection: ClientState, args: Args) -> Action:
     """ROLE"""
     nodes = connection.nodes
     if nodes.leads:
@@ -61,7 +58,7 @@ def _check_timeout(arg: bytes) -> None:
     "WAIT", 3, "noscript", since="3.0.0", group="generic", categories="connection",
     summary="Tells on how many other members the writes of this connection are: always a majority",
 )  # fmt: skip
-def wait(connection: RedisConnection, args: Args) -> Action:
+def wait(connection: ClientState, args: Args) -> Action:
     """WAIT numreplicas timeout"""
     _check_timeout(args[2])
     integer(args[1])
@@ -72,7 +69,7 @@ def wait(connection: RedisConnection, args: Args) -> Action:
     "WAITAOF", 4, "noscript", since="7.2.0", group="generic", categories="connection",
     summary="Tells on how many disks the writes of this connection are: here, and elsewhere",
 )  # fmt: skip
-def waitaof(connection: RedisConnection, args: Args) -> Action:
+def waitaof(connection: ClientState, args: Args) -> Action:
     """WAITAOF numlocal numreplicas timeout"""
     _check_timeout(args[3])
     integer(args[1])
@@ -87,9 +84,7 @@ commands.container(
 commands.help("SENTINEL", since="6.2.0")
 
 
-def _after_election(
-    connection: RedisConnection, tell: Callable[[ReplicationView], Reply]
-) -> Action:
+def _after_election(connection: ClientState, tell: Callable[[ReplicationView], Reply]) -> Action:
     """Answer with the result of `tell` for the members, as soon as one of them leads."""
     nodes = connection.nodes
     if nodes.leader is not None:
@@ -174,7 +169,7 @@ def _replicas(nodes: ReplicationView) -> Reply:
     "SENTINEL|MASTERS", 2, since="2.8.4", group="sentinel",
     summary="Describes the leader, by the name of the cluster and as mymaster",
 )  # fmt: skip
-def masters(connection: RedisConnection, args: Args) -> Action:
+def masters(connection: ClientState, args: Args) -> Action:
     """SENTINEL MASTERS"""
 
     def tell(nodes: ReplicationView) -> Reply:
@@ -189,7 +184,7 @@ def masters(connection: RedisConnection, args: Args) -> Action:
     "SENTINEL|MASTER", 3, since="2.8.4", group="sentinel",
     summary="Describes the leader: of the cluster of this name, or of mymaster",
 )  # fmt: skip
-def master(connection: RedisConnection, args: Args) -> Action:
+def master(connection: ClientState, args: Args) -> Action:
     """SENTINEL MASTER name"""
     if not connection.nodes.known_as(args[2]):
         return _NO_SUCH
@@ -200,7 +195,7 @@ def master(connection: RedisConnection, args: Args) -> Action:
     "SENTINEL|GET-MASTER-ADDR-BY-NAME", 3, since="2.8.4", group="sentinel",
     summary="Returns host and port of the leader",
 )  # fmt: skip
-def address(connection: RedisConnection, args: Args) -> Action:
+def address(connection: ClientState, args: Args) -> Action:
     """SENTINEL GET-MASTER-ADDR-BY-NAME name"""
     if not connection.nodes.known_as(args[2]):
         return NULL_ARRAY
@@ -212,7 +207,7 @@ def address(connection: RedisConnection, args: Args) -> Action:
     return _after_election(connection, tell)
 
 
-def followers(connection: RedisConnection, args: Args) -> Action:
+def followers(connection: ClientState, args: Args) -> Action:
     """SENTINEL REPLICAS name"""
     if not connection.nodes.known_as(args[2]):
         return _NO_SUCH
@@ -233,7 +228,7 @@ commands.command(
     "SENTINEL|SENTINELS", 3, since="2.8.4", group="sentinel",
     summary="Describes the members that can be asked as well",
 )  # fmt: skip
-def sentinels(connection: RedisConnection, args: Args) -> Action:
+def sentinels(connection: ClientState, args: Args) -> Action:
     """SENTINEL SENTINELS name"""
     nodes = connection.nodes
     if not nodes.known_as(args[2]):
@@ -250,7 +245,7 @@ def sentinels(connection: RedisConnection, args: Args) -> Action:
     "SENTINEL|CKQUORUM", 3, since="2.8.4", group="sentinel",
     summary="Tells whether enough members are up to choose a leader",
 )  # fmt: skip
-def ckquorum(connection: RedisConnection, args: Args) -> Action:
+def ckquorum(connection: ClientState, args: Args) -> Action:
     """SENTINEL CKQUORUM name"""
     nodes = connection.nodes
     if not nodes.known_as(args[2]):
@@ -271,7 +266,7 @@ def ckquorum(connection: RedisConnection, args: Args) -> Action:
     "SENTINEL|MYID", 2, since="6.2.0", group="sentinel",
     summary="Returns the number that this member has as a sentinel",
 )  # fmt: skip
-def myid(connection: RedisConnection, args: Args) -> Action:
+def myid(connection: ClientState, args: Args) -> Action:
     """SENTINEL MYID"""
     nodes = connection.nodes
     return nodes.run_id(nodes.id).encode()

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING
 
 from comitia.frontends.redis.actions import Action
+from comitia.frontends.redis.client_state import ClientState
 from comitia.frontends.redis.info_sections import ON_REQUEST, sections
 from comitia.frontends.redis.key_specs import specifications
 from comitia.machines.redis.acl import categories_of
@@ -13,9 +13,6 @@ from comitia.machines.redis.arguments import SYNTAX_ERROR
 from comitia.machines.redis.command_spec import Command, CommandTable, text_of
 from comitia.machines.redis.glob import matcher
 from comitia.machines.reply import Failure, Reply, Verbatim
-
-if TYPE_CHECKING:
-    from comitia.frontends.redis.connection import RedisConnection
 
 commands = CommandTable(local=True)
 Args = Sequence[bytes]
@@ -58,7 +55,7 @@ def _document(command: Command) -> dict[bytes, Reply]:
     "COMMAND", -1, "loading stale", since="2.8.13", group="server", categories="connection",
     summary="Describes commands",
 )  # fmt: skip
-def command(connection: RedisConnection, args: Args) -> Action:
+def command(connection: ClientState, args: Args) -> Action:
     """COMMAND"""
     return [_describe(each) for each in connection.door.table]
 
@@ -70,7 +67,7 @@ commands.help("COMMAND", since="5.0.0")
     "COMMAND|COUNT", 2, "loading stale", since="2.8.13", group="server",
     summary="Counts the commands",
 )  # fmt: skip
-def command_count(connection: RedisConnection, args: Args) -> Action:
+def command_count(connection: ClientState, args: Args) -> Action:
     """COMMAND COUNT"""
     return len(list(connection.door.table))
 
@@ -79,7 +76,7 @@ def command_count(connection: RedisConnection, args: Args) -> Action:
     "COMMAND|INFO", -2, "loading stale", since="2.8.13", group="server",
     summary="Describes some commands, or all",
 )  # fmt: skip
-def command_info(connection: RedisConnection, args: Args) -> Action:
+def command_info(connection: ClientState, args: Args) -> Action:
     """COMMAND INFO [name ...]"""
     if len(args) == 2:
         return command(connection, args)
@@ -91,7 +88,7 @@ def command_info(connection: RedisConnection, args: Args) -> Action:
     "COMMAND|DOCS", -2, "loading stale", since="7.0.0", group="server",
     summary="Documents some commands, or all",
 )  # fmt: skip
-def command_docs(connection: RedisConnection, args: Args) -> Action:
+def command_docs(connection: ClientState, args: Args) -> Action:
     """COMMAND DOCS [name ...]"""
     table = connection.door.table
     found = [table.get(name) for name in args[2:]] if len(args) > 2 else list(table)
@@ -102,7 +99,7 @@ def command_docs(connection: RedisConnection, args: Args) -> Action:
     "COMMAND|LIST", -2, "loading stale", since="7.0.0", group="server",
     summary="Names the commands, all or those chosen by category or pattern",
 )  # fmt: skip
-def command_list(connection: RedisConnection, args: Args) -> Action:
+def command_list(connection: ClientState, args: Args) -> Action:
     """COMMAND LIST [FILTERBY MODULE name | ACLCAT category | PATTERN pattern]"""
     every = [*connection.door.table.everything()]
     if len(args) > 2:
@@ -126,7 +123,7 @@ def command_list(connection: RedisConnection, args: Args) -> Action:
     "COMMAND|GETKEYS", -4, "loading stale", since="2.8.13", group="server",
     summary="Returns the keys of a command",
 )  # fmt: skip
-def command_getkeys(connection: RedisConnection, args: Args) -> Action:
+def command_getkeys(connection: ClientState, args: Args) -> Action:
     """COMMAND GETKEYS command [argument ...]"""
     found = connection.door.table.find(args[2:])
     if isinstance(found, Failure):
@@ -150,7 +147,7 @@ def _format_info(sections: Iterable[tuple[str, Mapping[str, object]]]) -> Verbat
     "INFO", -1, "loading stale", since="1.0.0", group="server", categories="dangerous",
     summary="Tells about this member",
 )  # fmt: skip
-def info(connection: RedisConnection, args: Args) -> Action:
+def info(connection: ClientState, args: Args) -> Action:
     """INFO [section ...]"""
     wanted = {text_of(arg.lower()) for arg in args[1:]}
     every = not wanted.isdisjoint({"all", "everything"})
@@ -162,7 +159,7 @@ def info(connection: RedisConnection, args: Args) -> Action:
     )
 
 
-def _no_cluster(connection: RedisConnection, args: Args) -> Action:
+def _no_cluster(connection: ClientState, args: Args) -> Action:
     return Failure("ERR This instance has cluster support disabled")
 
 

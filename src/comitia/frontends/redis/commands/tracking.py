@@ -4,16 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from itertools import combinations
-from typing import TYPE_CHECKING
 
 from comitia.frontends.redis.actions import Action
 from comitia.frontends.redis.client_cache import TrackingOptions
+from comitia.frontends.redis.client_state import ClientState
 from comitia.machines.redis.arguments import SYNTAX_ERROR, CommandError, integer
 from comitia.machines.redis.command_spec import CommandTable, text_of
 from comitia.machines.reply import OK, Failure, SetReply
-
-if TYPE_CHECKING:
-    from comitia.frontends.redis.connection import RedisConnection
 
 commands = CommandTable(local=True)
 Args = Sequence[bytes]
@@ -39,7 +36,7 @@ commands.container("CLIENT", since="2.4.0", group="connection", summary="About c
 commands.help("CLIENT", since="5.0.0")
 
 
-def _options(connection: RedisConnection, args: Args) -> TrackingOptions:
+def _options(connection: ClientState, args: Args) -> TrackingOptions:
     """Return the meaning of the arguments behind ON or OFF."""
     copies, rest = TrackingOptions(), list(args)
     while rest:
@@ -85,7 +82,7 @@ def _check_no_overlap(known: Sequence[bytes], prefixes: Sequence[bytes]) -> None
     "CLIENT|TRACKING", -3, "noscript loading stale", since="6.0.0", group="connection",
     summary="Notifies this client when a key that it has read changes, on any member",
 )  # fmt: skip
-def client_tracking(connection: RedisConnection, args: Args) -> Action:
+def client_tracking(connection: ClientState, args: Args) -> Action:
     """CLIENT TRACKING ON|OFF [REDIRECT id] [BCAST [PREFIX prefix ...]] [OPTIN | OPTOUT] [NOLOOP]"""
     tracking, before = connection.door.tracking, connection.copies
     copies = _options(connection, args[3:])
@@ -122,7 +119,7 @@ def client_tracking(connection: RedisConnection, args: Args) -> Action:
     "CLIENT|CACHING", 3, "noscript loading stale", since="6.0.0", group="connection",
     summary="Says whether this client keeps what the next command reads", free=True,
 )  # fmt: skip
-def client_caching(connection: RedisConnection, args: Args) -> Action:
+def client_caching(connection: ClientState, args: Args) -> Action:
     """CLIENT CACHING YES | NO"""
     copies = connection.copies
     if copies is None:
@@ -144,7 +141,7 @@ def client_caching(connection: RedisConnection, args: Args) -> Action:
     "CLIENT|GETREDIR", 2, "noscript loading stale", since="6.0.0", group="connection",
     summary="Returns the connection that receives this client's notifications",
 )  # fmt: skip
-def client_getredir(connection: RedisConnection, args: Args) -> Action:
+def client_getredir(connection: ClientState, args: Args) -> Action:
     """CLIENT GETREDIR"""
     return -1 if connection.copies is None else connection.copies.redirect
 
@@ -153,7 +150,7 @@ def client_getredir(connection: RedisConnection, args: Args) -> Action:
     "CLIENT|TRACKINGINFO", 2, "noscript loading stale", since="6.2.0", group="connection",
     summary="Returns this client's tracking settings",
 )  # fmt: skip
-def client_trackinginfo(connection: RedisConnection, args: Args) -> Action:
+def client_trackinginfo(connection: ClientState, args: Args) -> Action:
     """CLIENT TRACKINGINFO"""
     copies = connection.copies
     if copies is None:

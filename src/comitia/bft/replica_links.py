@@ -1,9 +1,8 @@
-"""A gateway as a process: Redis clients on one side, the replicas on the other."""
+"""The settings of a gateway, and its network connections to the replicas."""
 
 from __future__ import annotations
 
 import asyncio
-import socket
 from collections.abc import Callable, Collection, Mapping
 from pathlib import Path
 
@@ -11,11 +10,9 @@ import structlog
 
 from comitia.bft.gateway import Gateway
 from comitia.bft.messages import ReplicaInfo
-from comitia.frontends.redis.listener import RedisListener
 from comitia.kernel import Codec, NodeId, replace
 from comitia.node.clocks import wall_ms
 from comitia.node.config import TIMEOUT_MS
-from comitia.node.listen_addresses import listening
 from comitia.node.storage.wal_segment import Identity
 from comitia.node.tls.certificates import Certificates
 from comitia.node.tls.keyring import Keyring, KeysError, name_of
@@ -26,10 +23,7 @@ from comitia.node.transport.peer_status import PeerReport
 from comitia.protocols.pbft import PROTOCOL, Ed25519
 from comitia.protocols.pbft.keys import signed
 from comitia.protocols.pbft.messages import ClientRequest
-from comitia.service.auth import PasswordFile
-from comitia.service.member_process import stop_signal_event
 from comitia.system.addresses import Address
-from comitia.system.systemd import notify
 
 MEMBERSHIP_POLL_S = 5.0
 """How often replicas are asked for the members: a longer time than they need to notice that another
@@ -162,37 +156,3 @@ class ReplicaLinks:
     def on_linked(self, peer: NodeId) -> None:
         """A replica accepts requests."""
         log.info("linked", node=peer)
-
-
-async def run(settings: GatewaySettings, redis: Address) -> None:
-    """Serve Redis clients at `redis` until a signal says to stop.  Raises PortTaken, KeysError."""
-    listen: socket.socket = listening("redis", str(redis))
-    stopped = stop_signal_event()
-    dialled = ReplicaLinks(settings)
-    door = RedisListener(dialled.gateway)
-    if settings.password is not None:
-        door.access.set_password(settings.password.encode())
-    renewing = []
-    if settings.password_file:
-        secret = PasswordFile(
-            settings.password_file, lambda *all: door.access.set_password(*map(str.encode, all))
-        )
-        renewing.append(asyncio.create_task(secret.keep_renewed()))
-    if settings.certificates is not None:
-        door.tls = settings.certificates.clients
-        renewing.append(asyncio.create_task(settings.certificates.keep_renewed()))
-    dialled.start()
-    asking = asyncio.create_task(dialled.keep_up())
-    asking.add_done_callback(lambda done: stopped.set())
-    await door.start(listen)
-    log.info("serving", client=-settings.keyring.id, redis=str(redis))
-    notify("READY=1")
-    await stopped.wait()
-    notify("STOPPING=1")
-    failed = not asking.cancel()
-    for task in renewing:
-        task.cancel()
-    await door.close()
-    await dialled.links.close()
-    if failed:
-        asking.result()

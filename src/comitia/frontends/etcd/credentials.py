@@ -1,0 +1,107 @@
+"""The door's part of authentication: credentials, and the hashes of passwords.
+
+The machine judges the credentials (`comitia.machines.etcd.users`).  A member that has a password of
+its own serves no anonymous client, even while etcd's authentication is disabled: the client shows a
+certificate of the cluster's authority, logs in as root with that password, or logs in as a user of
+the cluster that may use this service.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from typing import Protocol
+from weakref import WeakKeyDictionary
+
+from comitia.machines.etcd.errors import EtcdError, GrpcStatus
+from comitia.machines.etcd.machine import Etcd
+from comitia.machines.etcd.users import CERTIFIED, GUEST, OPERATOR, REQUIRED, TOKEN
+from comitia.service.auth import AccessLevel
+from comitia.service.machine_backend import MachineBackend
+from comitia.system.login_throttle import TooManyAttempts
+
+PASSWORD_TOKEN = b"member:"
+"""Begins a token that carries a password of the cluster, which every member can check, and then
+the name of its user.  On a connection that has used it, the token outlives that password.
+"""
+SERVICE = "etcd"
+MAX_LOGINS = 64
+"""The most such tokens on one connection."""
+
+
+class Peer(Protocol):
+    """The part of a connection that identifies its client."""
+
+    address: str
+    certified: bytes
+
+    def close(self) -> None:
+        """Disconnect the client."""
+
+
+def host_of(client: Peer) -> str:
+    """Return the client's host, by which failed logins are throttled."""
+    return client.address.rpartition(":")[0].strip("[]")
+
+
+class CredentialChecker:
+    """Turns tokens and certificates into the credentials that commands carry, and checks them."""
+
+    def __init__(self, backend: MachineBackend, machine: Etcd) -> None:
+        self._backend, self._machine = backend, machine
+        self._logins: WeakKeyDictionary[Peer, dict[bytes, str]] = WeakKeyDictionary()
+        self._rights: dict[str, AccessLevel] = {}  # of the users in `_logins`
+        backend.guard.follow_users(self._review)
+
+    def credentials(self, client: Peer, token: bytes) -> bytes:
+        """Return the credentials of a call that has this token, or none."""
+        if client.certified and not token:
+            return CERTIFIED + client.certified
+        token, guard = token.removeprefix(b"Bearer "), self._backend.guard
+        if token.startswith(PASSWORD_TOKEN):
+            with contextlib.suppress(ValueError, TooManyAttempts):
+                if (user := self.user_of(client, token)) is not None:
+                    operates = self._rights[user] is AccessLevel.OPERATOR
+                    return OPERATOR if operates else GUEST + user.encode()
+            token = PASSWORD_TOKEN  # invalid; no password may reach the log
+        if client.certified and not (token and self._machine.users.secret):
+            return CERTIFIED + client.certified
+        return REQUIRED + token if guard.protected else token and TOKEN + token
+
+    def refusal(self, credentials: bytes) -> GrpcStatus | None:
+        """Return why this member's copy of the users refuses the credentials of `call`, if so."""
+        try:
+            self._machine.rights(credentials)
+        except EtcdError as refused:
+            return refused.status
+        return None
+
+    def user_of(self, client: Peer, token: bytes, anew: bool = False) -> str | None:
+        """Return the user of the cluster that a token proves, if any; unless it is checked `anew`,
+        an earlier proof on this connection counts.  Raises Guessing and ValueError.
+        """
+        if not anew and (known := self._logins.get(client, {}).get(token)) is not None:
+            return known
+        parts = token[len(PASSWORD_TOKEN) :].decode().partition(".")[::2]
+        password, user = (bytes.fromhex(each).decode() for each in parts)
+        user, backend = user or "default", self._backend
+        right = backend.guard.right(SERVICE, user) if backend.guard.protected else AccessLevel.NONE
+        least = AccessLevel.SERVICE if backend.usable >= 3 else AccessLevel.OPERATOR
+        if right < least or not backend.guard.verifies(user, password, host_of(client)):
+            return None
+        self._rights[user] = right
+        logins = self._logins.setdefault(client, {})
+        if len(logins) >= MAX_LOGINS and token not in logins:
+            return None
+        logins[token] = user
+        return user
+
+    def _review(self) -> None:
+        """Disconnect the clients whose users have other rights now, and so end their watches."""
+        guard = self._backend.guard
+        changed = {user for user, was in self._rights.items() if guard.right(SERVICE, user) != was}
+        for client, logins in [*self._logins.items()]:
+            if not changed.isdisjoint(logins.values()):
+                del self._logins[client]
+                client.close()
+        for user in changed:
+            del self._rights[user]

@@ -1,0 +1,52 @@
+"""Encodes the header of responses, and writes the output of each connection once per turn."""
+
+from __future__ import annotations
+
+import asyncio
+
+from comitia.machines.varints import number, varint
+from comitia.service.connection import ClientConnection
+
+SLICES_PER_TURN = 4
+"""The most slices of long responses that are sent in one turn of the event loop."""
+
+
+class ResponseWriter:
+    """Caches the `ResponseHeader`, and tracks the connections that have output to flush."""
+
+    def __init__(self) -> None:
+        self.who = b""
+        """The encoded fields of the header other than the revision."""
+        self.turns = asyncio.Semaphore(SLICES_PER_TURN)
+        """A long response acquires this for each of its slices: see `RpcCall.turn`."""
+        self._revision, self._header = 0, b""  # the latest header
+        self._unflushed: dict[ClientConnection, None] = {}
+        self._flushing = False
+
+    def identify(self, cluster_id: int, member_id: int, term: int) -> None:
+        """Set the fields of the header other than the revision."""
+        self.who = number(1, cluster_id) + number(2, member_id) + number(4, term)
+        self._revision = 0
+
+    def header(self, revision: int) -> bytes:
+        """Return the first field of every response."""
+        if revision != self._revision:
+            self._revision, who, last = revision, self.who, varint(revision)
+            self._header = b"\n%c%b\x18%b" % (len(who) + 1 + len(last), who, last)
+        return self._header
+
+    def touch(self, client: ClientConnection) -> None:
+        """`client` has responses to write: at the end of this turn, unless it flushes before."""
+        self._unflushed[client] = None
+        if not self._flushing:
+            self._flushing = True
+            asyncio.get_running_loop().call_soon(self._flush_late)
+
+    def _flush_late(self) -> None:
+        self._flushing = False
+        self.flush()
+
+    def flush(self) -> None:
+        """Write all responses."""
+        while self._unflushed:
+            self._unflushed.popitem()[0].flush()

@@ -1,0 +1,71 @@
+"""The state of one Redis client that commands read and change, like `client` in redis-server."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from comitia.frontends.redis.blocked_clients import BlockedClient
+from comitia.frontends.redis.client_cache import TrackingOptions
+from comitia.frontends.redis.member_addresses import ReplicationView
+from comitia.frontends.redis.permissions import PlainCommands
+from comitia.frontends.redis.transaction_state import Transaction
+from comitia.machines.redis.acl import AclUser
+from comitia.service.backend import Backend, RefusingBackend
+from comitia.service.connection import ClientConnection
+from comitia.system.addresses import Address
+
+if TYPE_CHECKING:
+    from comitia.frontends.redis.shared_state import ServerState
+
+
+class ClientState(ClientConnection):
+    """A client's user, database, transaction and modes; `RedisConnection` adds input and output."""
+
+    __slots__ = (
+        "_refusing", "copies", "database", "door", "name", "named", "plain", "restricted", "said",
+        "silent", "silent_once", "subscribed", "transaction", "user", "version", "waiter",
+    )  # fmt: skip
+
+    def __init__(self, door: ServerState) -> None:
+        super().__init__(door)
+        self.door = door
+        self.name = b""
+        self.version = 2
+        """The version of RESP."""
+        self.database = 0
+        self.user: AclUser | None = None
+        """The authenticated user; None as long as the client has yet to authenticate."""
+        self.restricted = False
+        """Whether the user lacks any permission."""
+        self.plain: PlainCommands = {}
+        """The plain commands for this user: see `permissions.py`."""
+        self.silent = self.silent_once = False
+        """Set by CLIENT REPLY OFF, and SKIP."""
+        self.transaction = Transaction()
+        self.said = b""
+        """The client's last command."""
+        self.waiter: BlockedClient | None = None
+        """The command that waits for a key to be filled: see `blocked_clients.py`."""
+        self.subscribed: dict[bytes, dict[bytes, None]] = {}
+        """The client's subscriptions, by kind: see `subscriptions.py`."""
+        self.named = 0
+        """The approximate bytes of their names."""
+        self.copies: TrackingOptions | None = None
+        """Client-side caching: the invalidations that this client wants, see `client_cache.py`."""
+        # Replaces the backend while a pipeline is aborted: see `pipeline_abort.py`.
+        self._refusing: RefusingBackend | None = None
+
+    @property
+    def backend(self) -> Backend:
+        """Return the backend that executes or refuses the client's commands."""
+        return self._refusing or self.door.backend
+
+    @property
+    def nodes(self) -> ReplicationView:
+        """Return the members, with the addresses for clients that use this one."""
+        return self.door.nodes(Address.parse(self.local_address or "127.0.0.1:0"))
+
+    def released(self) -> None:
+        """A pause is over: continue."""
+        self.busy = False
+        self.proceed()

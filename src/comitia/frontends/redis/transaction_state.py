@@ -1,0 +1,120 @@
+"""The commands that a client has queued since MULTI, and the state of its WATCH."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from comitia.frontends.redis.actions import Action, BackendCommand
+from comitia.frontends.redis.subscriptions import NAME_OVERHEAD
+from comitia.machines.redis.arguments import CommandError
+from comitia.machines.redis.command_spec import Command
+from comitia.machines.reply import OK, Failure, Reply
+from comitia.service.backend import Backend, ignore_replies
+from comitia.wire.redis.parser import HEADER, MAX_REQUEST
+
+_WATCHED = Failure(f"ERR not executed: keys of more than {MAX_REQUEST} bytes to be watched")
+MAX_QUEUED: Final = 8 * MAX_REQUEST
+"""The most bytes of a transaction that crosses the log in parts..."""
+MAX_QUEUED_COMMANDS: Final = 100_000
+"""...and the most commands: while they are executed, no other client is served."""
+_TOO_LONG = Failure(
+    f"ERR a transaction of more than {MAX_QUEUED} bytes, or of {MAX_QUEUED_COMMANDS} commands: "
+    "send them in smaller ones, or without MULTI, as `pipeline(transaction=False)` of redis-py does"
+)
+
+
+class Transaction:
+    """The commands that a client has queued since MULTI, and its watched keys."""
+
+    __slots__ = (
+        "_watched", "open", "queued", "queued_bytes", "spoiled", "watch_failed", "watching",
+    )  # fmt: skip
+
+    def __init__(self) -> None:
+        self.watching = self.watch_failed = False
+        self._watched = 0  # bytes of the keys since the first WATCH
+        self.close()
+
+    def close(self) -> None:
+        """End the transaction and drop its commands; keys stay watched."""
+        self.open = self.spoiled = False
+        self.queued: list[tuple[Command, Sequence[bytes]]] = []
+        self.queued_bytes = 0
+
+    def __len__(self) -> int:
+        return len(self.queued)
+
+    @property
+    def size(self) -> int:
+        """Return the approximate bytes of the queued commands."""
+        return self.queued_bytes if self.queued else 0
+
+    @property
+    def commands(self) -> list[Command]:
+        """Return the queued commands."""
+        return [command for command, _ in self.queued]
+
+    def spoil(self) -> None:
+        """A command was invalid: an open transaction must not be executed."""
+        self.spoiled = self.open
+
+    def queue(self, command: Command, args: Sequence[bytes], in_parts: bool = False) -> Reply:
+        """Queue `args` for EXEC; a long transaction may cross the log `in_parts`."""
+        size = sum(map(len, args)) + HEADER * len(args)
+        self.queued_bytes += size
+        if size > MAX_REQUEST or (
+            self.queued_bytes > MAX_REQUEST
+            and (
+                self.queued_bytes > MAX_QUEUED
+                or len(self.queued) > MAX_QUEUED_COMMANDS
+                or not in_parts
+            )
+        ):
+            self.spoil()
+            self.queued.clear()
+            return _TOO_LONG
+        self.queued.append((command, args))
+        return "QUEUED"
+
+    def watch(self, keys: Sequence[bytes]) -> None:
+        """Watch `keys` as well, which all members remember; refuse too many."""
+        if not self.watching:
+            self._watched = 0
+        size = self._watched + sum(map(len, keys)) + NAME_OVERHEAD * len(keys)
+        if size > MAX_REQUEST:
+            raise CommandError(_WATCHED)
+        self.watching, self._watched = True, size
+
+    def watched(self, reply: Reply) -> Reply:
+        """Take note of the reply to WATCH: without it, the next EXEC must not be executed."""
+        self.watch_failed = self.watch_failed or isinstance(reply, Failure)
+        return reply
+
+    def refuse(self, client_id: int, failure: Failure) -> Action:
+        """Close the transaction, because EXEC itself was invalid, and return the error."""
+        self.close()
+        reason = failure.text.removeprefix("ERR ")
+        text = f"EXECABORT Transaction discarded because of: {reason}"
+        return self.unwatch(client_id, Failure(text))
+
+    def discard(self, client_id: int) -> Action:
+        """Close the transaction, and return the answer to DISCARD."""
+        self.close()
+        return self.unwatch(client_id, OK)
+
+    def unwatch(self, client_id: int, reply: Reply) -> Action:
+        """Stop watching all keys, and return `reply`."""
+        self.watch_failed = False
+        if not self.watching:
+            return reply
+        self.watching = False
+        return BackendCommand([b"UNWATCH", b"%d" % client_id], True, lambda _: reply)
+
+    def abandon(self, client_id: int, backend: Backend) -> None:
+        """Forget everything: the client has gone, or starts anew."""
+        self.close()
+        self.watch_failed = False
+        if self.watching:
+            self.watching = False
+            backend.write([[b"UNWATCH", b"%d" % client_id]], 0, ignore_replies)

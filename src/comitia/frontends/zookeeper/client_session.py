@@ -1,0 +1,37 @@
+"""The session and identities of one ZooKeeper client, without its input and output."""
+
+from __future__ import annotations
+
+from comitia.machines.zookeeper import acl
+from comitia.service.connection import ClientConnection, ListenerAPI
+
+
+class ClientSession(ClientConnection):
+    """The state of a client that authentication, watches and statistics use."""
+
+    __slots__ = (
+        "admitted", "credentials", "identities", "received", "sent", "session", "timeout_s", "told",
+    )  # fmt: skip
+
+    def __init__(self, listener: ListenerAPI) -> None:
+        super().__init__(listener)
+        self.session = b""
+        """The name of its session, once it has one."""
+        self.timeout_s = 0.0
+        self.identities: list[acl.Identity] = []
+        self.credentials = b""
+        """The identities in the form that the machine takes."""
+        self.admitted = False
+        """Whether the client has logged in, or need not."""
+        self.told = 0
+        """No earlier connection of the session was sent an event above this zxid."""
+        self.received = self.sent = 0
+
+    @property
+    def outstanding(self) -> int:
+        """Return the number of requests that wait for their replies."""
+        raise NotImplementedError
+
+    def notify(self, event: bytes) -> None:
+        """Send a watch event soon, after the replies that are queued already."""
+        raise NotImplementedError
