@@ -93,7 +93,7 @@ def test_a_program_hears_at_once_that_another_uses_its_key(
             replicas(keys) as at,
             BftClient(GatewaySettings(Keyring(keys, CLIENT), at)) as first,
         ):
-            while len(first._dialled.connected) < len(MEMBERS):
+            while len(first._links.connected) < len(MEMBERS):
                 await asyncio.sleep(0.01)
             async with BftClient(
                 GatewaySettings(Keyring(keys, CLIENT), at, timeout_ms=200)

@@ -222,7 +222,10 @@ class Connection:
         door.budget.scheduler.allowance = lambda connection, size: size  # whatever the clock says
         door.budget.scheduler.write = lambda writer, at_once: writer()
         self.client = Dispatcher(door, self, self.machine, None).connection()
-        self.client.writer.who, self.client.writer.touch = b"\x08\x01\x10\x02", lambda client: None
+        self.client.writer.header_fields, self.client.writer.flush_soon = (
+            b"\x08\x01\x10\x02",
+            lambda client: None,
+        )
         self.client._transport = SimpleNamespace(
             write=self._write, is_closing=lambda: True, get_write_buffer_size=int
         )
@@ -282,14 +285,14 @@ async def _conversation(random: Random) -> list:
         while connection.waiting and random.random() < 0.7:
             connection.answer(gives_up=not random.randrange(20))
         client.flush()
-        log.append((connection.written, client.due))
+        log.append((connection.written, client.pending))
         connection.written = b""
     client.data_received(_input(random, 201))
     client.port.goodbye = lambda client: None
     client.connection_lost(None)
     while connection.waiting:
         connection.answer(gives_up=False)
-    return [*log, connection.written, client.due]
+    return [*log, connection.written, client.pending]
 
 
 def test_a_client_of_grpc_gets_the_same_bytes_and_the_log_the_same_commands(native, monkeypatch):
@@ -310,7 +313,7 @@ def test_a_lone_call_carries_its_credentials_into_the_log(native, proof: str) ->
     client, asked = connection.client, []
     client.checker.credentials = lambda *given: asked.append(given) or b"somebody"
     client.checker.refusal = lambda credentials: None
-    client.certified = b"name" if proof == "certificate" else b""
+    client.common_name = b"name" if proof == "certificate" else b""
     connection.guard.protected = proof == "password"
     more = [(proof.encode(), b"secret")] if proof in ("token", "authorization") else []
     block = hpack.encode(*GRPC, (b":path", METHODS["Put"].path), *more)

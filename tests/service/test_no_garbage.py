@@ -48,7 +48,7 @@ def test_a_connection_that_ended_is_gone(stage: Stage, uncollected: None, said: 
         time.sleep(0.01)
     stage.set(lambda cluster: None)  # a turn of the loop later
     left = [each for each in gc.get_objects() if type(each) is RedisConnection]
-    assert [each for each in left if each.door is stage.front.door] == []
+    assert [each for each in left if each.server is stage.front.door] == []
 
 
 @pytest.mark.slow

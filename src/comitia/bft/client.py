@@ -34,15 +34,15 @@ class BftClient:
         self._settings = settings
 
     async def __aenter__(self) -> Self:
-        self._dialled = ReplicaLinks(self._settings)
-        self._dialled.start()
-        self._following = asyncio.create_task(self._dialled.keep_up())
-        self._following.add_done_callback(lambda done: self._dialled.gateway.end())
+        self._links = ReplicaLinks(self._settings)
+        self._links.start()
+        self._following = asyncio.create_task(self._links.follow_membership())
+        self._following.add_done_callback(lambda done: self._links.gateway.end())
         return self
 
     async def __aexit__(self, *error: object) -> None:
         self._following.cancel()
-        await self._dialled.links.close()
+        await self._links.links.close()
 
     async def call(self, *words: bytes | str | float) -> Reply:
         """Return the reply to one command.
@@ -52,7 +52,7 @@ class BftClient:
         """
         self._check_key()
         command = [word if isinstance(word, bytes) else str(word).encode() for word in words]
-        gateway, answer = self._dialled.gateway, asyncio.get_running_loop().create_future()
+        gateway, answer = self._links.gateway, asyncio.get_running_loop().create_future()
 
         def done(replies: Sequence[Reply] | FailedOutcomes) -> None:
             if not answer.done():  # the caller may have given up

@@ -93,24 +93,24 @@ class Gateway:
     ) -> None:
         """A command is given up after `timeout_ms` and the time that its size needs."""
         self.client, self._replicas = client, replicas
-        self._roster = ReplicaSet(members)
+        self._replica_set = ReplicaSet(members)
         self.intake = FlowControl(timeout_ms)
-        self.intake.give_up = self._give_up
+        self.intake.give_up = self._fail_timed_out
         self._waiting: deque[PendingBatch] = deque()
-        self._under_way: PendingBatch | None = None
+        self._in_flight: PendingBatch | None = None
         self._send: Callable[[], None] = lambda: None
-        self._poll = ReplyQuorum(self.needed)
-        self._reading = ReadOnlyRequests(self._roster, replicas.ask, self._answer, self._order)
+        self._votes = ReplyQuorum(self.needed)
+        self._reads = ReadOnlyRequests(self._replica_set, replicas.ask, self._answer, self._order)
         self._incarnation, self._sequence = 0, 0
-        self._entered = False
+        self._registered = False
         """Whether the replicas have heard of this incarnation."""
         self._lapsed: set[NodeId] = set()  # replicas with expired keys
         self._clocks: dict[NodeId, int] = {}  # how far they are ahead of the monotonic clock
         self._scheduled = self._heard = (
             False  # whether a turn is due; whether replicas have answered since the last
         )
-        self._again: asyncio.TimerHandle | None = None
-        self._pause_s, self._weight = RETRY_S, 0
+        self._retry_timer: asyncio.TimerHandle | None = None
+        self._pause_s, self._request_bytes = RETRY_S, 0
         """How long a request waits before it is repeated, and its bytes, for all replicas."""
         self._polling, self._linger = ClientPolling(self.intake), GatewayLinger(self.intake)
         self.answered = self.repeated = self.given_up = 0
@@ -118,7 +118,7 @@ class Gateway:
     @property
     def needed(self) -> int:
         """Return f + 1: among this many replicas, one is correct."""
-        return self._roster.needed
+        return self._replica_set.needed
 
     # -- the front door's side: see `Backend` --
 
@@ -132,7 +132,7 @@ class Gateway:
 
     def read(self, commands: Sequence[Command], size: int, done: ReplyCallback) -> None:
         """Execute `commands`, which only read, on all replicas at once."""
-        self._reading.add(commands, size, done, _now_ms(), self.intake.size)
+        self._reads.add(commands, size, done, _now_ms(), self.intake.size)
         self.intake.came(len(commands), size)
         self._wake()
 
@@ -140,7 +140,9 @@ class Gateway:
         """Call `done` soon: every read asks the replicas by itself."""
         asyncio.get_running_loop().call_soon(done, ())
 
-    def _tell_reader(self, done: ReplyCallback, replies: Sequence[Reply] | FailedOutcomes) -> None:
+    def _answer_reader(
+        self, done: ReplyCallback, replies: Sequence[Reply] | FailedOutcomes
+    ) -> None:
         """Pass on the outcomes of reads, which may be repeated even if ordered and unknown."""
         if type(replies) is FailedOutcomes:
             replies = FailedOutcomes([self._refusal] * len(replies), self._refusal)
@@ -150,12 +152,12 @@ class Gateway:
         """Return the facts that operators need first."""
         return {
             "client": f"c{-self.client}",
-            "replicas": len(self._roster.members),
+            "replicas": len(self._replica_set.members),
             "replicas_reached": len(self._replicas.connected),
             "replicas_that_must_agree": self.needed,
             "bytes_in_flight": self.intake.size,
             "batches_answered": self.answered,
-            "reads_answered_without_order": self._reading.answered,
+            "reads_answered_without_order": self._reads.answered,
             "requests_repeated": self.repeated,
         }
 
@@ -168,7 +170,7 @@ class Gateway:
     @property
     def _due(self) -> bool:
         """Return whether there are commands to send, and no others of their kind under way."""
-        return self._reading.due or (self._under_way is None and bool(self._waiting))
+        return self._reads.due or (self._in_flight is None and bool(self._waiting))
 
     def _wake(self) -> None:
         if not self._scheduled and self._due:
@@ -186,9 +188,9 @@ class Gateway:
             return
         # With fewer clocks than this, a liar's could be the middle one.
         if len(self._clocks) >= 2 * self.needed - 1:
-            if self._reading.due:
+            if self._reads.due:
                 self._read()
-            if self._under_way is None and self._waiting:
+            if self._in_flight is None and self._waiting:
                 if self._linger.waits():
                     self._scheduled = True
                     asyncio.get_running_loop().call_later(PAUSE_S, self._turn)
@@ -197,40 +199,40 @@ class Gateway:
             self.intake.awaited = 0
 
     def _read(self) -> None:
-        assert self._reading.waiting is not None
-        self.intake.waiting -= len(self._reading.waiting.commands)
-        self._reading.begin(len(self._replicas.connected), self.now_ms())
+        assert self._reads.waiting is not None
+        self.intake.waiting -= len(self._reads.waiting.commands)
+        self._reads.begin(len(self._replicas.connected), self.now_ms())
 
-    def _order(self, gathered: PendingBatch) -> None:
+    def _order(self, batch: PendingBatch) -> None:
         """Give reads a place in the order, without which they could not be answered."""
-        gathered.wrap_callbacks(self._tell_reader)
-        self._waiting.append(gathered)
-        self.intake.waiting += len(gathered.commands)
+        batch.wrap_callbacks(self._answer_reader)
+        self._waiting.append(batch)
+        self.intake.waiting += len(batch.commands)
         self._wake()
 
-    def _begin(self, gathered: PendingBatch) -> None:
-        self._under_way = gathered
-        self.intake.waiting -= len(gathered.commands)
+    def _begin(self, batch: PendingBatch) -> None:
+        self._in_flight = batch
+        self.intake.waiting -= len(batch.commands)
         self._linger.sent()
-        if self._entered and self._sequence + 1 < 1 << SEQUENCE_BITS:
-            self._ask(gathered.commands)
+        if self._registered and self._sequence + 1 < 1 << SEQUENCE_BITS:
+            self._ask(batch.commands)
         else:
-            self._enter(max(self.now_ms(), self._incarnation + 1))
+            self._begin_incarnation(max(self.now_ms(), self._incarnation + 1))
 
-    def _enter(self, incarnation: int) -> None:
+    def _begin_incarnation(self, incarnation: int) -> None:
         """Begin `incarnation` with an empty request.
 
         If a later incarnation is known, begin again with a higher one: no command is executed
         twice.
         """
-        self._incarnation, self._sequence, self._entered = incarnation, 0, False
+        self._incarnation, self._sequence, self._registered = incarnation, 0, False
         self._ask(())
 
     def _ask(self, commands: Sequence[Command]) -> None:
         """Make the next request."""
         self._sequence += 1
-        roster, self._pause_s = self._roster, RETRY_S
-        self._poll = ReplyQuorum(roster.needed, roster.quorum, roster.epoch)
+        replica_set, self._pause_s = self._replica_set, RETRY_S
+        self._votes = ReplyQuorum(replica_set.needed, replica_set.quorum, replica_set.epoch)
         batch = Batch(
             self.client,
             self._incarnation,
@@ -240,10 +242,10 @@ class Gateway:
             commands,
         )
         operation = encode_batch(batch)
-        self._weight = len(operation) * len(roster.members)
+        self._request_bytes = len(operation) * len(replica_set.members)
         self._send = self._replicas.request(self.client, self._timestamp, operation)
         self._send()
-        self._repeat_later(self._weight)
+        self._repeat_later(self._request_bytes)
 
     @property
     def _timestamp(self) -> int:
@@ -251,81 +253,81 @@ class Gateway:
 
     def _repeat_later(self, weight: int) -> None:
         """Schedule the repetition.  A large request takes long: a second copy would delay it."""
-        if self._again is not None:
-            self._again.cancel()
+        if self._retry_timer is not None:
+            self._retry_timer.cancel()
         pause_s = self._pause_s + weight / BYTES_A_MS / 1000
-        self._again = asyncio.get_running_loop().call_later(pause_s, self._repeat)
+        self._retry_timer = asyncio.get_running_loop().call_later(pause_s, self._repeat)
 
     def _repeat(self) -> None:
         """There is no answer yet: the request, or its reply, may be lost."""
         self.repeated += 1
         self._pause_s = min(2 * self._pause_s, MAX_RETRY_S)
-        if self._poll.agreed:
-            self._roster.on_silence(self._sequence)
+        if self._votes.agreed:
+            self._replica_set.suspect(self._sequence)
             self._fetch()
             return
         self._send()
         self._replicas.ask(encode(ReplicaQuery(self._timestamp)))
         self.ask_who()  # other clients may know other members by now, whose votes do not count here
-        self._repeat_later(self._weight)
+        self._repeat_later(self._request_bytes)
 
     def _fetch(self) -> None:
         """The digest of the right replies is known: let another replica send them."""
-        self._replicas.ask(encode(ReplicaQuery(self._timestamp)), self._poll.another())
-        self._repeat_later(self._poll.size)
+        self._replicas.ask(encode(ReplicaQuery(self._timestamp)), self._votes.next_replier())
+        self._repeat_later(self._votes.size)
 
     def on_told(self, src: NodeId, payload: bytes) -> None:
         """Handle a message of replica `src`."""
         try:
-            told: ReplicaReply = decode_reply(payload)
+            reply: ReplicaReply = decode_reply(payload)
         except msgspec.MsgspecError:
             return  # an obvious lie
-        if src not in self._roster.members:
+        if src not in self._replica_set.members:
             return
-        (self._lapsed.add if told.lapsed else self._lapsed.discard)(src)
-        if told.timestamp == MEMBERSHIP_QUERY:
-            self._on_members(src, told)
+        (self._lapsed.add if reply.lapsed else self._lapsed.discard)(src)
+        if reply.timestamp == MEMBERSHIP_QUERY:
+            self._on_members(src, reply)
             self._remove_lapsed()
             return
-        self.on_clock(src, told.now_ms)
-        if told.timestamp < 0:
-            self._reading.on_told(src, told)
+        self.on_clock(src, reply.now_ms)
+        if reply.timestamp < 0:
+            self._reads.on_told(src, reply)
             return
-        if self._under_way is None or told.timestamp != self._timestamp:
+        if self._in_flight is None or reply.timestamp != self._timestamp:
             return
-        agreed = self._poll.agreed
-        packed = self._poll.add(src, told)
-        if packed and self._entered:
+        agreed = self._votes.agreed
+        packed = self._votes.add(src, reply)
+        if packed and self._registered:
             self._settle(unpack_replies(packed))
         elif packed:
-            self._entered = True
-            self._ask(self._under_way.commands)
-        elif self._poll.agreed:
-            if not agreed and self._roster.is_silent(self._sequence):
+            self._registered = True
+            self._ask(self._in_flight.commands)
+        elif self._votes.agreed:
+            if not agreed and self._replica_set.is_suspected(self._sequence):
                 self._fetch()
             elif not agreed:
-                self._repeat_later(self._poll.size)
-        elif (newest := self._poll.ended) is not None:
-            self._on_later(max(newest, self._incarnation))
+                self._repeat_later(self._votes.size)
+        elif (newest := self._votes.ended) is not None:
+            self._on_newer_incarnation(max(newest, self._incarnation))
 
-    def _on_later(self, newest: int) -> None:
+    def _on_newer_incarnation(self, newest: int) -> None:
         """The replicas know of a later incarnation than this, and have forgotten this one."""
-        if not self._entered:  # the clock was set back since an earlier run of this gateway
-            self._enter(newest + 1)
+        if not self._registered:  # the clock was set back since an earlier run of this gateway
+            self._begin_incarnation(newest + 1)
             return
         # Another gateway has begun with the same key: commands under way may have been executed.
-        self._give_up_asked()
-        self._incarnation, self._entered = newest, False
+        self._fail_in_flight()
+        self._incarnation, self._registered = newest, False
         self._wake()
 
     def ask_who(self) -> None:
         """Ask whether the members are still the same."""
         self._replicas.ask(encode(ReplicaQuery(MEMBERSHIP_QUERY)))
 
-    def _on_members(self, src: NodeId, told: ReplicaReply) -> None:
-        newcomers = self._roster.on_told(src, told.replies)
+    def _on_members(self, src: NodeId, reply: ReplicaReply) -> None:
+        newcomers = self._replica_set.on_told(src, reply.replies)
         if newcomers is not None:
-            members = self._roster.members
+            members = self._replica_set.members
             self._clocks = {id: ahead for id, ahead in self._clocks.items() if id in members}
             self._lapsed.intersection_update(members)
             self._replicas.follow(members, newcomers)
@@ -334,29 +336,29 @@ class Gateway:
         """Remove expired keys for which no client asks, by empty requests: no replica can order
         this by itself.
         """
-        if len(self._lapsed) >= self.needed and self._under_way is None and not self._waiting:
+        if len(self._lapsed) >= self.needed and self._in_flight is None and not self._waiting:
             self._waiting.append(PendingBatch(_now_ms()))
             self._wake()
 
     def _settle(self, replies: Sequence[Reply]) -> None:
         self.answered += 1
         self._linger.answered()
-        gathered = self._end()
-        self._answer(gathered, replies)
-        if not gathered.commands:
+        batch = self._end()
+        self._answer(batch, replies)
+        if not batch.commands:
             self._remove_lapsed()
 
-    def _answer(self, gathered: PendingBatch, replies: Sequence[Reply]) -> None:
-        self.intake.answered(len(gathered.commands), gathered.size)
+    def _answer(self, batch: PendingBatch, replies: Sequence[Reply]) -> None:
+        self.intake.answered(len(batch.commands), batch.size)
         self._heard = True
-        gathered.answer(replies)
+        batch.answer(replies)
         self._wake()
 
     def _end(self) -> PendingBatch:
-        assert self._under_way is not None and self._again is not None
-        gathered, self._under_way = self._under_way, None
-        self._again.cancel()
-        return gathered
+        assert self._in_flight is not None and self._retry_timer is not None
+        batch, self._in_flight = self._in_flight, None
+        self._retry_timer.cancel()
+        return batch
 
     # -- time --
 
@@ -374,11 +376,11 @@ class Gateway:
         ahead = sorted(self._clocks.values())
         return _now_ms() + ahead[(len(ahead) - 1) // 2]
 
-    def _give_up_asked(self) -> None:
+    def _fail_in_flight(self) -> None:
         """Give up the commands under way: they may still be executed until the next request is."""
         self.given_up += 1
         refusal = self._refusal
-        if self._entered:
+        if self._registered:
             self._refuse(self._end(), UNKNOWN, BEHIND)
         else:
             self._refuse(self._end(), refusal, refusal)
@@ -393,41 +395,41 @@ class Gateway:
     def end(self) -> None:
         """Give up everything, including future commands: replicas will not answer any more."""
         self.intake.deadline_ms = 0
-        self._give_up()
+        self._fail_timed_out()
 
-    def _is_late(self, gathered: PendingBatch) -> bool:
-        """Return whether `gathered` has waited too long.
+    def _is_late(self, batch: PendingBatch) -> bool:
+        """Return whether `batch` has waited too long.
 
         Its time includes that for its own way to the replicas, with everything before it, and for a
         long reply back: but not if too few replicas are connected.
         """
-        late_ms = _now_ms() - gathered.since_ms - self.intake.deadline_ms
-        if late_ms > 0 and len(self._replicas.connected) >= self._roster.quorum:
-            requests = (gathered.bytes_ahead + gathered.size) * len(self._roster.members)
-            late_ms -= (requests + self._poll.size) // BYTES_A_MS
+        late_ms = _now_ms() - batch.since_ms - self.intake.deadline_ms
+        if late_ms > 0 and len(self._replicas.connected) >= self._replica_set.quorum:
+            requests = (batch.bytes_ahead + batch.size) * len(self._replica_set.members)
+            late_ms -= (requests + self._votes.size) // BYTES_A_MS
         return late_ms > 0
 
-    def _give_up(self) -> None:
+    def _fail_timed_out(self) -> None:
         """Give up the commands that have waited too long."""
-        if self._under_way is not None and self._is_late(self._under_way):
-            self._give_up_asked()
+        if self._in_flight is not None and self._is_late(self._in_flight):
+            self._fail_in_flight()
         refusal = self._refusal
-        reads = self._reading.waiting
+        reads = self._reads.waiting
         if reads is not None and self._is_late(reads):
-            self._reading.waiting = None
+            self._reads.waiting = None
             self.intake.waiting -= len(reads.commands)
             self._refuse(reads, refusal, refusal)
         while self._waiting and self._is_late(self._waiting[0]):
-            gathered = self._waiting.popleft()
-            self.intake.waiting -= len(gathered.commands)
-            self._refuse(gathered, refusal, refusal)
+            batch = self._waiting.popleft()
+            self.intake.waiting -= len(batch.commands)
+            self._refuse(batch, refusal, refusal)
         self._wake()
 
     def _refuse(
-        self, gathered: PendingBatch, outcome: NotExecuted | Unknown, behind: NotExecuted
+        self, batch: PendingBatch, outcome: NotExecuted | Unknown, behind: NotExecuted
     ) -> None:
-        self.intake.answered(len(gathered.commands), gathered.size)
-        gathered.fail(outcome, behind)
+        self.intake.answered(len(batch.commands), batch.size)
+        batch.fail(outcome, behind)
 
 
 def _now_ms() -> int:

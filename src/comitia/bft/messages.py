@@ -111,12 +111,12 @@ def pack(replies: Sequence[Reply]) -> bytes:
         and len(whole := pack_replies(replies)) <= MAX_REPLY_BYTES
     ):
         return whole
-    room, told = MAX_REPLY_BYTES - len(pack_replies([TOO_LONG] * len(replies))), []
+    room, kept = MAX_REPLY_BYTES - len(pack_replies([TOO_LONG] * len(replies))), []
     for reply in replies:
         fits = least_size(reply) <= room and (size := len(pack_replies([reply]))) <= room
-        told.append(reply if fits else TOO_LONG)
+        kept.append(reply if fits else TOO_LONG)
         room -= size if fits else 0
-    return pack_replies(told)
+    return pack_replies(kept)
 
 
 DIGEST_BYTES = 32

@@ -29,21 +29,21 @@ class ReadOnlyRequests:
 
     def __init__(
         self,
-        roster: ReplicaSet,
+        replica_set: ReplicaSet,
         ask: Callable[[bytes], None],
         answer: Callable[[PendingBatch, Sequence[Reply]], None],
         order: Callable[[PendingBatch], None],
     ) -> None:
-        """`ask` all replicas of `roster`; `answer` clients, or `order` their reads."""
-        self._roster = roster
+        """`ask` all replicas of `replica_set`; `answer` clients, or `order` their reads."""
+        self._replica_set = replica_set
         self._ask, self._answer, self._order = ask, answer, order
         self.waiting: PendingBatch | None = None
         """The reads that were not sent yet."""
         self._asked: PendingBatch | None = None
         self._replicas = 0
         self._number = 0
-        self._poll = ReplyQuorum(roster.quorum)
-        self._late: asyncio.TimerHandle | None = None
+        self._votes = ReplyQuorum(replica_set.quorum)
+        self._timer: asyncio.TimerHandle | None = None
         self.answered = 0
 
     def add(
@@ -63,52 +63,54 @@ class ReadOnlyRequests:
         """Ask `replicas`, which are all that are connected."""
         assert self.waiting is not None
         self._asked, self.waiting, self._replicas = self.waiting, None, replicas
-        if replicas < self._roster.quorum:
-            self._give_up()
+        if replicas < self._replica_set.quorum:
+            self._fall_back()
             return
         self._number -= 1
-        while self._roster.is_silent(self._number):
+        while self._replica_set.is_suspected(self._number):
             self._number -= 1
-        self._poll = ReplyQuorum(self._roster.quorum)
+        self._votes = ReplyQuorum(self._replica_set.quorum)
         self._wait()
         self._ask(
-            encode(ReplicaQuery(self._number, self._asked.commands, time_ms, self._roster.epoch))
+            encode(
+                ReplicaQuery(self._number, self._asked.commands, time_ms, self._replica_set.epoch)
+            )
         )
 
     def _wait(self, size: int = 0) -> None:
         """Give replicas their time, and more while `size` bytes are on their way."""
-        if self._late is not None:
-            self._late.cancel()
+        if self._timer is not None:
+            self._timer.cancel()
         pause_s = AGREEMENT_TIMEOUT_S + size / BYTES_A_MS / 1000
-        self._late = asyncio.get_running_loop().call_later(pause_s, self._on_late)
+        self._timer = asyncio.get_running_loop().call_later(pause_s, self._on_timeout)
 
-    def on_told(self, src: NodeId, told: ReplicaReply) -> None:
+    def on_told(self, src: NodeId, reply: ReplicaReply) -> None:
         """A replica has sent an answer."""
-        if self._asked is None or told.timestamp != self._number:
+        if self._asked is None or reply.timestamp != self._number:
             return
-        agreed = self._poll.agreed
-        packed = self._poll.add(src, told)
+        agreed = self._votes.agreed
+        packed = self._votes.add(src, reply)
         if packed:
             self.answered += 1
             self._answer(self._end(), unpack_replies(packed))
-        elif self._poll.agreed:
+        elif self._votes.agreed:
             if not agreed:
-                self._wait(self._poll.size)
-        elif self._poll.is_in_vain(self._replicas):
-            self._give_up()
+                self._wait(self._votes.size)
+        elif self._votes.cannot_agree(self._replicas):
+            self._fall_back()
 
-    def _on_late(self) -> None:
-        if self._poll.agreed:
-            self._roster.on_silence(self._number)
-        self._give_up()
+    def _on_timeout(self) -> None:
+        if self._votes.agreed:
+            self._replica_set.suspect(self._number)
+        self._fall_back()
 
-    def _give_up(self) -> None:
+    def _fall_back(self) -> None:
         self._order(self._end())
 
     def _end(self) -> PendingBatch:
         assert self._asked is not None
-        gathered, self._asked = self._asked, None
-        if self._late is not None:
-            self._late.cancel()
-            self._late = None
-        return gathered
+        batch, self._asked = self._asked, None
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+        return batch

@@ -85,10 +85,10 @@ class ReplicaLinks:
         self.links.on_report = self._on_report
         self.links.dial(self)
 
-    async def keep_up(self) -> None:
+    async def follow_membership(self) -> None:
         """Regularly ask for the members.  Raises KeysError: another gateway has this key."""
         await asyncio.sleep(MEMBERSHIP_POLL_S)
-        while not self.is_second:
+        while not self.key_in_use:
             self.gateway.ask_who()
             await asyncio.sleep(MEMBERSHIP_POLL_S)
         own, next = name_of(self._ring.id), name_of(self._ring.id - 1)
@@ -99,7 +99,7 @@ class ReplicaLinks:
         )
 
     @property
-    def is_second(self) -> bool:
+    def key_in_use(self) -> bool:
         """Return whether replicas serve another gateway with this key."""
         return self._refusal == runs_already(self._ring.id)
 

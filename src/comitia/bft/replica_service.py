@@ -71,11 +71,11 @@ class ReplicaService(ReplicatedService):
         deadline_ms: int = TIMEOUT_MS,
     ) -> None:
         super().__init__(machine, reads, deadline_ms)
-        self._came: list[tuple[NodeId, ReplicaQuery]] = []  # the reads of clients in this turn
-        self._looks: dict[
+        self._new_reads: list[tuple[NodeId, ReplicaQuery]] = []  # the reads of clients in this turn
+        self._pending_reads: dict[
             int, list[tuple[NodeId, ReplicaQuery]]
         ] = {}  # asked of the node, by token
-        self._ahead: dict[Slot, TentativeBatch] = {}
+        self._tentative: dict[Slot, TentativeBatch] = {}
 
     # Events of the Redis databases, for programs that embed a replica.
 
@@ -107,27 +107,27 @@ class ReplicaService(ReplicatedService):
         self.write_refused(None)
 
     def apply(self, slot: Slot, value: bytes) -> None:
-        early = self._ahead.pop(slot, None)
+        early = self._tentative.pop(slot, None)
         if early is not None:
             assert early.value == value, f"slot {slot} was foreseen to be another batch"
             return
         super().apply(slot, value)
-        self._tell_client(decode_raw_batch(value))
+        self._reply_to_client(decode_raw_batch(value))
 
-    def _tell_client(self, batch: RawBatch | None) -> None:
+    def _reply_to_client(self, batch: RawBatch | None) -> None:
         """Send the result to the client that has signed `batch` for itself."""
         if batch is not None and batch.origin < 0 and self.member:
-            self._tell(
+            self._send_result(
                 batch.origin,
                 timestamp(batch.incarnation, batch.sequence),
-                self._is_chosen(batch.sequence),
+                self._is_replier(batch.sequence),
             )
 
     # Tentative execution: section 5.1.
 
     @property
     def ahead(self) -> bool:
-        return bool(self._ahead)
+        return bool(self._tentative)
 
     def execute_tentatively(self, slot: Slot, value: bytes, vote: bytes) -> None:
         """Execute the batch of a client that asks all replicas, and send it the result.
@@ -136,18 +136,18 @@ class ReplicaService(ReplicatedService):
         """
         batch = decode_raw_batch(value)
         watched = self._stale or self.intake.commands or getattr(self.machine, "is_heard", False)
-        follows = self.member and slot == self.host.applied + len(self._ahead) + 1
+        follows = self.member and slot == self.host.applied + len(self._tentative) + 1
         if batch is not None and batch.origin < 0 and follows and not watched:
             super().apply(slot, value)
             at = timestamp(batch.incarnation, batch.sequence)
-            self._ahead[slot] = TentativeBatch(value, batch.origin, at, vote)
-            self._tell_client(batch)
+            self._tentative[slot] = TentativeBatch(value, batch.origin, at, vote)
+            self._reply_to_client(batch)
 
     def restore(self, chunks: Iterable[bytes]) -> None:
-        self._ahead.clear()
+        self._tentative.clear()
         super().restore(chunks)
 
-    def _is_chosen(self, number: int) -> bool:
+    def _is_replier(self, number: int) -> bool:
         """Return whether this replica is to send the whole reply, and not only its digest."""
         return designated_replier(self.host.view.voters, number) == self.member
 
@@ -160,45 +160,47 @@ class ReplicaService(ReplicatedService):
         except msgspec.MsgspecError:
             return  # nonsense gets no answer
         if ask.timestamp == MEMBERSHIP_QUERY:
-            self._introduce(src)
+            self._send_membership(src)
         elif ask.commands:
-            self._came.append((src, ask))
+            self._new_reads.append((src, ask))
             self.host.wake()
         else:
-            self._tell(src, ask.timestamp, True)
+            self._send_result(src, ask.timestamp, True)
 
     # Read-only requests: section 5.1.
 
     def requests(self) -> list[Request]:
         requests = super().requests()
-        came, self._came = self._came, []
+        came, self._new_reads = self._new_reads, []
         for epoch in sorted({ask.epoch for _, ask in came}):
             self._token += 1
-            self._looks[self._token] = [(src, ask) for src, ask in came if ask.epoch == epoch]
+            self._pending_reads[self._token] = [
+                (src, ask) for src, ask in came if ask.epoch == epoch
+            ]
             requests.append(ReadOnly(self._token, epoch))
         return requests
 
     def answered(self, request: Request, result: object) -> None:
         if isinstance(request, ReadOnly):
-            for client, ask in self._looks.pop(request.token):
-                self._show(client, ask)
+            for client, ask in self._pending_reads.pop(request.token):
+                self._answer_read(client, ask)
         else:
             super().answered(request, result)
 
     def refused(self, request: Request, reason: str) -> None:
         if isinstance(request, ReadOnly):
-            del self._looks[request.token]  # the others suffice, or the client orders it
+            del self._pending_reads[request.token]  # the others suffice, or the client orders it
         else:
             super().refused(request, reason)
 
-    def _show(self, client: NodeId, ask: ReplicaQuery) -> None:
+    def _answer_read(self, client: NodeId, ask: ReplicaQuery) -> None:
         """Send `client` the answer to its reads; nothing, if they would change the data."""
         machine, packed = self.sessions.machine, b""
         if all(map(only_reads, ask.commands)) and not machine.due(ask.time_ms):
             packed = pack(machine.read(ask.commands, ask.time_ms))
-        self._send(client, ask.timestamp, packed, self._is_chosen(ask.timestamp), 0)
+        self._send(client, ask.timestamp, packed, self._is_replier(ask.timestamp), 0)
 
-    def _introduce(self, client: NodeId) -> None:
+    def _send_membership(self, client: NodeId) -> None:
         """Send `client` the list of members."""
         members = tuple(ReplicaInfo(*each) for each in self.host.roster)
         configuration = getattr(self.host.node, "configuration", None)
@@ -206,12 +208,12 @@ class ReplicaService(ReplicatedService):
             packed = encode(Membership(configuration.epoch, members))
             self._send(client, MEMBERSHIP_QUERY, packed, True, 0)
 
-    def _tell(self, client: NodeId, timestamp: int, fully: bool) -> None:
+    def _send_result(self, client: NodeId, timestamp: int, fully: bool) -> None:
         """Send `client` the earlier answer to its request, if there was one."""
         incarnation, sequence = batch_of(timestamp)
         newest = self.sessions.incarnation(client)
         replies = self.sessions.replies(client, incarnation, sequence)
-        early = [each for each in self._ahead.values() if each.client == client]
+        early = [each for each in self._tentative.values() if each.client == client]
         if replies is None and (newest <= incarnation or early):
             return
         packed = b"" if replies is None else pack(replies)
@@ -228,7 +230,7 @@ class ReplicaService(ReplicatedService):
         vote: bytes = b"",
     ) -> None:
         now_ms = time.time_ns() // 1_000_000
-        told = ReplicaReply(
+        reply = ReplicaReply(
             timestamp,
             digest(packed) + vote if packed else b"",
             packed if fully or len(packed) <= SMALL_REPLY_BYTES else None,
@@ -239,7 +241,7 @@ class ReplicaService(ReplicatedService):
                 now_ms if timestamp == MEMBERSHIP_QUERY else self.sessions.time_ms
             ),
         )
-        self.host.send_application(client, encode(told))
+        self.host.send_application(client, encode(reply))
 
     def write_refused(self, reason: str | None) -> None:
         super().write_refused(reason)

@@ -38,8 +38,8 @@ class ReplicaSet:
         """At its start, a client has these `members`."""
         self.members = tuple(sorted(members))
         self.epoch = 0
-        self._told: dict[NodeId, Membership] = {}
-        self._silent: dict[NodeId, float] = {}  # the ends of their times, the latest last
+        self._answers: dict[NodeId, Membership] = {}
+        self._suspected: dict[NodeId, float] = {}  # the ends of their times, the latest last
 
     @property
     def needed(self) -> int:
@@ -51,34 +51,34 @@ class ReplicaSet:
         """Return a size at which any two groups of replicas have a correct one in common."""
         return quorum_size(len(self.members), self.needed - 1)
 
-    def on_silence(self, number: int) -> None:
+    def suspect(self, number: int) -> None:
         """The replies to `number` are known, but not from the replica that was to send them.
 
         Up to f replicas may fail like this.  If there are more, the network or the load is the
         cause.
         """
         who = designated_replier(self.members, number)
-        self._silent.pop(who, None)
-        self._silent[who] = time.monotonic() + SUSPICION_S
-        if len(self._silent) >= self.needed:
-            del self._silent[next(iter(self._silent))]
+        self._suspected.pop(who, None)
+        self._suspected[who] = time.monotonic() + SUSPICION_S
+        if len(self._suspected) >= self.needed:
+            del self._suspected[next(iter(self._suspected))]
 
-    def is_silent(self, number: int) -> bool:
+    def is_suspected(self, number: int) -> bool:
         """Return whether it is useless to wait for the sender of the replies to `number`."""
-        return self._silent.get(designated_replier(self.members, number), 0) > time.monotonic()
+        return self._suspected.get(designated_replier(self.members, number), 0) > time.monotonic()
 
     def on_told(self, src: NodeId, packed: bytes | None) -> tuple[ReplicaInfo, ...] | None:
         """Replica `src` names the members.  Return the new ones if the answer is new, and
         believed.
         """
         try:
-            told = decode_membership(packed or b"")
+            reply = decode_membership(packed or b"")
         except msgspec.MsgspecError:
             return None
-        self._told[src] = told
-        found = self._alike(
+        self._answers[src] = reply
+        found = self._agreed(
             (each.epoch, tuple(member.id for member in each.members))
-            for each in self._told.values()
+            for each in self._answers.values()
         )
         if found is None or found[0] <= self.epoch:
             return None
@@ -86,9 +86,9 @@ class ReplicaSet:
         newcomers = []
         for id in ids:
             if id not in self.members:
-                member = self._alike(
+                member = self._agreed(
                     member
-                    for each in self._told.values()
+                    for each in self._answers.values()
                     if each.epoch == epoch
                     for member in set(each.members)  # a repeated answer counts once
                     if member.id == id
@@ -97,9 +97,9 @@ class ReplicaSet:
                     return None
                 newcomers.append(member)
         self.epoch, self.members = epoch, ids
-        self._told.clear()
+        self._answers.clear()
         return tuple(newcomers)
 
-    def _alike(self, said: Iterable[T]) -> T | None:
+    def _agreed(self, said: Iterable[T]) -> T | None:
         """Return the answer that enough replicas have given."""
         return next((what for what, times in Counter(said).items() if times >= self.needed), None)

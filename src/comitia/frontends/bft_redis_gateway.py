@@ -36,7 +36,7 @@ async def run(settings: GatewaySettings, redis: Address) -> None:
         listener.tls = settings.certificates.clients
         renewing.append(asyncio.create_task(settings.certificates.keep_renewed()))
     replicas.start()
-    polling = asyncio.create_task(replicas.keep_up())
+    polling = asyncio.create_task(replicas.follow_membership())
     polling.add_done_callback(lambda done: stopped.set())
     await listener.start(listen)
     log.info("serving", client=-settings.keyring.id, redis=str(redis))

@@ -86,13 +86,13 @@ def test_a_list_of_fifty_megabytes_is_not_copied_for_a_client_that_does_not_read
     try:
         streams = [client.start("Range", **ALL) for _ in range(20)]
         (connection,) = stage.door().connections.values()
-        until(lambda: len(connection.lasting) == 20 and len(connection.blocked) == 8)
+        until(lambda: len(connection.long_calls) == 20 and len(connection.blocked) == 8)
         assert tracemalloc.get_traced_memory()[1] < 10 << 20
     finally:
         tracemalloc.stop()
     for stream in streams:
         stream.cancel()
-    until(lambda: not connection.lasting and not stage.door()._dispatcher._tasks)
+    until(lambda: not connection.long_calls and not stage.door()._dispatcher._tasks)
 
 
 def test_a_connection_that_has_ended_is_freed_without_the_collector(stage):
@@ -113,7 +113,7 @@ def test_a_connection_that_has_ended_is_freed_without_the_collector(stage):
             lambda: [
                 weakref.ref(each)
                 for connection in stage.door().connections.values()
-                for each in (connection, connection._speech, *connection.lasting)
+                for each in (connection, connection._http, *connection.long_calls)
             ]
         )
         for each in (client, answer, plain):

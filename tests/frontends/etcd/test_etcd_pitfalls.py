@@ -187,7 +187,7 @@ def test_a_client_that_does_not_read_costs_no_memory_and_misses_nothing(stage, c
     stream = slow.watch(**ALL)
     for _ in range(4):
         last = fill(stage, 50, bytes(20_000))
-    queued = [each._speech.session.queued for each in stage.door().connections.values()]
+    queued = [each._http.session.queued for each in stage.door().connections.values()]
     assert max(queued) < 1 << 20
     assert revisions(stream.events(200)) == list(range(2, last + 1))
 

@@ -86,7 +86,7 @@ def test_the_default_leaves_room_in_the_quota_once_all_members_know_policies(tmp
         with monkeypatch.context() as upgrading:
             upgrading.setattr(MachineBackend, "usable", 2)
             client.put(b"a")
-            stage.inside(door._compactor._look)
+            stage.inside(door._compactor._check_now)
             client.put(b"a")
             assert door.machine.retention.policy is None
         until(lambda: door.machine.retention.policy == RetentionPolicy(size=1 << 18))

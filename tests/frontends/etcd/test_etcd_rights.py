@@ -313,8 +313,10 @@ def scene(tmp_path, monkeypatch, guarded, enabled):
 def test_a_client_is_served_exactly_if_it_has_the_right(scene, guarded, enabled, path, monkeypatch):
     if path == "fast" and not USED:
         pytest.skip("needs the extension")
-    alone, take_alone = [], Http2Transport._take_alone
-    monkeypatch.setattr(Http2Transport, "_take_alone", lambda *a: alone.append(1) or take_alone(*a))
+    alone, take_alone = [], Http2Transport._take_lone_call
+    monkeypatch.setattr(
+        Http2Transport, "_take_lone_call", lambda *a: alone.append(1) or take_alone(*a)
+    )
     if path == "ordinary":  # this includes the reads in slices
         for module in ("frontends.etcd.http2", "machines.etcd.machine"):
             monkeypatch.setattr(f"comitia.{module}.USED", False)

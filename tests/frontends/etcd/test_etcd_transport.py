@@ -176,7 +176,7 @@ def test_many_large_responses_are_made_as_the_client_reads_them(stage, client, m
     client.put(b"large", VALUE)
     streams = [client.start("Txn", **GET) for _ in range(30)]
     served = only_connection(stage)
-    until(lambda: stage.inside(lambda: len(served._held) > 20 and not served.due))
+    until(lambda: stage.inside(lambda: len(served._held) > 20 and not served.pending))
     streams.pop().cancel()
     for stream in streams:
         assert stream.receive()["responses"][0]["response_range"]["kvs"][0]["value"] == VALUE
@@ -209,7 +209,7 @@ def test_streams_that_the_client_does_not_read_hold_up_no_other(client, monkeypa
 def test_a_client_that_does_not_read_is_cut_off_and_the_log_says_so(stage, client, monkeypatch):
     monkeypatch.setattr(client_budget, "STALLED_S", 0.0)
     monkeypatch.setattr(
-        client_budget.Journal, "to_logging", False
+        client_budget.Logger, "to_logging", False
     )  # as it is in a process of a node
     client.put(b"large", 3 * VALUE)
     stage.door().budget.unread.limit = 200_000
@@ -230,7 +230,7 @@ def test_a_renewal_is_read_and_answered_while_large_responses_fill_the_socket(st
         socket.SOL_SOCKET, socket.SO_SNDBUF, 1 << 16
     )
     streams = [client.start("Txn", **GET) for _ in range(20)]
-    until(lambda: served.choked)
+    until(lambda: served.write_paused)
     before = leases.renewals
     renewal = client.open("LeaseKeepAlive").send(ID=1)
     until(lambda: leases.renewals > before)
@@ -250,8 +250,8 @@ def test_a_long_response_becomes_json_in_slices(stage, client, version, monkeypa
     everything = {"key": b"\0", "range_end": b"\0"}
     nested = {"request_txn": {"success": [{"request_range": everything | {"limit": 60}}]}}
     request = {"success": [{"request_range": everything}, nested]}
-    txn, turns, free = METHODS["Txn"], [], call.RpcCall.free
-    monkeypatch.setattr(call.RpcCall, "free", lambda self: turns.append(1) or free(self))
+    txn, turns, free = METHODS["Txn"], [], call.RpcCall.drain
+    monkeypatch.setattr(call.RpcCall, "drain", lambda self: turns.append(1) or free(self))
     body = json.dumps(txn.request.to_json(request)).encode()
     if version == 1:
         answer = post(stage.port, "/v3/kv/txn", body)[1]

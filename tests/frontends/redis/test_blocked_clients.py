@@ -414,7 +414,7 @@ def test_a_member_that_was_removed_sends_everybody_away(
 def test_where_nobody_tells_what_was_filled_all_are_tried(
     stage: Stage, connect: Callable[[], Peer]
 ) -> None:
-    room = stage.front.door.room
+    room = stage.front.door.blocked
     room._telling, room._pause_s = None, 0.01  # as behind a gateway, which keeps no state
     one, other = connect(), connect()
     assert one.call(b"BLPOP k 0.02\r\n") == b"*-1\r\n"

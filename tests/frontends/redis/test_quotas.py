@@ -78,7 +78,7 @@ def test_a_client_watches_and_hears_no_more_than_others_can_keep_in_mind(
     assert hearing.get_message(timeout=5)["type"] == "unsubscribe"
     hearing.subscribe("b" * 800)
     assert hearing.get_message(timeout=5)["type"] == "subscribe"
-    assert max(each.named for each in stage.front.door.connections.values()) == 864
+    assert max(each.subscription_bytes for each in stage.front.door.connections.values()) == 864
 
 
 @pytest.mark.parametrize(("files", "clients"), [(256, 128), (1024, 624), (65536, 10000)])

@@ -189,7 +189,7 @@ def test_who_waits_for_a_key_takes_nothing_once_its_user_may_not(
     admin.execute_command(*rule, "on", "nopass", "~app:*", "+@all")
     connection = client("bob", "any").client().connection
     connection.send_command("BLPOP", "app:jobs", 0)
-    while not len(stage.front.door.room):
+    while not len(stage.front.door.blocked):
         admin.ping()
     admin.execute_command(*rule, "resetkeys")
     with pytest.raises(NoPermissionError):

@@ -240,11 +240,11 @@ def test_a_member_says_nothing_until_the_session_is_renewed(
         held.append((commands, *rest)) if commands[0][0] == b"ALIVE" else write(commands, *rest)
 
     monkeypatch.setattr(backend, "write", slow)
-    connection._speaks_until_s = 0  # as if the last renewal were old
+    connection._may_send_until_s = 0  # as if the last renewal were old
     sent = connection.sent
     other.do(put(top))
     client.send(PING)
-    until(lambda: held and connection._owed)
+    until(lambda: held and connection._has_reply)
     assert alone.inside(lambda: connection.sent) == sent
     alone.inside(lambda: write(*held[0]))
     assert client.hear().event == (DATA, top)
@@ -283,7 +283,7 @@ def test_reads_and_renewals_wait_for_an_election(
 
         monkeypatch.setattr(backend, name, refuse)
 
-    served(alone, client)._speaks_until_s = 0
+    served(alone, client)._may_send_until_s = 0
     refuse_once("sync")
     refuse_once("write")
     client.do(get("/"))
@@ -304,7 +304,7 @@ def test_a_connection_that_ended_leaves_no_garbage(tmp_path: Path) -> None:
             left = [
                 x
                 for x in gc.get_objects()
-                if type(x) is ZooKeeperConnection and x.door is alone.door
+                if type(x) is ZooKeeperConnection and x.server is alone.door
             ]
         finally:
             gc.enable()

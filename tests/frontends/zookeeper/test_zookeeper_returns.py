@@ -133,7 +133,9 @@ def test_a_cluster_restored_from_a_backup_ends_the_sessions_of_before(
     alone: Alone, client: Raw, other: Raw, top: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     client.do(create(f"{top}/lock", flags=EPHEMERAL))
-    monkeypatch.setattr(alone.door, "mark", b"else")  # as with the new name of such a cluster
+    monkeypatch.setattr(
+        alone.door, "password_suffix", b"else"
+    )  # as with the new name of such a cluster
     assert client.again().session == 0
     assert other(children(top)).names == []
 

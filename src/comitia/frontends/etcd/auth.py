@@ -36,7 +36,7 @@ class AuthService:
 
     def __init__(self, etcd: MachineClient, checker: CredentialChecker) -> None:
         self._etcd, self._checker = etcd, checker
-        self._guesses = LoginThrottle()
+        self._throttle = LoginThrottle()
         self._hashing = asyncio.Semaphore()  # one hash at a time leaves the member its processor
         self.handlers: dict[str, AsyncHandler] = {
             "AuthEnable": self._enable,
@@ -52,19 +52,19 @@ class AuthService:
 
     async def _enable(self, call: RpcCall, request: Values) -> Any:
         request = {"secret": secrets.token_bytes(32)}
-        return await self._etcd.ask(b"AUTHENABLE", call.credentials, request, True)
+        return await self._etcd.execute(b"AUTHENABLE", call.credentials, request, True)
 
     async def _grant(self, call: RpcCall, request: Values) -> Any:
         """Refuse an empty range here: the machine accepts one, because old logs may have it."""
         if (permission := request.get("perm")) is not None:
             key, end = permission.get("key", b""), permission.get("range_end", b"")
             if not key or (end not in (b"", EVERYTHING) and end <= key):
-                await self._etcd.ask(b"ISROOT", call.credentials, {}, False)
+                await self._etcd.execute(b"ISROOT", call.credentials, {}, False)
                 raise EtcdError(errors.INVALID_MANAGEMENT)
-        return await self._etcd.ask(b"ROLEGRANTPERMISSION", call.credentials, request, True)
+        return await self._etcd.execute(b"ROLEGRANTPERMISSION", call.credentials, request, True)
 
     async def _with_password(self, word: bytes, call: RpcCall, request: Values) -> Any:
-        await self._etcd.ask(b"ISROOT", call.credentials, {}, False)
+        await self._etcd.execute(b"ISROOT", call.credentials, {}, False)
         if request.get("hashedPassword"):
             raise EtcdError(HASH_NOT_SUPPORTED)
         change = {"name": request.get("name", "")}
@@ -73,13 +73,13 @@ class AuthService:
             change["hashed"] = await self._hash(password, secrets.token_bytes(SALT_BYTES))
         if self._etcd.backend.usable >= 3:
             change["respects_no_password"] = True
-        return await self._etcd.ask(word, call.credentials, change, True)
+        return await self._etcd.execute(word, call.credentials, change, True)
 
     async def _authenticate(self, call: RpcCall, request: Values) -> tuple[int, bytes]:
         name, password = request.get("name", ""), request.get("password", "").encode()
         source, token = host_of(call.client), None
         try:
-            self._guesses.check(source, name.encode(), password)
+            self._throttle.check(source, name.encode(), password)
             shown = password.hex() if name == ROOT else f"{password.hex()}.{name.encode().hex()}"
             offered = PASSWORD_TOKEN + shown.encode()
             if name and self._checker.user_of(call.client, offered, anew=True) is not None:
@@ -88,7 +88,7 @@ class AuthService:
             raise EtcdError(GrpcStatus(GrpcCode.RESOURCE_EXHAUSTED, f"comitia: {error}")) from None
         token = token or await self._token(name, password)
         if token is None:
-            self._guesses.wrong(source, name.encode(), password)
+            self._throttle.wrong(source, name.encode(), password)
             raise EtcdError(errors.AUTH_FAILED)
         return self._etcd.machine.store.revision, delimited(2, token)
 

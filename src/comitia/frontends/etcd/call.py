@@ -55,7 +55,7 @@ def new_lease() -> int:
 
 
 class RpcCall:
-    """A transport derives its own; all methods do nothing once the call is `over`."""
+    """A transport derives its own; all methods do nothing once the call is `finished`."""
 
     client: EtcdConnection
     method: RpcMethod
@@ -65,8 +65,8 @@ class RpcCall:
     """See `comitia.machines.etcd.users`."""
     needs_leader = False
     """Whether the client wants a stream to end while this member knows of no leader."""
-    over = False
-    due = 0
+    finished = False
+    pending = 0
     """The number of its commands that await their replies."""
     complete = False
     """Whether the client has sent its last request."""
@@ -76,7 +76,7 @@ class RpcCall:
     """Called once when the call is over, for whatever reason."""
     deadline_s = inf
     """When the call ends at the latest, on the monotonic clock."""
-    asked = False
+    has_request = False
     """Whether a whole request has arrived."""
     expected = 0
     """The estimated bytes of its response, while the machine has not made it."""
@@ -118,10 +118,10 @@ class RpcCall:
         client = self.client
         checker = client.checker
         self.credentials = checker.credentials(client, token)
-        if not client.known and self.credentials:
-            client.known = checker.refusal(self.credentials) is None
+        if not client.authenticated and self.credentials:
+            client.authenticated = checker.refusal(self.credentials) is None
 
-    def _keep(self, data: bytes, last: bool) -> None:
+    def _add_input(self, data: bytes, last: bool) -> None:
         """Add input, and take the requests that it completes."""
         if self._partial is None:
             self._partial = bytearray()
@@ -131,7 +131,7 @@ class RpcCall:
         if not self._checking:
             self._parse()
 
-    def _taken(self, size: int) -> None:
+    def _consume(self, size: int) -> None:
         """Drop the first bytes of the input."""
         if self._partial is not None:
             self.client.buffered -= size
@@ -142,10 +142,10 @@ class RpcCall:
         """Return whether a request of `size` bytes may be decoded; if not, the call waits."""
         if size > MAX_UNCHECKED_BYTES and self.client.checker.refusal(self.credentials) is not None:
             self._checking = True  # this member may be behind
-            self.client.backend.sync(self._judge)
+            self.client.backend.sync(self._recheck_credentials)
         return not self._checking
 
-    def _judge(self, synced: object) -> None:
+    def _recheck_credentials(self, synced: object) -> None:
         if type(synced) is FailedOutcomes:
             self.end(NOT_SENT)
         elif (refusal := self.client.checker.refusal(self.credentials)) is not None:
@@ -154,18 +154,20 @@ class RpcCall:
             asyncio.get_running_loop().call_soon(self._accepted)
 
     def _accepted(self) -> None:
-        self._checking, self.client.known = False, True
-        if not self.over:
+        self._checking, self.client.authenticated = False, True
+        if not self.finished:
             self._parse()
-            self.client.hand_in()
+            self.client.submit_batches()
 
     def check(self, now_s: float) -> float:
         """End the call if its time is over; return when to check again."""
         if self.deadline_s <= now_s:
             self.end(DEADLINE_EXCEEDED)
-        elif self._last or not (self._partial or not (self.asked or self.method.many_requests)):
+        elif self._last or not (
+            self._partial or not (self.has_request or self.method.many_requests)
+        ):
             return self.deadline_s
-        elif not (self.over or self.client.ignored):
+        elif not (self.finished or self.client.input_held):
             self._awaited_s = min(self._awaited_s, now_s)
             limit_s = (
                 self._awaited_s + REQUEST_TIMEOUT_S + len(self._partial or b"") / MIN_BYTES_PER_S
@@ -173,7 +175,7 @@ class RpcCall:
             if limit_s > now_s:
                 return min(limit_s, self.deadline_s)
             self.end(REQUEST_TIMED_OUT)
-        return inf if self.over else min(now_s + REQUEST_TIMEOUT_S, self.deadline_s)
+        return inf if self.finished else min(now_s + REQUEST_TIMEOUT_S, self.deadline_s)
 
     # -- long responses --
 
@@ -188,7 +190,7 @@ class RpcCall:
             self._write(data)
             if (written := written + len(data)) > SLICE_BYTES:
                 written = 0
-                await self.free()
+                await self.drain()
         if not self.method.many_responses:
             self.end()
 
@@ -197,45 +199,45 @@ class RpcCall:
         size = len(first) + len(last)
         for page in pages:
             size += sum([1 + len(varint(len(each))) + len(each) for each in page])
-            await self.turn()
+            await self.yield_turn()
         await self.send_parts(chain([first], map(partial(repeated_field, 2), pages), [last]), size)
 
-    async def turn(self) -> None:
+    async def yield_turn(self) -> None:
         """Let others have a turn; only a few calls go on in each."""
         async with self.client.writer.turns:
             await asyncio.sleep(0)
 
-    async def free(self) -> None:
+    async def drain(self) -> None:
         """Let others have a turn, and wait until the call is not `congested`."""
-        await self.turn()
+        await self.yield_turn()
         if self.congested:
             freed = asyncio.Event()
             self.client.blocked[self] = freed.set
             await freed.wait()
-            await self.turn()
+            await self.yield_turn()
 
     # -- the end --
 
     def ended(self, code: int = call_stats.CANCELED) -> None:
         """Note that the call is over, with this status code."""
-        if not self.over:
+        if not self.finished:
             self.client.stats.ended[self.method.path][code] += 1
-        self.over = True
+        self.finished = True
         if self._partial is not None:
             self.client.buffered -= len(self._partial)
             self._partial = None
         if self.expected:
-            self.client.settle(self)
+            self.client.release_estimate(self)
         if (on_end := self.on_end) is not None:
             self.on_end = self.on_request = None
-            self.client.lasting.pop(self, None)
+            self.client.long_calls.pop(self, None)
             self.client.blocked.pop(self, None)
             on_end()
 
-    def last(self, on_end: Callable[[], object]) -> None:
+    def keep_open(self, on_end: Callable[[], object]) -> None:
         """The call lasts until something happens; `on_end` cleans up after it."""
         self.on_end = on_end
-        self.client.lasting[self] = None
+        self.client.long_calls[self] = None
 
 
 AsyncHandler = Callable[[RpcCall, Values], Coroutine[Any, Any, Any]]

@@ -49,7 +49,7 @@ class CallStats:
         return totals
 
     def metrics(self, in_progress: Iterable[RpcMethod]) -> Iterator[Metric]:
-        """Yield the metrics of gRPC servers; the `lasting` calls have started and not ended."""
+        """Yield the metrics of gRPC servers; the `long_calls` calls have started and not ended."""
         waiting = Counter(method.path for method in in_progress)
         started = CounterMetricFamily("grpc_server_started", "Calls begun", labels=_LABELS)
         handled = CounterMetricFamily(

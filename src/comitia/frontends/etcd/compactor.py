@@ -20,21 +20,21 @@ class Compactor:
 
     def __init__(self, backend: MachineBackend, machine: Etcd) -> None:
         self._backend, self._machine = backend, machine
-        self._looking = PeriodicTimer(lambda: CHECK_S, self._look)
+        self._timer = PeriodicTimer(lambda: CHECK_S, self._check_now)
         self._freeing: asyncio.Handle | None = None
         self._proposing = False
 
     def start(self) -> None:
         """Begin the regular checks."""
-        self._looking.start()
+        self._timer.start()
 
     def stop(self) -> None:
         """End all work."""
-        self._looking.stop()
+        self._timer.stop()
         if self._freeing is not None:
             self._freeing.cancel()
 
-    def _look(self) -> None:
+    def _check_now(self) -> None:
         backend, machine = self._backend, self._machine
         if self._freeing is None:
             self._free()

@@ -109,31 +109,31 @@ class EtcdConnection(ClientConnection):
     """A connection with its calls."""
 
     __slots__ = (
+        "_batches",
         "_check_s",
         "_expected",
         "_first",
         "_held",
-        "_portions",
+        "_http",
         "_sizes",
-        "_speech",
         "_timer",
         "_transport_for",
         "answering",
+        "authenticated",
         "backend",
         "blocked",
         "buffered",
-        "certified",
         "checker",
-        "choked",
-        "due",
+        "common_name",
         "handler",
-        "known",
-        "lasting",
         "limits",
-        "lists",
+        "long_calls",
+        "long_reads",
         "machine",
+        "pending",
         "stats",
         "to_read",
+        "write_paused",
         "writer",
     )  # fmt: skip
 
@@ -155,27 +155,27 @@ class EtcdConnection(ClientConnection):
         self.handler, self._transport_for = handler, transport_for
         self.backend, self.machine = backend, machine
         self.checker, self.limits, self.writer, self.stats = checker, limits, writer, stats
-        self.certified = b""
+        self.common_name = b""
         """The common name of the client's certificate, if it has shown one."""
-        self.known = False
+        self.authenticated = False
         """Whether the member has accepted the credentials of any call."""
-        self.choked = False
+        self.write_paused = False
         """Whether the transport takes no more responses."""
         self.buffered = 0
         """The bytes of requests that calls hold."""
-        self.lasting: dict[RpcCall, None] = {}
+        self.long_calls: dict[RpcCall, None] = {}
         """The calls that wait for something other than the reply to a command."""
         self.blocked: dict[RpcCall, Callable[[], None]] = {}
         """The congested calls, each with the function that continues it."""
         self.answering = False
         """Whether `flush` follows the responses that are being sent."""
-        self.lists = asyncio.Semaphore(MAX_LONG_READS)
-        self._speech: Transport | None = None
+        self.long_reads = asyncio.Semaphore(MAX_LONG_READS)
+        self._http: Transport | None = None
         self._first = b""
         # The commands that go to the backend together, and their calls, by whether they write.
-        self._portions: dict[int, tuple[list[Command], list[RpcCall]]] = {}
+        self._batches: dict[int, tuple[list[Command], list[RpcCall]]] = {}
         self._sizes = [0, 0, 0]  # the bytes of each portion
-        self.due = 0
+        self.pending = 0
         """The number of portions that await their replies."""
         self._expected = 0  # the estimated bytes of the large responses that are due
         self.to_read = 0
@@ -188,56 +188,56 @@ class EtcdConnection(ClientConnection):
         super().connection_made(transport)
         if certificate := transport.get_extra_info("peercert"):
             subject = dict(pair for part in certificate["subject"] for pair in part)
-            self.certified = subject.get("commonName", "-").encode()
+            self.common_name = subject.get("commonName", "-").encode()
         self.handler.welcome()
 
     def connection_lost(self, exc: Exception | None) -> None:
-        speech, self._speech = self._speech, None
-        if speech is not None:
-            speech.close()
+        http, self._http = self._http, None
+        if http is not None:
+            http.close()
         if self._timer is not None:
             self._timer.cancel()
         super().connection_lost(exc)
 
     def pause_writing(self) -> None:
         super().pause_writing()
-        self.choked = True
-        if self._speech and self._speech.multiplexed and not (self.closing or self._ended):
+        self.write_paused = True
+        if self._http and self._http.multiplexed and not (self.closing or self._ended):
             self._choked = False  # renewals and cancellations must not wait for large responses
 
     def resume_writing(self) -> None:
-        self.choked = False
+        self.write_paused = False
         super().resume_writing()
 
     # -- for the budget --
 
     @property
     def unfinished(self) -> int:
-        return super().unfinished + self.buffered + (self._speech.unfinished if self._speech else 0)
+        return super().unfinished + self.buffered + (self._http.unfinished if self._http else 0)
 
     @property
     def unread(self) -> int:
-        return super().unread + (self._speech.unread if self._speech else 0)
+        return super().unread + (self._http.unread if self._http else 0)
 
     @property
     def stranger(self) -> bool:
         guarded = self.backend.guard.protected or bool(self.machine.users.secret)
-        return guarded and not self.known
+        return guarded and not self.authenticated
 
     # -- requests --
 
     def take(self, data: bytes) -> None:
         if self._check_s == inf:
             self.check_at(self.last_s + CHECK_S)
-        if self._speech is None:
+        if self._http is None:
             data, self._first = self._first + data, b""
             if len(data) < 4 and PREFACE.startswith(data):
                 self._first = data
                 return
-            self._speech = self._transport_for(self, data)
-        unwritten = self._speech.feed(data)
-        if self._portions:
-            self.hand_in()
+            self._http = self._transport_for(self, data)
+        unwritten = self._http.feed(data)
+        if self._batches:
+            self.submit_batches()
         if unwritten or self.blocked:
             self.flush()
 
@@ -254,16 +254,16 @@ class EtcdConnection(ClientConnection):
         self.handler.handle(call, request, size)
 
     def _is_behind(self) -> bool:
-        if self._speech is None:
+        if self._http is None:
             return True
-        full = self._expected + self._speech.backlog > BACKLOG_BYTES
+        full = self._expected + self._http.backlog > BACKLOG_BYTES
         return full and (self._expected > 0 or self.to_read > 0)
 
     def _expect(self, call: RpcCall) -> None:
         self._expected += call.expected
         self.to_read = 2 * call.expected  # so the backlog shrinks, and no call waits for ever
 
-    def settle(self, call: RpcCall) -> None:
+    def release_estimate(self, call: RpcCall) -> None:
         """The response of `call` is no longer `estimate_response`."""
         if (held := self._held.pop(call, None)) is None:
             self._expected -= call.expected
@@ -279,31 +279,31 @@ class EtcdConnection(ClientConnection):
             self.buffered -= size
             self._expect(call)
             self.handler.handle(call, request, size)
-        self.hand_in()
+        self.submit_batches()
 
     def submit(self, call: RpcCall, command: Command, size: int, writes: int) -> None:
-        """Note a command for `hand_in`; its reply goes to the client.
+        """Note a command for `submit_batches`; its reply goes to the client.
 
         `writes` is False, True or `RENEWS`, and names the portion that the command joins.
         """
-        call.due += 1
-        if writes in self._portions:
-            commands, calls = self._portions[writes]
+        call.pending += 1
+        if writes in self._batches:
+            commands, calls = self._batches[writes]
             commands.append(command)
             calls.append(call)
             self._sizes[writes] += size
         else:
-            self._portions[writes] = [command], [call]
+            self._batches[writes] = [command], [call]
             self._sizes[writes] = size
         if self._sizes[writes] > MAX_BATCH:
-            self.hand_in()
+            self.submit_batches()
 
-    def hand_in(self) -> None:
+    def submit_batches(self) -> None:
         """Give the noted commands to the backend."""
         backend = self.backend
-        while self._portions:
-            writes, (commands, calls) = self._portions.popitem()
-            self.due += 1
+        while self._batches:
+            writes, (commands, calls) = self._batches.popitem()
+            self.pending += 1
             done = partial(self.answer, calls, bool(writes))
             if writes:
                 backend.write(commands, self._sizes[writes], done)
@@ -314,26 +314,26 @@ class EtcdConnection(ClientConnection):
         """Respond to the `calls` of one portion."""
         handler, self.answering = self.handler, True
         for at, call in enumerate(calls):
-            call.due -= 1
+            call.pending -= 1
             if isinstance(outcome := outcomes[at], _REPLY):
                 if call.expected:
-                    self.settle(call)
+                    self.release_estimate(call)
                 handler.respond(call, outcome)
-                if call.complete and call.method.many_requests and not call.due:
+                if call.complete and call.method.many_requests and not call.pending:
                     call.end()
             else:
                 call.end(status_of(outcome, writes))
-        self.due -= 1
+        self.pending -= 1
         self.answering = False
         self.flush()
-        if self.busy and not self.due:
+        if self.busy and not self.pending:
             self.busy = False
             asyncio.get_running_loop().call_soon(self.proceed)
 
     def flush(self) -> None:
-        if self._speech is not None:
-            self._speech.flush()
-        if self.choked:
+        if self._http is not None:
+            self._http.flush()
+        if self.write_paused:
             self._choked = self._choked or super().unread > MAX_BUFFERED_BYTES
         if self.blocked:
             for call in [call for call in self.blocked if not call.congested]:
@@ -344,7 +344,7 @@ class EtcdConnection(ClientConnection):
     # -- time limits --
 
     @property
-    def ignored(self) -> bool:
+    def input_held(self) -> bool:
         """Return whether input waits because of the member, so that its time does not count."""
         return self._kept > 0
 
@@ -359,10 +359,10 @@ class EtcdConnection(ClientConnection):
 
     def _check(self) -> None:
         self._timer, self._check_s, now_s = None, inf, time.monotonic()
-        if self._speech is not None:
-            self.check_at(self._speech.check(now_s))
-        if self._first or (self._speech is not None and self._speech.unfinished):
-            waits = self.ignored or self.choked or self.due or self.lasting
+        if self._http is not None:
+            self.check_at(self._http.check(now_s))
+        if self._first or (self._http is not None and self._http.unfinished):
+            waits = self.input_held or self.write_paused or self.pending or self.long_calls
             if waits or now_s - self.last_s < REQUEST_TIMEOUT_S:
                 self.check_at(now_s + CHECK_S)
             else:
@@ -378,11 +378,11 @@ class EtcdConnection(ClientConnection):
 
     def left(self) -> None:
         """End the calls that could last for ever; the others get their replies first."""
-        if self._speech is not None:
-            self._speech.leave()
-        for call in list(self.lasting):
+        if self._http is not None:
+            self._http.leave()
+        for call in list(self.long_calls):
             call.end(errors.STOPPED)
         for call in list(self._held):
             call.end(NOT_SENT)
-        self.busy, self._choked = self.due > 0, self.choked
+        self.busy, self._choked = self.pending > 0, self.write_paused
         self.flush()

@@ -32,7 +32,7 @@ class Peer(Protocol):
     """The part of a connection that identifies its client."""
 
     address: str
-    certified: bytes
+    common_name: bytes
 
     def close(self) -> None:
         """Disconnect the client."""
@@ -54,8 +54,8 @@ class CredentialChecker:
 
     def credentials(self, client: Peer, token: bytes) -> bytes:
         """Return the credentials of a call that has this token, or none."""
-        if client.certified and not token:
-            return CERTIFIED + client.certified
+        if client.common_name and not token:
+            return CERTIFIED + client.common_name
         token, guard = token.removeprefix(b"Bearer "), self._backend.guard
         if token.startswith(PASSWORD_TOKEN):
             with contextlib.suppress(ValueError, TooManyAttempts):
@@ -63,8 +63,8 @@ class CredentialChecker:
                     operates = self._rights[user] is AccessLevel.OPERATOR
                     return OPERATOR if operates else GUEST + user.encode()
             token = PASSWORD_TOKEN  # invalid; no password may reach the log
-        if client.certified and not (token and self._machine.users.secret):
-            return CERTIFIED + client.certified
+        if client.common_name and not (token and self._machine.users.secret):
+            return CERTIFIED + client.common_name
         return REQUIRED + token if guard.protected else token and TOKEN + token
 
     def refusal(self, credentials: bytes) -> GrpcStatus | None:

@@ -88,13 +88,13 @@ class Dispatcher:
         self._reads = ReadService(etcd, writer, sliced_reads, self._start, self.respond)
         self.watches = WatchService(backend, machine, writer, self.spawn)
         self._pages = HealthPages(etcd, cluster, self.spawn)
-        self._work: dict[str, AsyncHandler] = (
+        self._async_handlers: dict[str, AsyncHandler] = (
             AuthService(etcd, self._checker).handlers
             | MaintenanceService(etcd, cluster, writer, sliced_reads, reclaim_space).handlers
             | LockService(etcd, self._reads, self.watches, writer, self.spawn).handlers
         )
-        self._work["LeaseLeases"] = self._reads.leases
-        self._quick: dict[str, Callable[[RpcCall, Values, int], None]] = {
+        self._async_handlers["LeaseLeases"] = self._reads.leases
+        self._handlers: dict[str, Callable[[RpcCall, Values, int], None]] = {
             "Range": self._reads.range,
             "LeaseTimeToLive": self._reads.time_to_live,
             "Txn": self._txn,
@@ -103,9 +103,9 @@ class Dispatcher:
             "LeaseKeepAlive": self._keep_alive,
         }
         self._tasks: set[asyncio.Task[Any]] = set()
-        self._looks = False
-        self._looking = PeriodicTimer(lambda: CHECK_S, self._look)
-        self._led_s = time.monotonic()  # when this member last knew of a leader
+        self._checking = False
+        self._timer = PeriodicTimer(lambda: CHECK_S, self._check_now)
+        self._leader_seen_s = time.monotonic()  # when this member last knew of a leader
 
     def connection(self) -> EtcdConnection:
         """Return the connection object for a new client."""
@@ -122,37 +122,39 @@ class Dispatcher:
         judged = call.credentials or (self._machine.users.secret and name in _LOGGED)
         if judged and name not in _UNAUTHENTICATED and self._checker.refusal(call.credentials):
             # The requests of strangers stay out of the log; but this member may be behind.
-            call.due += 1
-            self._backend.sync(partial(self._reconsider, call, request, size))
+            call.pending += 1
+            self._backend.sync(partial(self._recheck_credentials, call, request, size))
         elif (word := _WRITES.get(name)) is not None:
             call.client.submit(call, [word, call.credentials, encode(request)], size, True)
-        elif (quick := self._quick.get(name)) is not None:
+        elif (quick := self._handlers.get(name)) is not None:
             quick(call, request, size)
         elif (word := _READS.get(name)) is not None:
             call.client.submit(call, [word, call.credentials, encode(request)], size, False)
         else:
-            self._start(call, partial(self._work[name], call, request))
+            self._start(call, partial(self._async_handlers[name], call, request))
 
-    def _reconsider(self, call: RpcCall, request: Values, size: int, synced: object) -> None:
-        call.due -= 1
+    def _recheck_credentials(
+        self, call: RpcCall, request: Values, size: int, synced: object
+    ) -> None:
+        call.pending -= 1
         if type(synced) is FailedOutcomes:
             call.end(NOT_SENT)
         elif (refusal := self._checker.refusal(call.credentials)) is not None:
             call.end(refusal)
-        elif not call.over:  # later, because the backend is in the middle of its reads
-            call.due += 1
+        elif not call.finished:  # later, because the backend is in the middle of its reads
+            call.pending += 1
             asyncio.get_running_loop().call_soon(self._handle_late, call, request, size)
 
     def _handle_late(self, call: RpcCall, request: Values, size: int) -> None:
-        call.due -= 1
-        if not call.over:
+        call.pending -= 1
+        if not call.finished:
             self.handle(call, request, size)
-            call.client.hand_in()
+            call.client.submit_batches()
 
     def completed(self, call: RpcCall) -> None:
         """The client has sent the last request of a stream; its watches go on."""
         call.complete = True
-        if not call.due and call.on_request is None:
+        if not call.pending and call.on_request is None:
             call.end()
 
     def serve_page(self, path: str, query: str, send: SendPage) -> None:
@@ -171,7 +173,7 @@ class Dispatcher:
 
     def _keep_alive(self, call: RpcCall, request: Values, size: int) -> None:
         if call.on_end is None:
-            call.last(lambda: None)
+            call.keep_open(lambda: None)
         call.client.submit(
             call, [b"KEEPALIVE", call.credentials, encode(request)], size, RENEWAL_BATCH
         )
@@ -181,7 +183,7 @@ class Dispatcher:
     def _start(self, call: RpcCall, work: Callable[[], Coroutine[Any, Any, Any]]) -> None:
         """Serve `call` in a task, which is cancelled if the call ends first."""
         task = self.spawn(self._serve(call, work))
-        call.last(task.cancel)
+        call.keep_open(task.cancel)
 
     def spawn(self, coroutine: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         """Run `coroutine` in a task that ends with the door at the latest."""
@@ -216,39 +218,41 @@ class Dispatcher:
                 left_ms = self._backend.left_ms(lease)  # None if the lease is too new to be timed
                 left_s = ttl_s - 1 if left_ms is None else min(left_ms // 1000, ttl_s - 1)
                 call.send(self._header(revision) + body + number(3, left_s))
-            case (revision, last, list(records), missing) if not call.over:
-                self._start(call, partial(self._reads.rest, call, revision, last, records, missing))
+            case (revision, last, list(records), missing) if not call.finished:
+                self._start(
+                    call, partial(self._reads.finish_range, call, revision, last, records, missing)
+                )
 
     # -- regular checks, while there are clients --
 
     def welcome(self) -> None:
         """A client has connected."""
-        if not self._looks:
-            self._looks, self._led_s = True, time.monotonic()
-            self._looking.start()
-            self._look()
+        if not self._checking:
+            self._checking, self._leader_seen_s = True, time.monotonic()
+            self._timer.start()
+            self._check_now()
 
-    def _look(self) -> None:
+    def _check_now(self) -> None:
         cluster, now_s = self._listener.cluster, time.monotonic()
         view, unique = cluster.view, cluster.name.encode() + cluster.unique_id
         cluster_id = int.from_bytes(blake2b(unique, digest_size=8).digest())
         self._writer.identify(cluster_id, cluster.id, view.epoch)
         if view.leader is not None:
-            self._led_s = now_s
-        elif now_s - self._led_s > LEADERLESS_S:
+            self._leader_seen_s = now_s
+        elif now_s - self._leader_seen_s > LEADERLESS_S:
             # A member that was removed will never hear of events again.
             removed = cluster.excluded
             for client in self._listener.connections.values():
-                for call in [call for call in client.lasting if call.needs_leader or removed]:
+                for call in [call for call in client.long_calls if call.needs_leader or removed]:
                     call.end(errors.NO_LEADER)
-        self.watches.look(now_s)
+        self.watches.notify_progress(now_s)
         if not self._listener.connections:
-            self._looks = False
-            self._looking.stop()
+            self._checking = False
+            self._timer.stop()
 
     async def close(self) -> None:
         """Stop all work."""
-        self._looking.stop()
+        self._timer.stop()
         self.watches.close()
         for task in self._tasks:
             task.cancel()

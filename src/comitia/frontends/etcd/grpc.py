@@ -68,7 +68,7 @@ def accept(
         call.deadline_s = client.last_s + within_s
         client.check_at(call.deadline_s)
     token = headers.get(b"token") or headers.get(b"authorization", b"")
-    if token or client.certified or client.backend.guard.protected:
+    if token or client.common_name or client.backend.guard.protected:
         call.identify(token)
     if method.many_responses:
         call.needs_leader = headers.get(b"hasleader") == b"true"
@@ -99,13 +99,13 @@ class GrpcCall(Http2Stream, RpcCall):
     _wanted = 0  # the bytes of the message whose prefix has been checked, with that prefix
 
     def received(self, data: bytes, last: bool) -> None:
-        if self.over:
+        if self.finished:
             return
         whole = last and self._partial is None and not self.method.many_requests
         if whole and int.from_bytes(data[:_PREFIX]) == len(data) - _PREFIX:  # the usual request
             self._request(data[_PREFIX:])  # one frame, and so `SMALL`
-        elif self.method.many_requests or not self.asked:
-            self._keep(data, last)
+        elif self.method.many_requests or not self.has_request:
+            self._add_input(data, last)
 
     def _parse(self) -> None:
         while (data := self._partial) is not None and len(data) >= _PREFIX:
@@ -114,11 +114,11 @@ class GrpcCall(Http2Stream, RpcCall):
             if len(data) < (end := self._wanted):
                 break
             message, self._wanted = bytes(memoryview(data)[_PREFIX:end]), 0
-            self._taken(end if self.method.many_requests else len(data))
+            self._consume(end if self.method.many_requests else len(data))
             self._request(message)
-        if self.over or not self._last:
+        if self.finished or not self._last:
             return
-        if self._partial or not (self.asked or self.method.many_requests):
+        if self._partial or not (self.has_request or self.method.many_requests):
             self.end(GrpcStatus(GrpcCode.INTERNAL, "grpc: the request is cut off"))
         elif self.method.many_requests:
             self.client.handler.completed(self)
@@ -134,7 +134,7 @@ class GrpcCall(Http2Stream, RpcCall):
         return self._wanted > 0
 
     def _request(self, message: bytes) -> None:
-        self.asked = True
+        self.has_request = True
         try:
             request = self.client.limits.decode(self.method, message)
         except EtcdError as refusal:
@@ -159,10 +159,10 @@ class GrpcCall(Http2Stream, RpcCall):
             self.session.begin(self, HEADERS)
         self.session.send(self, data)
         if not self.client.answering:
-            self.client.writer.touch(self.client)
+            self.client.writer.flush_soon(self.client)
 
     def send(self, message: bytes) -> None:
-        if self.over:
+        if self.finished:
             return
         if (size := len(message)) > FRAME:  # its queue refers to the message, without a copy
             for data in self._framed([message], size):
@@ -175,7 +175,7 @@ class GrpcCall(Http2Stream, RpcCall):
             self.session.respond(self, HEADERS, size.to_bytes(_PREFIX) + message, OK)
             self.ended(call_stats.OK)
             if not self.client.answering:
-                self.client.writer.touch(self.client)
+                self.client.writer.flush_soon(self.client)
 
     def _framed(self, parts: Iterable[bytes], size: int) -> Iterator[bytes]:
         if size > LONGEST_RESPONSE:
@@ -185,11 +185,11 @@ class GrpcCall(Http2Stream, RpcCall):
             yield from parts
 
     def end(self, status: GrpcStatus | None = None) -> None:
-        if self.over:
+        if self.finished:
             return
         trailers = OK if status is None else _trailers(status)
         self.session.end(self, trailers if self._begun else HEADERS + trailers)
-        self.client.writer.touch(self.client)
+        self.client.writer.flush_soon(self.client)
         self.ended(call_stats.OK if status is None else status.code)
 
     def reset(self) -> None:
@@ -204,14 +204,14 @@ class HealthCall(GrpcCall):
     """As in etcd, a member is SERVING while it runs, even without a leader, and tells anybody."""
 
     def _request(self, message: bytes) -> None:
-        self.asked = True
+        self.has_request = True
         try:
             named = self.method.request.decode(message).get("service")
         except DecodeError as error:
             self.end(_undecodable(error))
             return
         if self.method.many_responses:
-            self.last(lambda: None)  # until the member stops
+            self.keep_open(lambda: None)  # until the member stops
             self.send(number(1, SERVICE_UNKNOWN if named else SERVING))
         elif named:
             self.end(GrpcStatus(GrpcCode.NOT_FOUND, "unknown service"))

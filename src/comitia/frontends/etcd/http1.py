@@ -83,7 +83,7 @@ class Http1Transport(HttpExchange):
         if data := self.http.send(event):
             self._out.append(data)
             self.unread += len(data)
-            self.client.writer.touch(self.client)
+            self.client.writer.flush_soon(self.client)
 
     def head(self, code: int, kind: str, size: int | None = None) -> None:
         if self.http.our_state in (h11.IDLE, h11.SEND_RESPONSE):
@@ -105,20 +105,20 @@ class Http1Transport(HttpExchange):
 
     @property
     def congested(self) -> bool:
-        return self.client.choked or self.unread > CONGESTION_BYTES
+        return self.client.write_paused or self.unread > CONGESTION_BYTES
 
     def _next(self) -> None:
         if self.http.our_state is h11.MUST_CLOSE:
             self.client.finish()
         else:
             self._proceed()
-            self.client.hand_in()
+            self.client.submit_batches()
 
     def flush(self) -> None:
         if self._out:
             data, self._out, self.unread = b"".join(self._out), [], 0
             self.client.write(data)
-        if self._stalled and not self.client.choked:
+        if self._stalled and not self.client.write_paused:
             self._stalled = False
             asyncio.get_running_loop().call_soon(self._next)
 

@@ -51,7 +51,14 @@ class Http2Transport:
     """The `Speech` of a connection that began with the preface of HTTP/2."""
 
     __slots__ = (
-        "__weakref__", "_alone", "_call", "_deadline_s", "_headers", "_plain", "_writes", "client",
+        "__weakref__",
+        "_call",
+        "_deadline_s",
+        "_headers",
+        "_lone_stream",
+        "_plain",
+        "_writes",
+        "client",
         "session",
     )  # fmt: skip
     multiplexed = True
@@ -59,7 +66,7 @@ class Http2Transport:
     def __init__(self, client: EtcdConnection) -> None:
         self.client = client
         self.session = Http2Connection(self._accept)
-        self._alone = 0  # the stream of a call that has arrived alone, until its reply comes
+        self._lone_stream = 0  # the stream of a call that has arrived alone, until its reply comes
         self._writes = False  # whether it is a Put
         self._deadline_s = inf
         self._call: GrpcCall | None = None  # its object, once it has one
@@ -88,12 +95,12 @@ class Http2Transport:
     def feed(self, data: bytes) -> bool:
         client = self.client
         try:
-            if self._alone:
-                self._call_alone()
+            if self._lone_stream:
+                self._lone_call()
             elif USED and (whole := native.whole_stream(data)):
                 id, block, body = whole
                 if (headers := self.session.admit(id, block, len(body))) is not None:
-                    return self._take_alone(id, headers, body)
+                    return self._take_lone_call(id, headers, body)
             unwritten = self.session.feed(data)
         except Http2Error as violation:
             self.session.send_goaway(violation.code, str(violation))
@@ -104,7 +111,7 @@ class Http2Transport:
             client.port.budget.unfinished.note(client)
         return unwritten
 
-    def _take_alone(self, id: int, headers: dict[bytes, bytes], body: bytes) -> bool:
+    def _take_lone_call(self, id: int, headers: dict[bytes, bytes], body: bytes) -> bool:
         """Begin a call that the session has admitted; return whether there may be output."""
         client = self.client
         if headers is not self._headers:  # the decoder returns the same object for the same block
@@ -112,7 +119,7 @@ class Http2Transport:
         backend, (writes, within_s) = client.backend, self._plain
         if (
             writes is None
-            or client.certified
+            or client.common_name
             or backend.guard.protected
             or client.machine.users.secret
             or len(body) > client.limits.request_bytes
@@ -121,38 +128,44 @@ class Http2Transport:
             self.session.open(id, stream := self._accept(headers))
             stream.received(body, True)
             return self.session.has_output
-        self._alone, self._writes, self._deadline_s = id, writes, inf
+        self._lone_stream, self._writes, self._deadline_s = id, writes, inf
         if within_s is not None:
             self._deadline_s = client.last_s + within_s
             client.check_at(self._deadline_s)
-        client.due += 1
+        client.pending += 1
         if writes:
-            backend.write([[b"PUT", b"", request]], len(body), self._answer_alone)
+            backend.write([[b"PUT", b"", request]], len(body), self._answer_lone_call)
         else:
-            backend.read([[b"RANGE", b"", request]], len(body), self._answer_alone)
+            backend.read([[b"RANGE", b"", request]], len(body), self._answer_lone_call)
         return False
 
-    def _call_alone(self) -> GrpcCall:
+    def _lone_call(self) -> GrpcCall:
         """Return the object for the call that has arrived alone."""
         if (call := self._call) is None:
             call = self._call = GrpcCall()
             call.session, call.client, call.request = self.session, self.client, {}
             call.deadline_s = self._deadline_s
-            call.method, call.asked, call.due = METHODS["Put" if self._writes else "Range"], True, 1
-            self.session.open(self._alone, call)
+            call.method, call.has_request, call.pending = (
+                METHODS["Put" if self._writes else "Range"],
+                True,
+                1,
+            )
+            self.session.open(self._lone_stream, call)
         return call
 
-    def _answer_alone(self, outcomes: Sequence[Any]) -> None:
+    def _answer_lone_call(self, outcomes: Sequence[Any]) -> None:
         client, reply = self.client, outcomes[0]
-        if self._call is None and not (client.busy or client.choked):
-            frames = native.response(self._alone, client.writer.who, reply, HEADERS, OK)
+        if self._call is None and not (client.busy or client.write_paused):
+            frames = native.response(
+                self._lone_stream, client.writer.header_fields, reply, HEADERS, OK
+            )
             if frames and self.session.respond_alone(len(frames) - _FRAMING):
-                self._alone = 0
-                client.due -= 1
+                self._lone_stream = 0
+                client.pending -= 1
                 client.write(frames)
                 client.stats.ended[_PUT if self._writes else _RANGE][call_stats.OK] += 1
                 return
-        call, self._alone, self._call = self._call_alone(), 0, None
+        call, self._lone_stream, self._call = self._lone_call(), 0, None
         client.answer([call], self._writes, outcomes)
 
     def flush(self) -> None:
@@ -160,17 +173,17 @@ class Http2Transport:
         if not (queued := session.queued):
             if data := session.output():
                 client.write(data)
-            session.choked = client.choked
+            session.choked = client.write_paused
             return
         for _ in range(WRITES_PER_TURN):
-            session.choked = client.choked
+            session.choked = client.write_paused
             if data := session.output():
                 client.write(data)
             if not (data and session.queued):
                 break
         else:
             asyncio.get_running_loop().call_soon(client.flush)
-        session.choked, pool = client.choked, client.port.budget.unread
+        session.choked, pool = client.write_paused, client.port.budget.unread
         if session.queued < queued:
             pool.progressed(client)
             client.to_read -= queued - session.queued
@@ -178,8 +191,8 @@ class Http2Transport:
             pool.note(client)
 
     def check(self, now_s: float) -> float:
-        if self._alone:
-            self._call_alone()
+        if self._lone_stream:
+            self._lone_call()
         streams: list[Any] = list(self.session.streams.values())
         return min([stream.check(now_s) for stream in streams], default=inf)
 
@@ -187,12 +200,12 @@ class Http2Transport:
         self.session.send_goaway()
         for stream in list(self.session.streams.values()):
             call = stream.call if isinstance(stream, HttpStream) else stream
-            if isinstance(call, RpcCall) and not call.asked:  # the rest will not be read
+            if isinstance(call, RpcCall) and not call.has_request:  # the rest will not be read
                 call.end(NOT_SENT)
 
     def close(self) -> None:
-        if self._alone:
-            self._call_alone()
+        if self._lone_stream:
+            self._lone_call()
         self.session.close()
         del self.session  # they refer to each other, and a member collects no old garbage
 
@@ -241,12 +254,12 @@ class HttpStream(Http2Stream, HttpExchange):
             if last:
                 self._over = True
                 self._session.end(self)
-            self.client.writer.touch(self.client)
+            self.client.writer.flush_soon(self.client)
 
     def cut_off(self) -> None:
         if not self._over:
             self._session.cancel(self)
-            self.client.writer.touch(self.client)
+            self.client.writer.flush_soon(self.client)
 
     @property
     def congested(self) -> bool:

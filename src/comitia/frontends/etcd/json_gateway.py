@@ -108,7 +108,7 @@ class JsonCall(RpcCall):
     def __init__(self, exchange: HttpExchange, method: RpcMethod) -> None:
         self._exchange, self.client, self.method = exchange, exchange.client, method
         self._begun = False  # the head of the response has left
-        self._amid = False  # a part of a long response has left
+        self._mid_response = False  # a part of a long response has left
         self._closing = False  # a brace has arrived since the last attempt to parse
 
     def open(self, headers: dict[bytes, bytes]) -> None:
@@ -127,9 +127,9 @@ class JsonCall(RpcCall):
         """The client has sent a part of the body, which for a stream may hold many requests."""
         if len(self._partial or b"") + len(data) > (most := self.client.limits.json_bytes):
             self.end(GrpcStatus(GrpcCode.RESOURCE_EXHAUSTED, f"the request exceeds {most} bytes"))
-        elif not self.over:
+        elif not self.finished:
             self._closing = self._closing or b"}" in data
-            self._keep(data, last)
+            self._add_input(data, last)
 
     def _parse(self) -> None:
         data = self._partial or b""
@@ -154,40 +154,42 @@ class JsonCall(RpcCall):
                     raise DecodeError(f"the body is no JSON: {error}") from None
                 break
             self._request(given)
-            if self.over or not many:
+            if self.finished or not many:
                 at = len(text)
         if at:
-            self._taken(len(text[:at].encode(errors="surrogateescape")))
+            self._consume(len(text[:at].encode(errors="surrogateescape")))
         if self._last and many:
             self.client.handler.completed(self)
-        elif self._last and not self.asked:
+        elif self._last and not self.has_request:
             self._request({})
 
     def _request(self, given: Any) -> None:
-        self.asked, limits = True, self.client.limits
+        self.has_request, limits = True, self.client.limits
         self.client.begin(self, *limits.from_json(self.method, {} if given is None else given))
 
     def send(self, message: bytes) -> None:
-        if self.over:
+        if self.finished:
             return
         kind = self.method.response
         if self.method.many_responses:
             self._write(_encode({"result": kind.to_json(kind.decode(message))}) + b"\n")
         elif len(message) > SLICE_BYTES:
-            self.last(self.client.handler.spawn(self.send_parts([message], len(message))).cancel)
+            self.keep_open(
+                self.client.handler.spawn(self.send_parts([message], len(message))).cancel
+            )
         else:
             self.ended(call_stats.OK)
             self._exchange.answer(200, _encode(kind.to_json(kind.decode(message))))
 
     def _framed(self, parts: Iterable[bytes], size: int) -> Iterator[bytes]:
-        many, self._amid = self.method.many_responses, True
+        many, self._mid_response = self.method.many_responses, True
         text = bytearray(b'{"result":' * many)
         for piece in self.method.response.json_parts(parts):
             text += piece
             if len(text) > SLICE_BYTES:
                 yield bytes(text)
                 text.clear()
-        self._amid = False
+        self._mid_response = False
         yield bytes(text + b"}\n" * many)
 
     def _write(self, data: bytes, last: bool = False) -> None:
@@ -197,14 +199,14 @@ class JsonCall(RpcCall):
         self._exchange.body(data, last)
 
     def end(self, status: GrpcStatus | None = None) -> None:
-        if self.over:
+        if self.finished:
             return
         self.ended(call_stats.OK if status is None else status.code)
         if status is None:
             self._write(b"", last=True)
         elif not self._begun:
             self._exchange.refuse(status)
-        elif self._amid or not self.method.many_responses:
+        elif self._mid_response or not self.method.many_responses:
             self._exchange.cut_off()
         else:
             code = _HTTP_STATUS[status.code]

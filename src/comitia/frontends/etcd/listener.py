@@ -33,8 +33,8 @@ class EtcdListener(Listener["EtcdConnection"]):
         self._dispatcher: Dispatcher | None = None
         self._compactor = Compactor(backend, machine)
         backend.quota.alarmed = lambda: machine.out_of_space
-        self.space = QuotaEnforcer(backend, machine)
-        backend.when_full = self.space.write
+        self.quota_enforcer = QuotaEnforcer(backend, machine)
+        backend.when_full = self.quota_enforcer.write
 
     def start_maintenance(self) -> None:
         self._compactor.start()
@@ -47,7 +47,9 @@ class EtcdListener(Listener["EtcdConnection"]):
         from comitia.frontends.etcd.dispatch import Dispatcher
 
         if self._dispatcher is None:
-            self._dispatcher = Dispatcher(self, self.backend, self.machine, self.space.reclaim)
+            self._dispatcher = Dispatcher(
+                self, self.backend, self.machine, self.quota_enforcer.reclaim
+            )
         return self._dispatcher.connection()
 
     @property
@@ -69,9 +71,9 @@ class EtcdListener(Listener["EtcdConnection"]):
         store = self.machine.store
         yield from status_report.metrics(self.cluster, self.backend, store, self._watch_count)
         if self._dispatcher:
-            calls = (call for client in self.connections.values() for call in client.lasting)
+            calls = (call for client in self.connections.values() for call in client.long_calls)
             yield from self._dispatcher.stats.metrics(
-                call.method for call in calls if not call.over
+                call.method for call in calls if not call.finished
             )
 
     def excerpt(self, prefix: bytes) -> Excerpt:
@@ -80,6 +82,6 @@ class EtcdListener(Listener["EtcdConnection"]):
     async def close(self) -> None:
         self._compactor.stop()
         await super().close()
-        self.space.stop()
+        self.quota_enforcer.stop()
         if self._dispatcher is not None:
             await self._dispatcher.close()

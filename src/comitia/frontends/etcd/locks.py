@@ -65,7 +65,7 @@ class LockService:
         return revision, delimited(2, key)
 
     async def _unlock(self, call: RpcCall, request: Values) -> tuple[int, bytes]:
-        revision, _ = await self._etcd.ask(b"DELETE", call.credentials, request, True)
+        revision, _ = await self._etcd.execute(b"DELETE", call.credentials, request, True)
         return revision, b""
 
     async def _campaign(self, call: RpcCall, request: Values) -> tuple[int, bytes]:
@@ -79,7 +79,7 @@ class LockService:
         lease = request.get("lease", 0)
         if not lease:
             grant = {"ID": (lease := new_lease()), "TTL": SESSION_S}
-            await self._etcd.ask(b"GRANT", call.credentials, grant, True)
+            await self._etcd.execute(b"GRANT", call.credentials, grant, True)
         key = prefix + b"%x" % lease
         put = {"key": key, "value": request.get("value", b""), "lease": lease}
         queueing = self._spawn(self._enqueue(call, prefix, put))
@@ -103,7 +103,7 @@ class LockService:
             "success": [{"request_put": put}, {"request_range": count}],
             "failure": [{"request_put": again}],
         }
-        revision, body = await self._etcd.ask(b"TXN", call.credentials, txn, True)
+        revision, body = await self._etcd.execute(b"TXN", call.credentials, txn, True)
         response = MESSAGES["TxnResponse"].decode(body)["responses"][0]
         before = response["response_put"].get("prev_kv")
         return revision, before["create_revision"] if before else revision
@@ -153,7 +153,7 @@ class LockService:
     async def _if(self, call: RpcCall, compare: Values, step: Values) -> tuple[int, bool]:
         """Take `step` if the comparison holds; return the revision, and whether it did."""
         txn = {"compare": [compare], "success": [step]}
-        revision, response = await self._etcd.ask(b"TXN", call.credentials, txn, True)
+        revision, response = await self._etcd.execute(b"TXN", call.credentials, txn, True)
         return revision, MESSAGES["TxnResponse"].decode(response).get("succeeded", False)
 
     async def _proclaim(self, call: RpcCall, request: Values) -> tuple[int, bytes]:
@@ -180,12 +180,12 @@ class LockService:
         prefix = request.get("name", b"") + b"/"
         revision, leader = await self._first(call, prefix)
         end = prefix_end(prefix)
-        told: Record | None = None
+        last_sent: Record | None = None
         while True:  # `leader` is the first key at `revision`, if that is known
             store = self._machine.store
-            if leader is not None and leader != told:
-                call.send(self._writer.header(mod_of(told := leader)) + delimited(2, leader))
-                await call.free()
+            if leader is not None and leader != last_sent:
+                call.send(self._writer.header(mod_of(last_sent := leader)) + delimited(2, leader))
+                await call.drain()
             elif leader is None or revision < store.floor:
                 steps = long_reads.next_leader(self._machine, prefix, end, revision)
                 revision, leader = await self._reads.run(steps)

@@ -50,7 +50,7 @@ class MachineClient:
     def __init__(self, backend: MachineBackend, machine: Etcd) -> None:
         self.backend, self.machine = backend, machine
 
-    async def ask(self, word: bytes, credentials: bytes, request: Values, writes: bool) -> Any:
+    async def execute(self, word: bytes, credentials: bytes, request: Values, writes: bool) -> Any:
         """Return the machine's reply to one command.  Raises Refused."""
         command = [word, credentials, encode(request)]
         answers: asyncio.Queue[Sequence[Any]] = asyncio.Queue()

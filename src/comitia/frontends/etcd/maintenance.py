@@ -109,8 +109,8 @@ class MaintenanceService:
 
     async def _alarm(self, call: RpcCall, request: Values) -> Any:
         if request.get("action", GET) != GET:
-            return await self._etcd.ask(b"ALARM", call.credentials, request, True)
-        await self._etcd.ask(b"ALARMS", call.credentials, request, False)  # judges the client
+            return await self._etcd.execute(b"ALARM", call.credentials, request, True)
+        await self._etcd.execute(b"ALARMS", call.credentials, request, False)  # judges the client
         listed = [
             {"memberID": id, "alarm": kind}
             for id, kind in alarms(self._cluster, self._etcd.machine)
@@ -119,7 +119,7 @@ class MaintenanceService:
         return self._response("AlarmResponse", {"alarms": listed})
 
     async def _as_root(self, call: RpcCall) -> None:
-        await self._etcd.ask(b"ISROOT", call.credentials, {}, False)
+        await self._etcd.execute(b"ISROOT", call.credentials, {}, False)
 
     async def _defragment(self, call: RpcCall, request: Values) -> tuple[int, bytes]:
         """Free all compacted records; there is no file that could have gaps."""
@@ -147,7 +147,7 @@ class MaintenanceService:
                 while blob := file.read(BLOB_BYTES):
                     left -= len(blob)
                     call.send(self._writer.header(revision) + number(2, left) + delimited(3, blob))
-                    await call.free()
+                    await call.drain()
         except OSError as error:
             text = f"comitia: no snapshot could be written to {tempfile.gettempdir()}: {error}"
             raise EtcdError(GrpcStatus(GrpcCode.INTERNAL, text)) from None

@@ -49,7 +49,7 @@ class QuotaEnforcer:
     def __init__(self, backend: MachineBackend, machine: Etcd) -> None:
         self._backend, self._machine = backend, machine
         self._tasks: set[asyncio.Task[None]] = set()
-        self._raising = asyncio.Lock()
+        self._alarm_lock = asyncio.Lock()
 
     def write(self, commands: Sequence[Command], size: int, done: ReplyCallback) -> None:
         """Refuse the commands that need space, and execute the others."""
@@ -73,14 +73,14 @@ class QuotaEnforcer:
         """Calls are independent of each other, so a renewal does not wait for a put before it."""
         parts = await asyncio.gather(
             self._execute([*compress(commands, map(not_, needy))]),
-            self._judge([*compress(commands, needy)], size),
+            self._execute_if_space([*compress(commands, needy)], size),
         )
         others, judged = map(iter, parts)
         outcomes: list[Any] = [next(judged if needs else others) for needs in needy]
-        given_up = [part for part in parts if isinstance(part, FailedOutcomes)]
-        done(FailedOutcomes(outcomes, given_up[0].behind) if given_up else outcomes)
+        failed = [part for part in parts if isinstance(part, FailedOutcomes)]
+        done(FailedOutcomes(outcomes, failed[0].behind) if failed else outcomes)
 
-    async def _judge(
+    async def _execute_if_space(
         self, commands: Sequence[Command], size: int
     ) -> Sequence[Reply] | FailedOutcomes:
         """Refuse commands that need space, unless there is some again."""
@@ -90,7 +90,7 @@ class QuotaEnforcer:
             self._backend.sync(synced.put_nowait)
             if isinstance(outcome := await synced.get(), FailedOutcomes):
                 return FailedOutcomes([outcome.behind] * len(commands), outcome.behind)
-            async with self._raising:
+            async with self._alarm_lock:
                 if await self._is_full():
                     return [_NO_SPACE] * len(commands)
         finally:

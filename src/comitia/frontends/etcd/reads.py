@@ -88,17 +88,17 @@ class ReadService:
         return await self.run(long_reads.select(self._machine, credentials, wanted))
 
     async def _long_range(self, call: RpcCall) -> None:
-        async with call.client.lists:
+        async with call.client.long_reads:
             await self._send(call, *await self.select(call.credentials, call.request))
 
-    async def rest(
+    async def finish_range(
         self, call: RpcCall, revision: int, last: bytes, records: list[Record], missing: int
     ) -> None:
         """Send a range whose records the machine has not copied into its reply."""
         if missing:  # it has grown since `_is_long`
             await self._long_range(call)
             return
-        async with call.client.lists:
+        async with call.client.long_reads:
             await self._send(call, revision, records, last)
 
     async def _send(self, call: RpcCall, revision: int, records: list[Record], last: bytes) -> None:
@@ -121,7 +121,7 @@ class ReadService:
             self._short(call, b"READINGTXN", request, size, stale)
 
     async def _long_transaction(self, call: RpcCall, request: Values, stale: bool) -> Any:
-        async with call.client.lists:
+        async with call.client.long_reads:
             if not stale:
                 await self._sync()
             wanted = msgspec.convert(request, requests.Txn)
@@ -137,7 +137,7 @@ class ReadService:
             self._short(call, b"TIMETOLIVE", request, size, False)
 
     async def _attached(self, call: RpcCall, request: Values) -> None:
-        async with call.client.lists:
+        async with call.client.long_reads:
             await self._sync()
             wanted = msgspec.convert(request, requests.LeaseRequest)
             reply = await self.run(long_reads.time_to_live(self._machine, call.credentials, wanted))
@@ -145,7 +145,7 @@ class ReadService:
 
     async def leases(self, call: RpcCall, request: Values) -> tuple[int, bytes]:
         """Serve a LeaseLeases."""
-        async with call.client.lists:
+        async with call.client.long_reads:
             await self._sync()
             return await self.run(long_reads.leases(self._machine, call.credentials))
 

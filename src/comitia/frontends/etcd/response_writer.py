@@ -15,27 +15,27 @@ class ResponseWriter:
     """Caches the `ResponseHeader`, and tracks the connections that have output to flush."""
 
     def __init__(self) -> None:
-        self.who = b""
+        self.header_fields = b""
         """The encoded fields of the header other than the revision."""
         self.turns = asyncio.Semaphore(SLICES_PER_TURN)
-        """A long response acquires this for each of its slices: see `RpcCall.turn`."""
+        """A long response acquires this for each of its slices: see `RpcCall.yield_turn`."""
         self._revision, self._header = 0, b""  # the latest header
         self._unflushed: dict[ClientConnection, None] = {}
         self._flushing = False
 
     def identify(self, cluster_id: int, member_id: int, term: int) -> None:
         """Set the fields of the header other than the revision."""
-        self.who = number(1, cluster_id) + number(2, member_id) + number(4, term)
+        self.header_fields = number(1, cluster_id) + number(2, member_id) + number(4, term)
         self._revision = 0
 
     def header(self, revision: int) -> bytes:
         """Return the first field of every response."""
         if revision != self._revision:
-            self._revision, who, last = revision, self.who, varint(revision)
+            self._revision, who, last = revision, self.header_fields, varint(revision)
             self._header = b"\n%c%b\x18%b" % (len(who) + 1 + len(last), who, last)
         return self._header
 
-    def touch(self, client: ClientConnection) -> None:
+    def flush_soon(self, client: ClientConnection) -> None:
         """`client` has responses to write: at the end of this turn, unless it flushes before."""
         self._unflushed[client] = None
         if not self._flushing:

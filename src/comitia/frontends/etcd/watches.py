@@ -73,7 +73,7 @@ class WatchStream:
         self._next_id = 0
         self._held: list[Values] | None = None
         call.on_request = self._handle
-        call.last(self._close)
+        call.keep_open(self._close)
         if call.credentials:  # this member may not know the user, or its permissions, yet
             self._held = []
             watches.backend.sync(lambda _: self._release())
@@ -84,7 +84,7 @@ class WatchStream:
             self._handle(request)
 
     def _handle(self, request: Values) -> None:
-        if self.call.over:
+        if self.call.finished:
             return
         if self._held is not None:
             self._held.append(request)
@@ -94,8 +94,8 @@ class WatchStream:
             if watch := self.watches.get(request["cancel_request"].get("watch_id", 0)):
                 self.cancel(watch)
         elif "progress_request" in request:
-            self._watches.asking[self] = None
-            self._watches.tell_progress()
+            self._watches.progress_requests[self] = None
+            self._watches.answer_progress()
 
     def _create(self, request: Values) -> None:
         machine, id = self._watches.machine, request.get("watch_id", 0)
@@ -131,7 +131,7 @@ class WatchStream:
         self._watches.count -= 1
         self._watches.discard(watch)
         self.send(watch.id, _CANCELED + fields)
-        self._watches.tell_progress()
+        self._watches.answer_progress()
 
     def send(self, id: int, fields: bytes = b"", revision: int = 0) -> None:
         """Send a response; its header has `revision`, or else the newest."""
@@ -151,7 +151,7 @@ class WatchStream:
         """Return whether the stream takes no events now."""
         return self.sending is not None or self.call.congested
 
-    def tell(self, watch: Watch, events: EventBatch, until: int) -> int:
+    def send_events(self, watch: Watch, events: EventBatch, until: int) -> int:
         """Send `watch` its `events` up to the revision `until`, and return the cost.
 
         If the client is too slow for some, the watch falls behind.  The events of a revision share
@@ -182,16 +182,16 @@ class WatchStream:
         """Send the events of one revision as the client reads them."""
         call, revision = self.call, events.revisions[first]
         head = self._head(watch.id, revision)
-        await call.turn()
+        await call.yield_turn()
         if watch.fragment:
             for at, page in events.pages(first, end, call.client.limits.request_bytes):
                 call.send(head + _FRAGMENT * (at < end) + page)
-                await call.free()
+                await call.drain()
         else:
             size = len(head)
             for at in range(first, end, 4 * PAGE):
                 size += events.size(at, min(at + 4 * PAGE, end))
-                await call.turn()
+                await call.yield_turn()
             if size <= LONGEST_RESPONSE:
                 pages = (page for _, page in events.pages(first, end))
                 await call.send_parts(chain([head], pages), size)
@@ -201,7 +201,7 @@ class WatchStream:
         for message in self._take_later():
             call.send(message)
         self._await_client()
-        self._watches.tell_progress()
+        self._watches.answer_progress()
 
     def _take_later(self) -> list[bytes]:
         later, self._later = self._later, []
@@ -211,10 +211,10 @@ class WatchStream:
     def _await_client(self) -> None:
         """Let the lagging watches go on once the client has read."""
         if self.lagging and self.sending is None:
-            self.call.client.blocked[self.call] = self._go_on
-            self._watches.writer.touch(self.call.client)
+            self.call.client.blocked[self.call] = self._resume
+            self._watches.writer.flush_soon(self.call.client)
 
-    def _go_on(self) -> None:
+    def _resume(self) -> None:
         lagging, self.lagging = self.lagging, {}
         for watch in lagging:
             self._watches.add(watch)
@@ -224,7 +224,7 @@ class WatchStream:
             self._watches.discard(watch)
         self._watches.count -= len(self.watches)
         self.watches.clear()
-        self._watches.asking.pop(self, None)
+        self._watches.progress_requests.pop(self, None)
         self._take_later()
         if self.sending is not None:
             self.sending.cancel()
@@ -238,7 +238,7 @@ class WatchService:
         self, backend: MachineBackend, machine: Etcd, writer: ResponseWriter, spawn: Spawn
     ) -> None:
         self.backend, self.machine, self.writer, self.spawn = backend, machine, writer, spawn
-        self.asking: dict[WatchStream, None] = {}
+        self.progress_requests: dict[WatchStream, None] = {}
         """The streams whose request for progress waits until their watches are current."""
         self.count = 0
         """The number of watches, for operators."""
@@ -248,13 +248,13 @@ class WatchService:
         self._pass: Steps | None = None
         self._waiting: dict[bytes, dict[asyncio.Future[None], None]] = {}  # see `changed`
         self._waiting_for_any: dict[asyncio.Future[None], bytes] = {}
-        self._told = machine.store.revision  # current watches have all events up to here
-        self._reported = self._told  # the machine has reported all changes up to here
-        self._untold: list[Change] = []
-        self._telling: Steps | None = None
+        self._delivered = machine.store.revision  # current watches have all events up to here
+        self._reported = self._delivered  # the machine has reported all changes up to here
+        self._undelivered: list[Change] = []
+        self._delivery: Steps | None = None
         self._slice_s = SLICE_S  # of the next step of the pass
         self._working = False
-        self._noticed_s = 0.0
+        self._notified_s = 0.0
         self._changes = ChangeStream(machine)
         self._changes.read(self._changed)
 
@@ -283,7 +283,7 @@ class WatchService:
     def close(self) -> None:
         """Follow the machine no more."""
         self._changes.leave(self._changed)
-        self._telling = self._pass = None
+        self._delivery = self._pass = None
         self._behind.clear()
 
     def _work_soon(self) -> None:
@@ -294,32 +294,32 @@ class WatchService:
     def _work(self) -> None:
         """Take a slice of each kind of work, and free a page of compacted records."""
         self._working = False
-        if self._telling is not None:
-            self._telling = _advance(self._telling, SLICE_S)
+        if self._delivery is not None:
+            self._delivery = _advance(self._delivery, SLICE_S)
         if self._pass is not None or self._behind:
             self._pass = _advance(self._pass or self._catch_up(), self._slice_s)
             self._slice_s = SLICE_S
-        if self.machine.store.free() or self._telling or self._pass or self._behind:
+        if self.machine.store.free() or self._delivery or self._pass or self._behind:
             self._work_soon()
-        self.tell_progress()
+        self.answer_progress()
         self.writer.flush()
 
     def _deliver(self, found: EventsByGroup, until: int) -> Steps:
         for group, events in found.items():
             for watch in list(group.watches):
                 if watch in group.watches:
-                    yield watch.stream.tell(watch, events, until)
+                    yield watch.stream.send_events(watch, events, until)
 
     # -- current watches --
 
     def _changed(self, changes: Sequence[Change] | None) -> None:
         self._reported = self.machine.store.revision
         if changes is None:
-            told, self._told = self._told, self._reported
-            self._telling, self._untold = None, []
+            delivered, self._delivered = self._delivered, self._reported
+            self._delivery, self._undelivered = None, []
             for watch in list(self.current.all):
                 self.current.discard(watch)
-                watch.next = max(watch.next, told + 1)
+                watch.next = max(watch.next, delivered + 1)
                 self.add(watch)
             self._wake_all()
             return
@@ -327,24 +327,24 @@ class WatchService:
             self._wake_for(changes)
         if not all(map(_events, changes)):
             self._work_soon()  # frees the compacted records
-        if self.current.all or self._telling or self._pass:
+        if self.current.all or self._delivery or self._pass:
             more_s = EVENT_S * sum(map(len, map(_events, changes)))
             self._slice_s = min(self._slice_s + more_s, LONGEST_SLICE_S) if self._pass else SLICE_S
-            self._untold += changes
+            self._undelivered += changes
             slice_s = min(SLICE_S + more_s, LONGEST_SLICE_S)
-            self._telling = _advance(self._telling or self._tell(), slice_s)
-            if self._telling is not None:
+            self._delivery = _advance(self._delivery or self._deliver_changes(), slice_s)
+            if self._delivery is not None:
                 self._work_soon()
         else:
-            self._told = self._reported
-        if self.asking:
-            self.tell_progress()
+            self._delivered = self._reported
+        if self.progress_requests:
+            self.answer_progress()
         self.writer.flush()
 
-    def _tell(self) -> Steps:
+    def _deliver_changes(self) -> Steps:
         """Tell current watches of all reported changes; those that come meanwhile go together."""
-        while self._untold:
-            changes, self._untold, until = self._untold, [], self._reported
+        while self._undelivered:
+            changes, self._undelivered, until = self._undelivered, [], self._reported
             found: EventsByGroup = {}
             for revision, events in changes if self.current.all else ():
                 if len(events) <= PAGE:
@@ -353,7 +353,7 @@ class WatchService:
                 for first in range(0, len(events), PAGE):
                     yield PAGE + self.current.collect(revision, events[first : first + PAGE], found)
             yield from self._deliver(found, until)
-            self._told = until
+            self._delivered = until
             if not all(map(_events, changes)):
                 # A client that knows this revision can reconnect after the compaction.
                 self._notify(lambda watch: True)
@@ -413,31 +413,31 @@ class WatchService:
 
     # -- progress, which promises that all events up to its revision were sent --
 
-    def _informed(self, watch: Watch) -> bool:
+    def _is_caught_up(self, watch: Watch) -> bool:
         # A watch that begins in the future comes from a member that is ahead of this one.
-        return watch in self.current.all and watch.next <= self._told + 1
+        return watch in self.current.all and watch.next <= self._delivered + 1
 
-    def tell_progress(self) -> None:
+    def answer_progress(self) -> None:
         """Answer the requests for progress whose streams have caught up."""
-        if self._telling is not None:
+        if self._delivery is not None:
             return
-        idle = [stream for stream in self.asking if stream.sending is None]
-        for stream in [s for s in idle if all(map(self._informed, s.watches.values()))]:
-            del self.asking[stream]
+        idle = [stream for stream in self.progress_requests if stream.sending is None]
+        for stream in [s for s in idle if all(map(self._is_caught_up, s.watches.values()))]:
+            del self.progress_requests[stream]
             stream.send(NO_WATCH)
 
-    def look(self, now_s: float) -> None:
+    def notify_progress(self, now_s: float) -> None:
         """Tell quiet watches the revision, if it is time."""
-        if now_s - self._noticed_s >= PROGRESS_S:
-            self._noticed_s = now_s
+        if now_s - self._notified_s >= PROGRESS_S:
+            self._notified_s = now_s
             self._notify(lambda watch: watch.quiet)
             for watch in self.current.all:
                 watch.quiet = True
 
     def _notify(self, chosen: Callable[[Watch], bool]) -> None:
         for watch in [each for each in self.current.all if each.notify and chosen(each)]:
-            if self._informed(watch) and not watch.stream.congested:
-                watch.stream.send(watch.id, revision=self._told)
+            if self._is_caught_up(watch) and not watch.stream.congested:
+                watch.stream.send(watch.id, revision=self._delivered)
 
     # -- for locks and elections --
 

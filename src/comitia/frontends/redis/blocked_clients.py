@@ -52,7 +52,7 @@ class BlockingOwner(Protocol):
         """Return the backend that executes their commands."""
 
     @property
-    def telling(self) -> DatabaseEvents | None:
+    def db_events(self) -> DatabaseEvents | None:
         """Return the source of changes, if there is one."""
 
     @property
@@ -68,8 +68,20 @@ class BlockedClient:
     """A waiting client, and its command."""
 
     __slots__ = (
-        "answered", "args", "busy", "command", "end", "ended", "known", "number", "places",
-        "rivals", "timer", "trying", "unheard", "writes",
+        "answered",
+        "args",
+        "busy",
+        "command",
+        "confirmed_empty",
+        "end",
+        "ended",
+        "executing",
+        "needs_level",
+        "number",
+        "places",
+        "rivals",
+        "timer",
+        "writes",
     )  # fmt: skip
 
     def __init__(
@@ -79,16 +91,16 @@ class BlockedClient:
         self.command, self.args = command, args
         self.number, self.answered = number, answered
         self.writes = command.writes
-        self.unheard = False
+        self.needs_level = False
         """Whether the log does not say yet that all members know the command; the next write
         will.
         """
         self.places = list(dict.fromkeys((number, key) for key in command.waits.keys(args)))
         self.rivals = command.waits.contention_group(args)
         self.timer: asyncio.TimerHandle | None = None
-        self.busy = self.trying = False
+        self.busy = self.executing = False
         """Whether the cluster is being asked about the command, and whether it is to execute it."""
-        self.known = False
+        self.confirmed_empty = False
         """Whether the cluster has said that there is no element."""
         self.end: Replies | None = None
         """The answer if there is still no element when its time is up."""
@@ -98,22 +110,22 @@ class BlockedClient:
 class BlockedClients:
     """The waiting clients of a port."""
 
-    def __init__(self, door: BlockingOwner) -> None:
-        self._door = door
-        self._backend = door.backend
-        self._telling = door.telling
-        self._pause_s = POLL_S if self._telling is None else CHECK_S
-        self._everybody: dict[BlockedClient, None] = {}  # in order of arrival, as in all below
+    def __init__(self, server: BlockingOwner) -> None:
+        self._server = server
+        self._backend = server.backend
+        self._db_events = server.db_events
+        self._pause_s = POLL_S if self._db_events is None else CHECK_S
+        self._waiters: dict[BlockedClient, None] = {}  # in order of arrival, as in all below
         # By key: groups of clients that compete for its elements.
         self._queues: dict[DatabaseKey, dict[Hashable, dict[BlockedClient, None]]] = {}
         self._new: list[BlockedClient] = []
         self._marked: dict[DatabaseKey, None] = {}  # the places to check
-        self._looking = self._checking = False  # whether a check is scheduled
+        self._serve_scheduled = self._checking = False  # whether a check is scheduled
         self._unanswered_s: float | None = None  # since when the cluster has answered no question
 
     def __len__(self) -> int:
         """Return how many clients wait, without those whose first question is still open."""
-        return sum([waiter.known for waiter in self._everybody])
+        return sum([waiter.confirmed_empty for waiter in self._waiters])
 
     def enter(
         self, command: Command, args: Args, number: int, ms: int, answered: UnblockCallback
@@ -124,10 +136,10 @@ class BlockedClients:
         `answered` is not called before this returns.
         """
         waiter = BlockedClient(command, args, number, answered)
-        waiter.unheard = self._door.level < command.level
-        if not self._everybody and self._telling is not None:
-            self._telling.listen(self._hear)
-        self._everybody[waiter] = None
+        waiter.needs_level = self._server.level < command.level
+        if not self._waiters and self._db_events is not None:
+            self._db_events.listen(self._on_batch)
+        self._waiters[waiter] = None
         for place in waiter.places:
             self._queues.setdefault(place, {}).setdefault(waiter.rivals, {})[waiter] = None
         loop = asyncio.get_running_loop()
@@ -143,7 +155,7 @@ class BlockedClients:
     def end(self, waiter: BlockedClient, reply: Replies) -> None:
         """End the wait: answer `reply`, unless there is an element for the client after all."""
         waiter.end = reply
-        if waiter.known and not waiter.busy:
+        if waiter.confirmed_empty and not waiter.busy:
             self._finish(waiter, reply)
         else:
             self._ask(waiter)
@@ -151,14 +163,14 @@ class BlockedClients:
     def leave(self, waiter: BlockedClient) -> None:
         """The client has gone, or must go: only a command under way is still answered."""
         waiter.end = []
-        if not waiter.trying:
+        if not waiter.executing:
             self._finish(waiter, [])
 
     def _finish(self, waiter: BlockedClient, replies: Replies) -> None:
         waiter.ended = True
         if waiter.timer is not None:
             waiter.timer.cancel()
-        del self._everybody[waiter]
+        del self._waiters[waiter]
         for place in waiter.places:
             queues = self._queues[place]
             del queues[waiter.rivals][waiter]
@@ -166,15 +178,15 @@ class BlockedClients:
                 del queues[waiter.rivals]
             if not queues:
                 del self._queues[place]
-        if not self._everybody:
+        if not self._waiters:
             self._unanswered_s = None
-            if self._telling is not None:
-                self._telling.listen(None)
+            if self._db_events is not None:
+                self._db_events.listen(None)
         waiter.answered(replies or None)
 
     # -- events --
 
-    def _hear(self, news: BatchEvents) -> None:
+    def _on_batch(self, news: BatchEvents) -> None:
         """A batch is over."""
         queues = self._queues
         if news.missed:
@@ -185,24 +197,24 @@ class BlockedClients:
 
     def _check(self) -> None:
         """Check on the clients that wait."""
-        self._checking = bool(self._everybody)
+        self._checking = bool(self._waiters)
         if not self._checking:
             return
-        if self._telling is None:
+        if self._db_events is None:
             self._mark(self._queues)
         else:
-            self._ask(next(iter(self._everybody)))
+            self._ask(next(iter(self._waiters)))
         asyncio.get_running_loop().call_later(self._pause_s, self._check)
 
     def _mark(self, places: Iterable[DatabaseKey]) -> None:
         """Check `places`, and new clients, once no batch is being executed."""
         self._marked.update(dict.fromkeys(places))
-        if not self._looking and (self._marked or self._new):
-            self._looking = True
-            asyncio.get_running_loop().call_soon(self._look)
+        if not self._serve_scheduled and (self._marked or self._new):
+            self._serve_scheduled = True
+            asyncio.get_running_loop().call_soon(self._serve_marked)
 
-    def _look(self) -> None:
-        self._looking = False
+    def _serve_marked(self) -> None:
+        self._serve_scheduled = False
         marked, self._marked = self._marked, {}
         for place in marked:
             for queue in [*self._queues.get(place, {}).values()]:
@@ -217,11 +229,11 @@ class BlockedClients:
         refused: list[tuple[BlockedClient, Failure]] = []
         for waiter in queue:
             if waiter.busy:
-                trying += waiter.trying
+                trying += waiter.executing
                 continue
-            served = self._served(waiter)
+            served = self._available(waiter)
             if isinstance(served, Failure):
-                if waiter.known:
+                if waiter.confirmed_empty:
                     refused.append((waiter, served))
             elif served > trying:
                 trying += 1
@@ -230,31 +242,31 @@ class BlockedClients:
                 break
         for waiter, failure in refused:
             name = waiter.args[0]
-            self._door.stats.count(name, 1, 0.0)  # the backend does not know the keys
-            self._door.stats.failed(name, failure)
+            self._server.stats.count(name, 1, 0.0)  # the backend does not know the keys
+            self._server.stats.failed(name, failure)
             self._finish(waiter, [failure])
 
-    def _served(self, waiter: BlockedClient) -> int | Failure:
+    def _available(self, waiter: BlockedClient) -> int | Failure:
         """Return how many clients with this question could be served, as far as is known here."""
-        if self._telling is None:
-            return len(self._everybody)
-        reply = self._telling.read_local(_await_command(waiter))
+        if self._db_events is None:
+            return len(self._waiters)
+        reply = self._db_events.read_local(_await_command(waiter))
         return reply if isinstance(reply, Failure) else cast(list[int], reply)[0]
 
     # -- questions to the cluster, which may answer while a batch is executed --
 
     def _try(self, waiter: BlockedClient) -> None:
         """Execute the client's command."""
-        waiter.busy = waiter.trying = True
+        waiter.busy = waiter.executing = True
         self._submit(waiter, with_database(waiter.number, waiter.args), waiter.writes, self._tried)
 
     def _tried(self, waiter: BlockedClient, replies: Replies) -> None:
-        waiter.busy = waiter.trying = False
+        waiter.busy = waiter.executing = False
         reply = replies[0]
         if isinstance(reply, NotExecuted) and reply.reason.passes:
             self._ask_later(waiter, replies)
         elif reply is None or reply is NULL_ARRAY:
-            self._nothing(waiter)
+            self._on_empty(waiter)
         else:
             self._finish(waiter, replies)
             self._mark(waiter.places)  # others may have waited for this client's turn to end
@@ -266,7 +278,7 @@ class BlockedClients:
             self._submit(waiter, _await_command(waiter), False, self._asked)
 
     def _ask_new(self, waiter: BlockedClient) -> None:
-        if not waiter.known:
+        if not waiter.confirmed_empty:
             self._ask(waiter)
 
     def _asked(self, waiter: BlockedClient, replies: Replies) -> None:
@@ -278,14 +290,14 @@ class BlockedClients:
             if replies.behind.reason is not Reason.NOT_A_MEMBER:
                 self._ask_later(waiter, replies)
                 return
-            for each in [*self._everybody]:
+            for each in [*self._waiters]:
                 if not each.busy:
                     self._finish(each, replies)
         elif isinstance(reply, list):
             self._unanswered_s = None
             waiter.args = cast(list[bytes], reply[1:])
             if not reply[0]:
-                self._nothing(waiter)
+                self._on_empty(waiter)
             elif waiter.end is not None:
                 self._try(waiter)
             else:
@@ -301,7 +313,7 @@ class BlockedClients:
         writes: bool,
         done: Callable[[BlockedClient, Replies], None],
     ) -> None:
-        act = self._backend.write if writes or waiter.unheard else self._backend.read
+        act = self._backend.write if writes or waiter.needs_level else self._backend.read
         act([command], sum(map(len, command)), partial(done, waiter))
 
     def _ask_later(self, waiter: BlockedClient, replies: Replies) -> None:
@@ -311,18 +323,18 @@ class BlockedClients:
         if waiter.end is not None:
             self._finish(waiter, waiter.end and replies)
         elif monotonic() > self._unanswered_s + CUT_OFF_S:
-            for each in [*self._everybody]:
+            for each in [*self._waiters]:
                 if not each.ended:
                     self.leave(each)
         else:
             asyncio.get_running_loop().call_later(RETRY_S, self._ask, waiter)
 
-    def _nothing(self, waiter: BlockedClient) -> None:
+    def _on_empty(self, waiter: BlockedClient) -> None:
         """The cluster said that there is no element for the client."""
-        waiter.known, self._unanswered_s = True, None
+        waiter.confirmed_empty, self._unanswered_s = True, None
         if waiter.end is not None:
             self._finish(waiter, waiter.end)
 
 
 def _await_command(waiter: BlockedClient) -> Args:
-    return with_database(waiter.number, [b"AWAIT", b"%d" % waiter.known, *waiter.args])
+    return with_database(waiter.number, [b"AWAIT", b"%d" % waiter.confirmed_empty, *waiter.args])

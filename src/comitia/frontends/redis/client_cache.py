@@ -76,7 +76,7 @@ class TrackingClient(Protocol):
 
     id: int
     version: int
-    copies: TrackingOptions | None
+    tracking: TrackingOptions | None
 
     @property
     def busy(self) -> bool:
@@ -111,7 +111,7 @@ class TrackingOwner(Protocol):
         """Return the backend that executes them."""
 
     @property
-    def telling(self) -> DatabaseEvents | None:
+    def db_events(self) -> DatabaseEvents | None:
         """Return the source of changes, if there is one."""
 
     @property
@@ -122,9 +122,9 @@ class TrackingOwner(Protocol):
 class TrackingTable:
     """Records which clients have copies of which keys."""
 
-    def __init__(self, door: TrackingOwner) -> None:
-        self._door = door
-        self.telling = door.telling
+    def __init__(self, server: TrackingOwner) -> None:
+        self._server = server
+        self.db_events = server.db_events
         """The source of changes; None if there is none."""
         self.most: int = MAX_TRACKED
         """The most copies to record, 0 for any number."""
@@ -139,31 +139,31 @@ class TrackingTable:
         # key first.
         self._readers: OrderedDict[bytes, int | set[int]] = OrderedDict()
         self._timer: asyncio.TimerHandle | None = None  # while any client keeps copies
-        self._sure_s = 0.0  # the times of the last question to the cluster, and of its answer
+        self._confirmed_s = 0.0  # the times of the last question to the cluster, and of its answer
 
     def __len__(self) -> int:
         """Return how many clients keep copies."""
         return len(self._clients)
 
-    def begin(self, connection: TrackingClient, copies: TrackingOptions) -> None:
+    def begin(self, connection: TrackingClient, options: TrackingOptions) -> None:
         """`connection` keeps copies from this moment, or changes its way of doing so."""
-        connection.copies = self._clients[connection.id] = copies
-        if copies.bcast:
-            self._broadcast[connection.id] = copies
+        connection.tracking = self._clients[connection.id] = options
+        if options.bcast:
+            self._broadcast[connection.id] = options
         if self._timer is None:
-            assert self.telling is not None
-            self.telling.track(self._warn)
-            self._sure_s = time.monotonic()
+            assert self.db_events is not None
+            self.db_events.track(self._on_changes)
+            self._confirmed_s = time.monotonic()
             self._timer = asyncio.get_running_loop().call_later(CHECK_S, self._check)
 
     def end(self, connection: TrackingClient) -> None:
         """The connection keeps no copies any more."""
-        connection.copies = None
+        connection.tracking = None
         self._reading.pop(connection.id, None)
         self._broadcast.pop(connection.id, None)
         if self._clients.pop(connection.id, None) is not None and not self._clients:
-            assert self.telling is not None and self._timer is not None
-            self.telling.track(None)
+            assert self.db_events is not None and self._timer is not None
+            self.db_events.track(None)
             self._timer.cancel()
             self._timer = None
             self._forget_all()
@@ -180,23 +180,23 @@ class TrackingTable:
 
     def sent(self, connection: TrackingClient, args: Sequence[bytes], answer: Action) -> None:
         """`connection`, which keeps copies, sent a command with this `answer`."""
-        copies, name = connection.copies, args[0].upper()
-        assert copies is not None
+        options, name = connection.tracking, args[0].upper()
+        assert options is not None
         if (
             isinstance(answer, BackendCommand)
-            and not copies.bcast
-            and copies.caching is copies.optin
+            and not options.bcast
+            and options.caching is options.optin
         ):
             for command in (decode_exec(answer.args) or ()) if name == b"EXEC" else (args,):
-                copies.reading.update(dict.fromkeys(self._read_by(command), False))
-            self._reading[connection.id] = copies
+                options.reading.update(dict.fromkeys(self._read_by(command), False))
+            self._reading[connection.id] = options
         if not connection.transaction.open and name != b"CLIENT":
-            copies.caching = False
+            options.caching = False
 
     def _read_by(self, args: Sequence[bytes]) -> Sequence[bytes]:
         """Return the keys that a command reads; for a script, all keys that it names."""
         args = without_database(without_restrictions(args))
-        command = self._door.table.find(args)
+        command = self._server.table.find(args)
         if isinstance(command, Command) and (
             "readonly" in command.flags or command.group == "scripting"
         ):
@@ -205,13 +205,13 @@ class TrackingTable:
 
     def answered(self, connection: TrackingClient) -> None:
         """`connection` has the replies to all its commands."""
-        copies = self._reading.pop(connection.id, None)
-        if copies is None:
+        options = self._reading.pop(connection.id, None)
+        if options is None:
             return
-        reading, copies.reading = copies.reading, {}
+        reading, options.reading = options.reading, {}
         for key, changed in reading.items():
             if changed:
-                self._tell(connection.id, [key])
+                self._invalidate(connection.id, [key])
             else:
                 self._remember(key, connection.id)
         self.limit()
@@ -247,26 +247,26 @@ class TrackingTable:
         while self.items > self.most > 0:
             key = next(iter(self._readers))
             for reader in self._forget(key):
-                self._tell(reader, [key])
+                self._invalidate(reader, [key])
 
     # -- changes of keys --
 
-    def _warn(self, changes: ChangedKeys) -> None:
+    def _on_changes(self, changes: ChangedKeys) -> None:
         """A batch was executed, and its clients have no replies yet."""
         if changes.everything:
             self._forget_all()
-            for copies in self._reading.values():
-                copies.reading = dict.fromkeys(copies.reading, True)
+            for options in self._reading.values():
+                options.reading = dict.fromkeys(options.reading, True)
             for client in [*self._clients]:
-                self._tell(client, None)
+                self._invalidate(client, None)
             return
-        assert self.telling is not None
-        askers = self.telling.askers
+        assert self.db_events is not None
+        senders = self.db_events.senders
 
-        def others(client: int, copies: TrackingOptions, key: bytes) -> bool:
+        def others(client: int, options: TrackingOptions, key: bytes) -> bool:
             """Return whether any other client changed `key`, or this one wants its changes, too."""
-            return not copies.noloop or any(
-                not 0 <= by < len(askers) or getattr(askers[by], "id", 0) != client
+            return not options.noloop or any(
+                not 0 <= by < len(senders) or getattr(senders[by], "id", 0) != client
                 for by in changes.keys[key]
             )
 
@@ -274,30 +274,30 @@ class TrackingTable:
             for client in self._forget(key):
                 known = self._clients.get(client)
                 if known is not None and not known.bcast and others(client, known, key):
-                    self._tell(client, [key])
-        for client, copies in self._reading.items():
-            for key in copies.reading.keys() & changes.keys:
-                copies.reading[key] = copies.reading[key] or others(client, copies, key)
-        for client, copies in [*self._broadcast.items()]:
-            for prefix in copies.prefixes:
+                    self._invalidate(client, [key])
+        for client, options in self._reading.items():
+            for key in options.reading.keys() & changes.keys:
+                options.reading[key] = options.reading[key] or others(client, options, key)
+        for client, options in [*self._broadcast.items()]:
+            for prefix in options.prefixes:
                 keys = [key for key in changes.keys if key.startswith(prefix)]
-                if told := [key for key in keys if others(client, copies, key)]:
-                    self._tell(client, told)
+                if wanted := [key for key in keys if others(client, options, key)]:
+                    self._invalidate(client, wanted)
 
-    def _tell(self, client: int, keys: list[bytes] | None) -> None:
+    def _invalidate(self, client: int, keys: list[bytes] | None) -> None:
         """Tell a client that its copies of `keys` are out of date; None: all its copies."""
-        connections = self._door.connections
-        copies, to = self._clients.get(client), connections.get(client)
-        if copies is None or to is None:
+        connections = self._server.connections
+        options, to = self._clients.get(client), connections.get(client)
+        if options is None or to is None:
             return
         message: Reply = Push([b"invalidate", keys])
-        if copies.redirect and copies.redirect not in connections:
-            copies.broken = True
-            message = Push([b"tracking-redir-broken", copies.redirect])
-        elif copies.redirect:
-            to = connections[copies.redirect]
+        if options.redirect and options.redirect not in connections:
+            options.broken = True
+            message = Push([b"tracking-redir-broken", options.redirect])
+        elif options.redirect:
+            to = connections[options.redirect]
         if to.version == 2:
-            if not copies.redirect or copies.broken or not to.subscribed:
+            if not options.redirect or options.broken or not to.subscribed:
                 return
             message = [b"message", INVALIDATE, keys]
         encoded = ENCODERS[to.version](message)
@@ -311,22 +311,22 @@ class TrackingTable:
     def _check(self) -> None:
         now_s = time.monotonic()
         self._timer = asyncio.get_running_loop().call_later(CHECK_S, self._check)
-        if self._door.loading:
-            self._sure_s = now_s  # no client can read yet
-        elif now_s - self._sure_s > MAX_UNCONFIRMED_S:
+        if self._server.loading:
+            self._confirmed_s = now_s  # no client can read yet
+        elif now_s - self._confirmed_s > MAX_UNCONFIRMED_S:
             self.close()
         else:
-            self._door.backend.read([PROBE_READ], 0, partial(self._checked, now_s))
+            self._server.backend.read([PROBE_READ], 0, partial(self._checked, now_s))
 
     def _checked(self, asked_s: float, replies: Sequence[Reply] | FailedOutcomes) -> None:
         if type(replies) is not FailedOutcomes:
-            self._sure_s = asked_s
+            self._confirmed_s = asked_s
         elif replies.behind.reason is Reason.NOT_A_MEMBER:
             self.close()
 
     def close(self) -> None:
         """Disconnect all clients with copies, which may be out of date."""
-        for client, copies in [*self._clients.items()]:
-            for number in (client, copies.redirect):
-                if (connection := self._door.connections.get(number)) is not None:
+        for client, options in [*self._clients.items()]:
+            for number in (client, options.redirect):
+                if (connection := self._server.connections.get(number)) is not None:
                     connection.close()

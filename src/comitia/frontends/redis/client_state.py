@@ -22,13 +22,27 @@ class ClientState(ClientConnection):
     """A client's user, database, transaction and modes; `RedisConnection` adds input and output."""
 
     __slots__ = (
-        "_refusing", "copies", "database", "door", "name", "named", "plain", "restricted", "said",
-        "silent", "silent_once", "subscribed", "transaction", "user", "version", "waiter",
+        "_refusing",
+        "database",
+        "last_command",
+        "name",
+        "plain",
+        "restricted",
+        "server",
+        "silent",
+        "silent_once",
+        "subscribed",
+        "subscription_bytes",
+        "tracking",
+        "transaction",
+        "user",
+        "version",
+        "waiter",
     )  # fmt: skip
 
-    def __init__(self, door: ServerState) -> None:
-        super().__init__(door)
-        self.door = door
+    def __init__(self, server: ServerState) -> None:
+        super().__init__(server)
+        self.server = server
         self.name = b""
         self.version = 2
         """The version of RESP."""
@@ -42,15 +56,15 @@ class ClientState(ClientConnection):
         self.silent = self.silent_once = False
         """Set by CLIENT REPLY OFF, and SKIP."""
         self.transaction = Transaction()
-        self.said = b""
+        self.last_command = b""
         """The client's last command."""
         self.waiter: BlockedClient | None = None
         """The command that waits for a key to be filled: see `blocked_clients.py`."""
         self.subscribed: dict[bytes, dict[bytes, None]] = {}
         """The client's subscriptions, by kind: see `subscriptions.py`."""
-        self.named = 0
+        self.subscription_bytes = 0
         """The approximate bytes of their names."""
-        self.copies: TrackingOptions | None = None
+        self.tracking: TrackingOptions | None = None
         """Client-side caching: the invalidations that this client wants, see `client_cache.py`."""
         # Replaces the backend while a pipeline is aborted: see `pipeline_abort.py`.
         self._refusing: RefusingBackend | None = None
@@ -58,12 +72,12 @@ class ClientState(ClientConnection):
     @property
     def backend(self) -> Backend:
         """Return the backend that executes or refuses the client's commands."""
-        return self._refusing or self.door.backend
+        return self._refusing or self.server.backend
 
     @property
     def nodes(self) -> ReplicationView:
         """Return the members, with the addresses for clients that use this one."""
-        return self.door.nodes(Address.parse(self.local_address or "127.0.0.1:0"))
+        return self.server.nodes(Address.parse(self.local_address or "127.0.0.1:0"))
 
     def released(self) -> None:
         """A pause is over: continue."""

@@ -1,18 +1,18 @@
-"""One client of the Redis port.
+"""One Redis connection: parses commands, passes them to the backend, and writes the replies.
 
-The input that a client has sent by its turn in the loop is its portion: its commands go to the
-backend together and are answered together, with one write.  The next portion waits until this one
-is answered; a client that pipelines deeply only makes its portions larger.  This single rule keeps
-commands and replies in order, limits the commands that a client can have under way, and leaves
-nothing to schedule: no task, no future and no object for a command.
+All input that has arrived when the client's turn comes forms one batch.  Its commands go to the
+backend together, and their replies leave in one write.  The next batch waits until this one is
+answered, so a client that pipelines deeply only makes its batches larger.  This single rule keeps
+commands and replies in order, limits the commands that a client has in flight, and needs no task,
+future or object for each command.
 
-A portion of plain commands goes straight through after one check of their names and lengths
-(`_quick`); `comitia.extension` does the same for the commonest ones without parsing them into
-objects.  All others are handled one by one (`pipeline.py`): those that this member answers by
-itself, changes of the connection, transactions, errors.
+A batch of plain commands goes straight to the backend after one check of their names and lengths
+(`_submit_plain`); `comitia.extension` does the same for the commonest commands without parsing them
+into objects.  `pipeline.py` handles all other batches command by command: local commands,
+transactions and errors.
 
-After a command was given up, the client's later commands are refused (`pipeline_abort.py`).
-Whichever side ends the connection, the portion under way is answered first.
+After a command has timed out or was refused, the client's later commands are refused too: see
+`pipeline_abort.py`.  Whichever side ends the connection, the batch in flight is answered first.
 """
 
 from __future__ import annotations
@@ -54,21 +54,29 @@ class RedisConnection(ClientState):
     """A client's state and its place in the event loop."""
 
     __slots__ = (
-        "_begun", "_commands", "_due", "_held", "_packed", "_packs", "_portion", "_refused_s",
-        "_replies", "_requests",
+        "_batch",
+        "_begun",
+        "_commands",
+        "_due",
+        "_held",
+        "_packed",
+        "_packs",
+        "_refused_s",
+        "_replies",
+        "_requests",
     )  # fmt: skip
 
-    def __init__(self, door: ServerState) -> None:
-        super().__init__(door)
+    def __init__(self, server: ServerState) -> None:
+        super().__init__(server)
         self._requests = RequestParser()
-        self._packs = door.packs  # and the next byte begins a command
+        self._packs = server.packs  # and the next byte begins a command
         self._packed = False  # the latest portion was packed, and so has changed none of the above
         self._due = 0  # replies to plain commands that went to the backend together
         self._begun = 0  # bytes of an incomplete command
         self._commands: deque[list[bytes]] = deque()  # parsed, but not begun
         self._replies: deque[Reply] = deque()  # not yet written: the client reads slowly
         self._held = 0  # bytes of messages among them
-        self._portion = CommandBatch()  # being answered, if its commands go one by one
+        self._batch = CommandBatch()  # being answered, if its commands go one by one
         self._refused_s = 0.0  # since when its commands are refused
 
     # -- see `comitia.service.connection` --
@@ -77,16 +85,16 @@ class RedisConnection(ClientState):
         self._commands.clear()
         self._replies.clear()
         super().connection_lost(exc)
-        self.transaction.abandon(self.id, self.door.backend)
+        self.transaction.abandon(self.id, self.server.backend)
 
     def left(self) -> None:
         """The client no longer waits for any key: an element for it would be lost."""
         if self.waiter is not None:
-            self.door.room.leave(self.waiter)
+            self.server.blocked.leave(self.waiter)
 
     def resume(self) -> bool:
         if self._commands:
-            self._steps()
+            self._submit_batch()
         elif self._requests.error is not None:
             self.closing = True
             self._write([Failure(f"ERR {self._requests.error}")])
@@ -121,14 +129,14 @@ class RedisConnection(ClientState):
     # -- portions --
 
     def take(self, data: bytes) -> None:
-        door = self.door
-        ordinary = not door.pause.on and (self._packed or self._is_ordinary())
+        server = self.server
+        ordinary = not server.pause.on and (self._packed or self._is_ordinary())
         if self._packs and ordinary and not self.database:
             packed = native.parse(data, self.plain)
             if packed is not None:
                 self._packed = self.busy = True
-                self.said, self._due = packed.last, len(packed)
-                backend = self._refusing or door.backend
+                self.last_command, self._due = packed.last, len(packed)
+                backend = self._refusing or server.backend
                 if packed.writes:
                     backend.write(packed, len(data), self._replied)
                 else:
@@ -138,21 +146,21 @@ class RedisConnection(ClientState):
         commands = requests.feed(data)
         size = self._begun + len(data)
         self._begun = 0 if commands or not requests.pending else size
-        self._packs = door.packs and not requests.pending and requests.error is None
-        if not (commands and ordinary and self._quick(commands, size)):
+        self._packs = server.packs and not requests.pending and requests.error is None
+        if not (commands and ordinary and self._submit_plain(commands, size)):
             self._commands.extend(commands)
             self.proceed()
             if self.user is None and self._begun > MAX_UNAUTHENTICATED_BYTES:
                 self.abort()  # an unauthenticated client may not fill the memory
             elif self.unfinished > connection.BUDGETED_BYTES:
-                door.budget.unfinished.note(self)
+                server.budget.unfinished.note(self)
 
     def _is_ordinary(self) -> bool:
         """Return whether the client's commands are simply executed and answered."""
         special = self.transaction.open or self.silent or self.silent_once or self.subscribed
-        return not special and self.copies is None
+        return not special and self.tracking is None
 
-    def _quick(self, commands: list[list[bytes]], size: int) -> bool:
+    def _submit_plain(self, commands: list[list[bytes]], size: int) -> bool:
         """Hand plain commands to the backend together; return whether that was possible."""
         if size > LARGE_PAYLOAD_BYTES and any(
             args[0] in LARGE_PAYLOAD_COMMANDS for args in commands
@@ -173,13 +181,13 @@ class RedisConnection(ClientState):
                 if command is None or not command[1] <= shortest or not longest <= command[2]:
                     return False
                 writes = writes or command[0]
-        self.said = commands[-1][0]
+        self.last_command = commands[-1][0]
         if self.database:
-            if not self.door.level:
+            if not self.server.level:
                 return False
             commands = [with_database(self.database, args) for args in commands]
         self.busy, self._due = True, len(commands)
-        backend = self._refusing or self.door.backend
+        backend = self._refusing or self.server.backend
         (backend.write if writes else backend.read)(commands, size, self._replied)
         return True
 
@@ -238,73 +246,77 @@ class RedisConnection(ClientState):
             self._held += len(messages)
             self._replies.append(EncodedReply(messages))
 
-    def _steps(self) -> None:
+    def _submit_batch(self) -> None:
         """Handle commands one by one, as many as may be answered together, and submit them."""
-        portion = self._portion = CommandBatch()
-        portion.take(self, self._commands)
-        if portion.paused:
+        batch = self._batch = CommandBatch()
+        batch.take(self, self._commands)
+        if batch.paused:
             self.busy = True
-            self.door.pause.hold(self)
+            self.server.pause.hold(self)
             return
-        submitted = portion.submitted
+        submitted = batch.submitted
         if not submitted:
-            self._write(portion.replies(()))
+            self._write(batch.replies(()))
             return
         self.busy = True
         first = submitted[0]
         if isinstance(first, BlockingCommand) and self._refusing is None:
-            room, ms = self.door.room, first.ms
-            self.waiter = room.enter(first.command, first.args, self.database, ms, self._waited)
+            blocked, ms = self.server.blocked, first.ms
+            self.waiter = blocked.enter(
+                first.command, first.args, self.database, ms, self._unblocked
+            )
             return
         if isinstance(first, DeferredReply):
             first.begin(
-                lambda reply: self._stepped(reply if type(reply) is FailedOutcomes else [reply])
+                lambda reply: self._batch_replied(
+                    reply if type(reply) is FailedOutcomes else [reply]
+                )
             )
             return
         writes = any(each.writes for each in submitted)
         size = sum(each.size or sum(map(len, each.args)) for each in submitted)
         backend = self.backend
         act = backend.write if writes else backend.read
-        act([each.args for each in submitted], size, self._stepped)
+        act([each.args for each in submitted], size, self._batch_replied)
 
-    def _stepped(self, replies: Sequence[Reply] | FailedOutcomes) -> None:
+    def _batch_replied(self, replies: Sequence[Reply] | FailedOutcomes) -> None:
         behind: NotExecuted | None = None
         if type(replies) is FailedOutcomes:
             behind, replies = replies.behind, replies_of(replies)
-        heard = self._portion.replies(replies)
-        self.busy = not self._portion.answered
+        visible = self._batch.replies(replies)
+        self.busy = not self._batch.answered
         if behind is None:
-            self._write(heard)
+            self._write(visible)
         else:
-            self._refuse(heard, behind)
-        if self.copies is not None and not self.busy:
-            self.door.tracking.answered(self)
+            self._refuse(visible, behind)
+        if self.tracking is not None and not self.busy:
+            self.server.tracking.answered(self)
         self.proceed()
 
-    def _waited(self, replies: Sequence[Reply] | FailedOutcomes | None) -> None:
+    def _unblocked(self, replies: Sequence[Reply] | FailedOutcomes | None) -> None:
         self.waiter = None
         if replies is None:
             self.busy, self.closing = False, True
             self._commands.clear()
             self.proceed()
         else:
-            self._stepped(replies)
+            self._batch_replied(replies)
 
     # -- refusals: see `pipeline_abort.py` --
 
     def _refuse(self, replies: Sequence[Reply], behind: NotExecuted) -> None:
         """Some of `replies` report abandoned commands: send them once the client waits."""
-        self.door.failures += sum(isinstance(reply, Failure) for reply in replies)
+        self.server.failures += sum(isinstance(reply, Failure) for reply in replies)
         if self._refusing is None:
             self._refusing = RefusingBackend(behind)
             self.intake = self._refusing.intake
             self._refused_s = time.monotonic()
             if self._backlog:
                 self.last_s = self._refused_s  # it may have more to send, which was not read
-            asyncio.get_running_loop().call_soon(self._tell)
+            asyncio.get_running_loop().call_soon(self._send_refusals)
         self._write(replies)
 
-    def _tell(self) -> None:
+    def _send_refusals(self) -> None:
         """Report the refusals, if the client is silent by now."""
         if self._refusing is None or self._transport is None:
             return
@@ -316,19 +328,19 @@ class RedisConnection(ClientState):
             if not self.busy:
                 self.proceed()
         elif now_s - self._refused_s < ABORT_TIMEOUT_S:
-            asyncio.get_running_loop().call_later(SILENCE_S / 5, self._tell)
+            asyncio.get_running_loop().call_later(SILENCE_S / 5, self._send_refusals)
         else:
             self._cut = True  # more is on its way
             self.finish()
 
     def _end_refusing(self) -> None:
-        self._refusing, self.intake = None, self.door.intake
+        self._refusing, self.intake = None, self.server.intake
 
     # -- the end --
 
     def finish(self) -> None:
         """Take no more commands, and close once those under way are answered."""
-        if self.door.pause.leave(self):
+        if self.server.pause.leave(self):
             self.busy = False
         super().finish()
 

@@ -44,12 +44,12 @@ class DatabaseEvents:
         return self._databases.scripts
 
     @property
-    def events(self) -> str:
+    def keyspace_events(self) -> str:
         """Return which changes of keys are published automatically, in the letters of Redis."""
         return self._databases.events
 
     @property
-    def askers(self) -> Sequence[object]:
+    def senders(self) -> Sequence[object]:
         """Return the connections that sent the unanswered commands of the present batch; none if it
         is another member's.
         """

@@ -31,11 +31,11 @@ def redis_listener(
     if isinstance(service, ReplicatedService) and quotas is not None:
 
         def users_changed(users: Users) -> None:
-            listener.access.learn(users)
+            listener.access.set_users(users)
             auth.users_changed()
 
         databases_of(service).admit(users_changed)
-        listener.bounds = MemoryLimiter(service, listener.refuse_more, quotas)
+        listener.limiter = MemoryLimiter(service, listener.refuse_more, quotas)
     return listener
 
 
@@ -54,7 +54,7 @@ class AclUsers:
         return self._access.protected
 
     def right(self, service: str, user: str) -> AccessLevel:
-        found = self._access.everybody.get(user.encode())
+        found = self._access.all_users.get(user.encode())
         if found is None or not found.on:
             return AccessLevel.NONE
         if found.everything:
@@ -62,7 +62,7 @@ class AclUsers:
         return AccessLevel.SERVICE if found.uses(service) else AccessLevel.NONE
 
     def verifies(self, user: str, password: str, source: str) -> bool:
-        return self._access.known(user.encode(), password.encode(), source) is not None
+        return self._access.authenticate(user.encode(), password.encode(), source) is not None
 
     def sasl_keys(self, user: str) -> Sequence[bytes]:
         return self._access.sasl_keys(user.encode())

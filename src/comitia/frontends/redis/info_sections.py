@@ -25,18 +25,18 @@ def sections(
     connection: ClientState, wanted: Collection[str] = ()
 ) -> Mapping[str, Mapping[str, object]]:
     """Return all facts by section, in the order of Redis; `wanted` names some sections."""
-    door = connection.door
+    server = connection.server
     return {
-        "Server": _server(door),
+        "Server": _server(server),
         "Clients": {
-            "connected_clients": len(door.connections),
-            "maxclients": door.max_clients,
-            "blocked_clients": len(door.room) + len(door.pause),
-            "tracking_clients": len(door.tracking),
+            "connected_clients": len(server.connections),
+            "maxclients": server.max_clients,
+            "blocked_clients": len(server.blocked) + len(server.pause),
+            "tracking_clients": len(server.tracking),
         },
-        "Memory": _memory(door),
+        "Memory": _memory(server),
         "Persistence": {
-            "loading": int(door.loading),  # clients wait for 0
+            "loading": int(server.loading),  # clients wait for 0
             "rdb_changes_since_last_save": 0,
             "rdb_bgsave_in_progress": 0,
             "rdb_last_save_time": int(time.time()),
@@ -46,23 +46,23 @@ def sections(
             "aof_last_bgrewrite_status": "ok",
             "aof_last_write_status": "ok",
         },
-        "Stats": _stats(door),
+        "Stats": _stats(server),
         "Replication": connection.nodes.replication(alone="replication" in wanted),
         "CPU": _cpu(),
-        "Commandstats": _commands(door),
-        "Latencystats": _latencies(door),
+        "Commandstats": _commands(server),
+        "Latencystats": _latencies(server),
         "Errorstats": {
             f"errorstat_{code}": f"count={count}"
-            for code, count in sorted(door.stats.errors.items())
+            for code, count in sorted(server.stats.errors.items())
         },
         "Cluster": {"cluster_enabled": 0},
-        "Comitia": dict(door.backend.facts()),
-        "Keyspace": dict(door.backend.stored()),
+        "Comitia": dict(server.backend.facts()),
+        "Keyspace": dict(server.backend.stored()),
     }
 
 
-def _server(door: ServerState) -> dict[str, object]:
-    up_s = int(time.monotonic() - door.since_s)
+def _server(server: ServerState) -> dict[str, object]:
+    up_s = int(time.monotonic() - server.since_s)
     return {
         "redis_version": REDIS_VERSION,
         "comitia_version": __version__,
@@ -70,7 +70,7 @@ def _server(door: ServerState) -> dict[str, object]:
         "os": platform.platform(terse=True),
         "arch_bits": 64,
         "process_id": os.getpid(),
-        "tcp_port": door.port,
+        "tcp_port": server.port,
         "server_time_usec": time.time_ns() // 1000,
         "uptime_in_seconds": up_s,
         "uptime_in_days": up_s // 86400,
@@ -79,8 +79,8 @@ def _server(door: ServerState) -> dict[str, object]:
     }
 
 
-def _memory(door: ServerState) -> dict[str, object]:
-    most, policy = (0, "noeviction") if door.bounds is None else door.bounds.limit
+def _memory(server: ServerState) -> dict[str, object]:
+    most, policy = (0, "noeviction") if server.limiter is None else server.limiter.limit
     used, peak = used_bytes(), peak_bytes()
     peak = max(used, peak)
     sizes = {
@@ -90,33 +90,33 @@ def _memory(door: ServerState) -> dict[str, object]:
         "total_system_memory": total_bytes(),
         "maxmemory": most,
     }
-    told: dict[str, object] = {}
+    fields: dict[str, object] = {}
     for name, size in sizes.items():
-        told[name] = size
-        told[f"{name}_human"] = human(size)
-    return told | {
+        fields[name] = size
+        fields[f"{name}_human"] = human(size)
+    return fields | {
         "used_memory_peak_perc": f"{100 * used / peak:.2f}%",
-        "used_memory_dataset": 0 if door.bounds is None else door.bounds.stored,
+        "used_memory_dataset": 0 if server.limiter is None else server.limiter.stored,
         "maxmemory_policy": policy,
-        "number_of_cached_scripts": 0 if door.telling is None else door.telling.scripts,
+        "number_of_cached_scripts": 0 if server.db_events is None else server.db_events.scripts,
         "mem_fragmentation_ratio": "1.00",
         "mem_allocator": "python",
     }
 
 
-def _stats(door: ServerState) -> dict[str, object]:
-    measures = door.stats
+def _stats(server: ServerState) -> dict[str, object]:
+    stats = server.stats
     return {
-        "total_connections_received": door.accepted,
-        "total_commands_processed": measures.total,
-        "instantaneous_ops_per_sec": round(measures.rate),
-        "rejected_connections": door.rejected,
-        "keyspace_hits": measures.reads - measures.misses,
-        "keyspace_misses": measures.misses,
-        "evicted_keys": 0 if door.bounds is None else door.bounds.evicted,
-        "total_error_replies": measures.errors.total(),
-        **door.subscriptions.facts(),
-        **door.tracking.facts(),
+        "total_connections_received": server.accepted,
+        "total_commands_processed": stats.total,
+        "instantaneous_ops_per_sec": round(stats.rate),
+        "rejected_connections": server.rejected,
+        "keyspace_hits": stats.reads - stats.misses,
+        "keyspace_misses": stats.misses,
+        "evicted_keys": 0 if server.limiter is None else server.limiter.evicted,
+        "total_error_replies": stats.errors.total(),
+        **server.subscriptions.facts(),
+        **server.tracking.facts(),
     }
 
 
@@ -131,10 +131,12 @@ def _cpu() -> dict[str, object]:
     }
 
 
-def _commands(door: ServerState) -> dict[str, object]:
+def _commands(server: ServerState) -> dict[str, object]:
     """Return the figures of each command: calls by scripts count as well, but not their time."""
-    found = {name: (each.calls, each.seconds, each.failed) for name, each in door.stats.by_name()}
-    for name, calls in door.telling.calls.counts.items() if door.telling is not None else ():
+    found = {name: (each.calls, each.seconds, each.failed) for name, each in server.stats.by_name()}
+    for name, calls in (
+        server.db_events.calls.counts.items() if server.db_events is not None else ()
+    ):
         lower = name.decode("latin-1").lower()
         before = found.get(lower, (0, 0.0, 0))
         found[lower] = before[0] + calls, *before[1:]
@@ -144,15 +146,15 @@ def _commands(door: ServerState) -> dict[str, object]:
             f"rejected_calls=0,failed_calls={failed}"
         )
         for name, (calls, seconds, failed) in sorted(found.items())
-        if door.table.get(name.encode("latin-1")) is not None
+        if server.table.get(name.encode("latin-1")) is not None
     }
 
 
-def _latencies(door: ServerState) -> dict[str, object]:
+def _latencies(server: ServerState) -> dict[str, object]:
     return {
         f"latency_percentiles_usec_{name}": ",".join(
             f"p{percent:g}={figures.below_us(percent):.3f}" for percent in (50, 99, 99.9)
         )
-        for name, figures in door.stats.by_name()
-        if door.table.get(name.encode("latin-1")) is not None
+        for name, figures in server.stats.by_name()
+        if server.table.get(name.encode("latin-1")) is not None
     }

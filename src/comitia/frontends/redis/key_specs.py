@@ -80,17 +80,17 @@ def _all() -> dict[str, str]:
         line if line.startswith("        ") else f"\n{line}" for line in SPECIFICATIONS.splitlines()
     ).splitlines()
     pairs = (line.partition(" = ")[::2] for line in lines if line.strip())
-    return {name: told.strip() for told, names in pairs for name in names.split()}
+    return {name: spec.strip() for spec, names in pairs for name in names.split()}
 
 
 def specifications(name: str) -> list[Reply]:
     """Return the specifications of a command, as COMMAND INFO shows them."""
-    told = _all().get(name)
-    return [] if told is None else [_specification(each) for each in told.split(" + ")]
+    spec = _all().get(name)
+    return [] if spec is None else [_specification(each) for each in spec.split(" + ")]
 
 
-def _specification(told: str) -> Reply:
-    *flags, place = told.split()
+def _specification(spec: str) -> Reply:
+    *flags, place = spec.split()
     at, several, rest = place.partition(":")
     at, counted, _ = at.partition("#")
     word, asked, start = at.partition("@")

@@ -30,13 +30,15 @@ class MultipartWrite:
         backend: Backend,
         parts: Iterator[Sequence[Command]],
         last: Command,
-        tell: ResultCallback,
+        callback: ResultCallback,
         check: tuple[Command, Reply] | None = None,
     ) -> None:
-        """Each of `parts` is executed as a transaction; `tell` receives the reply to `last`, or the
-        reason why it was not sent.  Before that, a command must have the reply in `check`.
+        """Each of `parts` is executed as a transaction, and then `last`.
+
+        `callback` gets the reply to `last`, or the reason why it was not sent.  `check` is a
+        command and the reply that it must have before `last` is sent.
         """
-        self._backend, self._parts, self._last, self._tell = backend, parts, last, tell
+        self._backend, self._parts, self._last, self._callback = backend, parts, last, callback
         self._check = check
         self._waiting = 0  # the number of parts under way
         self._over = False
@@ -44,9 +46,9 @@ class MultipartWrite:
     def begin(self) -> None:
         """Send the first parts."""
         for _ in range(MAX_IN_FLIGHT):
-            self._go_on()
+            self._send_next()
 
-    def _go_on(self) -> None:
+    def _send_next(self) -> None:
         if (part := next(self._parts, None)) is not None:
             self._waiting += 1
             self._send(encode_exec(NO_CLIENT, part), self._sent)
@@ -65,24 +67,24 @@ class MultipartWrite:
             return
         if type(replies) is FailedOutcomes:
             self._over = True
-            self._tell(replies)
+            self._callback(replies)
         elif (failure := failure_in(replies[0])) is not None:
             self._over = True
-            self._tell(failure)
+            self._callback(failure)
         else:
-            self._go_on()
+            self._send_next()
 
     def _checked(self, replies: Sequence[Reply] | FailedOutcomes) -> None:
         assert self._check is not None
         if type(replies) is FailedOutcomes:
-            self._tell(replies)
+            self._callback(replies)
         elif replies[0] == self._check[1]:
             self._send(self._last, self._ended)
         else:
-            self._tell(REMOVED)
+            self._callback(REMOVED)
 
     def _ended(self, replies: Sequence[Reply] | FailedOutcomes) -> None:
-        self._tell(replies if type(replies) is FailedOutcomes else replies[0])
+        self._callback(replies if type(replies) is FailedOutcomes else replies[0])
 
 
 def failure_in(reply: Reply) -> Failure | None:

@@ -52,14 +52,14 @@ class MemoryLimiter:
         """`refuse_more` is told whether to refuse commands that need memory."""
         self._service, self._refuse_more, self._quotas = service, refuse_more, quotas
         self._databases = databases_of(service)
-        self._weights: dict[
+        self._sizes: dict[
             int, tuple[int, int]
         ] = {}  # by group of shards: bytes and keys at the last check
         self._next = 0
         self._removing = False
         self._spare = 0  # the bytes that the data may still take, at the last check
-        self._looking = PeriodicTimer(self._pause_s, self.look)
-        self.short = False
+        self._check_timer = PeriodicTimer(self._pause_s, self.check)
+        self.low_memory = False
         """Whether commands are refused because memory runs out, although there is no limit."""
         self.stored = 0
         """The approximate bytes of all keys and values."""
@@ -68,11 +68,11 @@ class MemoryLimiter:
 
     def start(self) -> None:
         """Begin the checks, in the loop of the service."""
-        self._looking.start()
+        self._check_timer.start()
 
     def stop(self) -> None:
         """Stop checking."""
-        self._looking.stop()
+        self._check_timer.stop()
 
     @property
     def limit(self) -> tuple[int, str]:
@@ -87,22 +87,22 @@ class MemoryLimiter:
     def _pause_s(self) -> float:
         return CHECK_S if self.limit[0] or self._spare < AMPLE_BYTES else IDLE_CHECK_S
 
-    def _weigh(self, group: int) -> tuple[int, str, int, int, int]:
+    def _measure(self, group: int) -> tuple[int, str, int, int, int]:
         answer = self._service.read_local([b"WEIGH", b"%d" % group])
         return cast(tuple[int, str, int, int, int], answer)
 
-    def look_soon(self) -> None:
+    def check_soon(self) -> None:
         """The limit has changed: check it before the next client is served."""
-        asyncio.get_running_loop().call_soon(self.look, FIRST_SLICE_S)
+        asyncio.get_running_loop().call_soon(self.check, FIRST_SLICE_S)
 
-    def look(self, busy_s: float = SLICE_S) -> None:
+    def check(self, busy_s: float = SLICE_S) -> None:
         """Weigh some groups of shards, for this long, and react to the result."""
         most, policy = self.limit
         if not most:
-            self._guard(busy_s)
+            self._check_free_memory(busy_s)
             return
-        self.short, before = False, self.stored
-        count = self._weigh_some(busy_s)
+        self.low_memory, before = False, self.stored
+        count = self._measure_some(busy_s)
         if 2 * self.stored > most and (read := self._databases.untold()):
             self._service.write(read, sum(sum(map(len, each)) for each in read), ignore_replies)
         over = self.stored - most
@@ -110,35 +110,35 @@ class MemoryLimiter:
         late = 0 < before < self.stored and self.stored > 1.25 * most + SLACK_BYTES
         self._refuse_more(over > 0 and (late or not removes))
 
-    def _guard(self, busy_s: float) -> None:
+    def _check_free_memory(self, busy_s: float) -> None:
         """Refuse commands while memory is short, unless the data are too few to be the cause.
 
         So deleting helps even if the process cannot return the memory to the system.
         """
         self._spare = self._quotas.spare()
         if self._spare < 0:
-            self._weigh_some(busy_s)
+            self._measure_some(busy_s)
         else:  # nothing is weighed without a reason
-            self._weights.clear()
+            self._sizes.clear()
             self.stored = 0
         short = 2 * self.stored > capacity(self._quotas.memory)
-        if short and not self.short:
+        if short and not self.low_memory:
             figures = {"service": "redis", "bytes": self.stored, "memory": self._quotas.memory}
             log.error("out of memory: writes that need memory are refused", **figures)
-        self.short = short
+        self.low_memory = short
         self._refuse_more(short)
 
-    def _weigh_some(self, busy_s: float) -> int:
+    def _measure_some(self, busy_s: float) -> int:
         """Bring `stored` up to date; return the number of keys."""
         until_s = perf_counter() + busy_s
         for _ in range(GROUPS):
-            _, _, count, weight, keys = self._weigh(self._next)
-            self._weights[self._next] = weight, keys
+            _, _, count, weight, keys = self._measure(self._next)
+            self._sizes[self._next] = weight, keys
             self._next = (self._next + 1) % GROUPS
             if perf_counter() > until_s:
                 break
-        seen = sum(keys for _, keys in self._weights.values())
-        weight = sum(weight for weight, _ in self._weights.values())
+        seen = sum(keys for _, keys in self._sizes.values())
+        weight = sum(weight for weight, _ in self._sizes.values())
         self.stored = weight * count // seen if seen else 0
         return count
 

@@ -26,26 +26,26 @@ class ReplicationView:
         self.cluster = ALIAS if cluster is None else cluster.name
         self.id: NodeId = 1 if cluster is None else cluster.id
         """The member that was asked."""
-        self.doors: Mapping[NodeId, Address] = {self.id: here}
+        self.addresses: Mapping[NodeId, Address] = {self.id: here}
         """The addresses of the running members for clients."""
         self.leader: NodeId | None = self.id
         """The master; None while it is unknown."""
         self.slot = 0 if cluster is None else cluster.applied
         """How far the member that was asked has come in the log."""
-        self.copies = 0
+        self.min_replicas = 0
         """The least number of other members that store every acknowledged write."""
         if cluster is None:
             return
         view, running = cluster.view, cluster.client_addresses("redis")
-        self.copies = (view.quorum or len(view.voters) // 2 + 1) - 1
+        self.min_replicas = (view.quorum or len(view.voters) // 2 + 1) - 1
         if running[self.id] is None:
             return  # clients of this machine have no other
         members = {*view.voters, *view.learners, self.id}
-        self.doors = {id: at for id, at in running.items() if id in members and at is not None}
-        if view.leader in self.doors:
+        self.addresses = {id: at for id, at in running.items() if id in members and at is not None}
+        if view.leader in self.addresses:
             self.leader = view.leader
         elif view.leader in running or not cluster.has_log:
-            self.leader = min(self.doors)
+            self.leader = min(self.addresses)
         else:
             self.leader = None
 
@@ -57,12 +57,12 @@ class ReplicationView:
     @property
     def master(self) -> Address | None:
         """Return the master's address for clients."""
-        return None if self.leader is None else self.doors[self.leader]
+        return None if self.leader is None else self.addresses[self.leader]
 
     @property
     def replicas(self) -> dict[NodeId, Address]:
         """Return the addresses of the replicas for clients."""
-        return {id: at for id, at in self.doors.items() if id != self.leader}
+        return {id: at for id, at in self.addresses.items() if id != self.leader}
 
     @property
     def names(self) -> list[str]:
@@ -85,7 +85,7 @@ class ReplicationView:
         """
         leads = self.leads or alone
         facts: dict[str, object] = {"role": "master" if leads else "slave"}
-        others = {id: at for id, at in self.doors.items() if id != self.id} if leads else {}
+        others = {id: at for id, at in self.addresses.items() if id != self.id} if leads else {}
         if not leads:
             facts |= {
                 "master_host": "" if self.master is None else self.master.host,

@@ -98,7 +98,7 @@ class AccessOwner(Protocol):
         """Return the numbers of the clients that monitor all commands."""
 
     @property
-    def room(self) -> BlockedClients:
+    def blocked(self) -> BlockedClients:
         """Return the room where clients wait for keys to be filled."""
 
     def note_stranger(self, id: int, strange: bool) -> None:
@@ -108,8 +108,8 @@ class AccessOwner(Protocol):
 class AccessControl:
     """The users, as one door knows them."""
 
-    def __init__(self, door: AccessOwner) -> None:
-        self._door = door
+    def __init__(self, server: AccessOwner) -> None:
+        self._server = server
         self._default = DEFAULT_USER
         self._keys: list[
             tuple[bytes, bytes]
@@ -120,7 +120,7 @@ class AccessControl:
         """The latest refusals, the newest first."""
         self.protected = False
         """Whether a client that gives no password may do less than everything."""
-        self._guesses = LoginThrottle()
+        self._throttle = LoginThrottle()
 
     def set_password(self, *passwords: bytes) -> None:
         """The user default needs one of these passwords, until ACL changes it."""
@@ -134,16 +134,16 @@ class AccessControl:
 
     def sasl_keys(self, name: bytes) -> list[bytes]:
         """Return the keys for SASL of the present passwords of a user that exists."""
-        user = self.everybody[name]
+        user = self.all_users[name]
         known = (*user.sasl, *(self._keys if name == DEFAULT else ()))
         return [key for password, key in known if password in user.passwords]
 
     def _note_protection(self) -> None:
-        default = self.everybody[DEFAULT]
+        default = self.all_users[DEFAULT]
         self.protected = not (default.on and default.nopass and default.everything)
 
     @property
-    def everybody(self) -> dict[bytes, AclUser]:
+    def all_users(self) -> dict[bytes, AclUser]:
         """Return all users by name."""
         return dict(sorted({DEFAULT: self._default, **self.users}.items()))
 
@@ -153,48 +153,48 @@ class AccessControl:
             return []
         return [b"#" + each for each in self._default.passwords]
 
-    def known(self, name: bytes, password: bytes, source: str = "") -> AclUser | None:
+    def authenticate(self, name: bytes, password: bytes, source: str = "") -> AclUser | None:
         """Return the user of this name, if it is active and the password is right.
 
         Raises Guessing after too many wrong passwords from the host `source`.
         """
-        self._guesses.check(source, name, password)
-        user = self.everybody.get(name)
+        self._throttle.check(source, name, password)
+        user = self.all_users.get(name)
         given = hash_password(password)
         right = [compare_digest(given, each) for each in (user.passwords if user else ())]
         if user is None or not user.on or not (user.nopass or any(right)):
-            self._guesses.wrong(source, name, password)
+            self._throttle.wrong(source, name, password)
             return None
         return user
 
     def welcome(self, connection: AclClient) -> None:
         """Make an unauthenticated client the user default, if that needs no password."""
-        default = self.everybody[DEFAULT]
+        default = self.all_users[DEFAULT]
         self.admit(connection, default if default.on and default.nopass else None)
 
     def admit(self, connection: AclClient, user: AclUser | None) -> None:
         """`connection` becomes `user` from this moment."""
         connection.user = user
-        self._door.note_stranger(connection.id, user is None)
+        self._server.note_stranger(connection.id, user is None)
         connection.restricted = user is None or not user.everything
         connection.plain = self._plain(user)
 
     def refresh(self) -> None:
         """Commands or users have changed: look up all permissions anew."""
-        users = self.everybody
-        for connection in list(self._door.connections.values()):
+        users = self.all_users
+        for connection in list(self._server.connections.values()):
             if connection.user is None:
                 continue
             user = users.get(connection.user.name)
             self.admit(connection, user)
-            self._rouse(connection)
-            if user is None or not self._hears(connection, user):
+            self._unblock_if_denied(connection)
+            if user is None or not self._may_still_receive(connection, user):
                 connection.finish()
 
-    def _hears(self, connection: AclClient, user: AclUser) -> bool:
+    def _may_still_receive(self, connection: AclClient, user: AclUser) -> bool:
         """Return whether the client may still receive its channels, and the commands of others."""
-        monitor = self._door.table.get(b"MONITOR")
-        shown = connection.id in self._door.monitors
+        monitor = self._server.table.get(b"MONITOR")
+        shown = connection.id in self._server.monitors
         if shown and not (monitor and any(rules.runs(monitor) for rules in user.each)):
             return False
         return all(
@@ -202,15 +202,15 @@ class AccessControl:
             for kind, names in connection.subscribed.items()
         )
 
-    def _rouse(self, connection: AclClient) -> None:
+    def _unblock_if_denied(self, connection: AclClient) -> None:
         """End the client's wait for keys that its user may no longer read."""
         waiter = connection.waiter
         if waiter is None or not connection.restricted:
             return
         if (denial := self.forbids(connection, waiter.command, waiter.args)) is not None:
-            self._door.room.end(waiter, [denial])
+            self._server.blocked.end(waiter, [denial])
 
-    def learn(self, users: Users) -> None:
+    def set_users(self, users: Users) -> None:
         """Replace all users; the user default is added if it is unchanged."""
         self.users = users
         self._note_protection()
@@ -218,12 +218,12 @@ class AccessControl:
 
     def _plain(self, user: AclUser | None) -> PlainCommands:
         """Return the commands of `user` that need a check of their name and length only."""
-        table = self._door.plain
+        table = self._server.plain
         if user is None or user.keys != (b"*",) or user.channels != (b"*",):
             return {}
         if user.everything:
             return table
-        find = self._door.table.get
+        find = self._server.table.get
         allowed = {name for name in table if (found := find(name)) and user.runs(found)}
         return {name: bounds for name, bounds in table.items() if name in allowed}
 
@@ -250,11 +250,10 @@ class AccessControl:
 
 
 def plain_commands(level: int, tight: bool = False) -> dict[bytes, tuple[bool, int, int]]:
-    """Return the commands that go to the backend unchanged, if all members know the features of
-    `level`.
+    """Return the commands that may go to the backend after a check of name and length alone.
 
-    If memory is `tight`, commands that need memory are left out.  By name: whether the command
-    writes, and its least and most arguments.
+    Each name maps to whether the command writes, and its least and most arguments.  Commands above
+    the feature `level` are left out, and so are those that need memory if memory is `tight`.
     """
     return {
         name: (command.writes, abs(command.arity), command.arity if command.arity >= 0 else 1 << 30)

@@ -43,16 +43,16 @@ class CommandBatch:
             if answer is None:
                 return
             args = commands.popleft()
-            if connection.copies is not None:
-                connection.door.tracking.sent(connection, args, answer[0])
+            if connection.tracking is not None:
+                connection.server.tracking.sent(connection, args, answer[0])
             if isinstance(answer[0], NoReply):
                 continue
             reply = answer[0]
             if isinstance(reply, BackendCommand):
                 self.submitted.append(reply)
-            heard = not (connection.silent or connection.silent_once)
+            visible = not (connection.silent or connection.silent_once)
             connection.silent_once = False
-            self._slots.append((heard, reply))
+            self._slots.append((visible, reply))
             if isinstance(reply, BackendCommand) and reply.last:
                 return
 
@@ -62,52 +62,52 @@ class CommandBatch:
         The first check that applies decides.  The checks are written out, each behind a cheap
         condition, so that a command to which none applies pays for no call.
         """
-        door = connection.door
+        server = connection.server
 
         # 1. Is the command well-formed?
         if type(args) is OversizedCommand:
             return _reject(connection, Failure(args.text))
-        command = door.table.find(args)
+        command = server.table.find(args)
         if isinstance(command, Failure):
             return _reject_invalid(connection, args, command)
-        connection.said = command.name.encode()
+        connection.last_command = command.name.encode()
 
         # 2. May this client send it?
         if (
             connection.restricted
-            and (denial := door.access.forbids(connection, command, args)) is not None
+            and (denial := server.access.forbids(connection, command, args)) is not None
         ):
             return _reject(connection, denial)
         if connection.subscribed and (failure := subscriber_error(connection, command)) is not None:
             return _reject(connection, failure)
 
         # 3. Can this member execute it now?
-        if door.loading and "loading" not in command.flags:
+        if server.loading and "loading" not in command.flags:
             return _reject(connection, BackendCommand(args, False))  # the backend says LOADING
         level = max(command.level, 1 if connection.database and not command.local else 0)
-        if level > door.level and not door.allows(level):
+        if level > server.level and not server.allows(level):
             return _reject(connection, TOO_NEW)
-        if door.tight and "denyoom" in command.flags:
+        if server.out_of_memory and "denyoom" in command.flags:
             return _reject(connection, OUT_OF_MEMORY)
-        if door.pause.on and door.pause.holds(command, connection.transaction.commands):
+        if server.pause.on and server.pause.holds(command, connection.transaction.commands):
             self.paused = not self._slots
             return None
 
         # 4. Where does it go: to the transaction, the blocked clients, the backend, or nowhere?
         if connection.transaction.open and not command.at_once:
-            in_parts = door.telling is not None and door.allows(2)
+            in_parts = server.db_events is not None and server.allows(2)
             return (connection.transaction.queue(command, args, in_parts),)
         if command.waits is not None and (ms := _timeout_ms(command, args)) is not None:
             return None if self._slots else (BlockingCommand(command, args, ms),)
         if command.name == "RESTORE":
-            if _is_oversized_restore(args, in_parts=door.telling is not None):
+            if _is_oversized_restore(args, in_parts=server.db_events is not None):
                 return (Failure(OversizedCommand.text),)
-            if len(args[3]) > LARGE_PAYLOAD_BYTES and door.telling is not None:
+            if len(args[3]) > LARGE_PAYLOAD_BYTES and server.db_events is not None:
                 backend, database = connection.backend, connection.database
                 return None if self._slots else (restore_in_parts(backend, database, args),)
         if not command.local:
             # A read of a new feature level goes as a write, which records that level in the log.
-            writes = command.writes or level > door.level
+            writes = command.writes or level > server.level
             finish = partial(publish_reply, connection, args) if command.group == "pubsub" else None
             return (BackendCommand(for_log(connection, command, args), writes, finish),)
         if self._slots and not command.free:
@@ -117,7 +117,7 @@ class CommandBatch:
     def replies(self, replies: Sequence[Reply]) -> list[Reply]:
         """Return the replies for the client, given the next replies to `submitted`."""
         rest = deque(replies)
-        heard: list[Reply] = []
+        visible: list[Reply] = []
         while self._slots:
             answered, reply = self._slots[0]
             if isinstance(reply, BackendCommand):
@@ -128,8 +128,8 @@ class CommandBatch:
                     reply = finish(reply)
             self._slots.popleft()
             if answered or type(reply) is MultiReply:
-                heard.append(reply)
-        return heard
+                visible.append(reply)
+        return visible
 
     @property
     def answered(self) -> bool:
@@ -139,7 +139,7 @@ class CommandBatch:
 
 def _reject(connection: ClientState, action: Action) -> tuple[Action]:
     """Refuse a command with `action`; an open transaction will then fail at EXEC."""
-    connection.transaction.spoil()
+    connection.transaction.mark_dirty()
     return (action,)
 
 
@@ -176,12 +176,18 @@ def for_log(connection: ClientState, command: Command, args: Sequence[bytes]) ->
         return addressed
     if connection.restricted and connection.user is not None:
         addressed = [b"AS", connection.user.name, *addressed]
-    return [b"TIGHT", *addressed] if connection.door.tight and command.writes else addressed
+    return (
+        [b"TIGHT", *addressed] if connection.server.out_of_memory and command.writes else addressed
+    )
 
 
 def publish_reply(connection: ClientState, args: Sequence[bytes], reply: Reply) -> Reply:
     """Return the reply to PUBLISH with this member's subscribers, which the log cannot know."""
-    return reply if isinstance(reply, Failure) else connection.door.subscriptions.heard(args)
+    return (
+        reply
+        if isinstance(reply, Failure)
+        else connection.server.subscriptions.count_receivers(args)
+    )
 
 
 def subscriber_error(connection: ClientState, command: Command) -> Failure | None:
@@ -203,10 +209,10 @@ def execute_locally(connection: ClientState, command: Command, args: Sequence[by
     except CommandError as refusal:
         answer = refusal.failure
     if not isinstance(answer, BackendCommand):  # the backend counts the commands that it executes
-        measures, name = connection.door.stats, command.name.lower().encode()
-        measures.count(name, 1, perf_counter() - begun_s)
+        stats, name = connection.server.stats, command.name.lower().encode()
+        stats.count(name, 1, perf_counter() - begun_s)
         if isinstance(answer, Failure):
-            measures.failed(name, answer)
-        if measures.monitor is not None:
-            measures.monitor([(with_database(connection.database, args), connection)])
+            stats.failed(name, answer)
+        if stats.monitor is not None:
+            stats.monitor([(with_database(connection.database, args), connection)])
     return answer

@@ -76,11 +76,9 @@ def error_of(outcome: NotExecuted | Unknown) -> Failure:
     return Failure(outcomes.not_executed(CODES[outcome.reason], outcome.text))
 
 
-def replies_of(given_up: Sequence[Outcome]) -> list[Reply]:
+def replies_of(results: Sequence[Outcome]) -> list[Reply]:
     """Return the Redis replies for commands of which some were given up."""
-    return [
-        error_of(each) if isinstance(each, NotExecuted | Unknown) else each for each in given_up
-    ]
+    return [error_of(each) if isinstance(each, NotExecuted | Unknown) else each for each in results]
 
 
 NOT_LOADED = NotExecuted(

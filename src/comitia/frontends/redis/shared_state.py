@@ -49,15 +49,15 @@ class ServerState(Listener[ClientState]):
         self.loading = False
         """Whether the backend is still being restored."""
         self._restored = backend
-        self.tight = False
+        self.out_of_memory = False
         """Whether the stored data exceed the limit."""
-        self.bounds: MemoryLimiter | None = None
+        self.limiter: MemoryLimiter | None = None
         """Watches the limit."""
         self.level = 0
         """The feature level that the backend has been seen to execute."""
-        self.telling = events_of(backend)
+        self.db_events = events_of(backend)
         """The source of changes; None behind a backend without a copy of the state."""
-        self.room = BlockedClients(self)
+        self.blocked = BlockedClients(self)
         """The room where clients wait for keys to be filled."""
         self.subscriptions = Subscriptions(self)
         """The subscribers of messages."""
@@ -72,7 +72,7 @@ class ServerState(Listener[ClientState]):
         self.stats.naming = RedisCommandNaming()
         self.monitors: dict[int, ClientState] = {}
         """The clients that monitor all commands."""
-        self.begun_bytes = used_bytes()
+        self.startup_bytes = used_bytes()
         """The memory of this process before there were clients."""
         self.access = AccessControl(self)
         """The users and their permissions."""
@@ -83,8 +83,8 @@ class ServerState(Listener[ClientState]):
         await self.start(listen)
 
     def start_maintenance(self) -> None:
-        if self.bounds is not None:
-            self.bounds.start()
+        if self.limiter is not None:
+            self.limiter.start()
 
     async def serve(self, listen: socket.socket) -> None:
         """Serve clients, including those that have waited."""
@@ -94,16 +94,16 @@ class ServerState(Listener[ClientState]):
             await self.start(listen)
 
     async def close(self) -> None:
-        if self.bounds is not None:
-            self.bounds.stop()
+        if self.limiter is not None:
+            self.limiter.stop()
         await super().close()
 
     def summary(self) -> Summary:
         summary = super().summary()
-        summary.local["blocked_clients"] = len(self.room) + len(self.pause)
-        if self.bounds is not None:  # with registers, no member knows all keys
+        summary.local["blocked_clients"] = len(self.blocked) + len(self.pause)
+        if self.limiter is not None:  # with registers, no member knows all keys
             summary.stored["keys"] = self.keys
-        status_report.add_to_summary(summary, self.stats, self.bounds, self.tight)
+        status_report.add_to_summary(summary, self.stats, self.limiter, self.out_of_memory)
         return summary
 
     def other_services(self) -> Mapping[str, Reporter]:
@@ -118,8 +118,8 @@ class ServerState(Listener[ClientState]):
 
     def refuse_more(self, tight: bool) -> None:
         """Begin or stop refusing the commands that need memory."""
-        if tight != self.tight:
-            self.tight = tight
+        if tight != self.out_of_memory:
+            self.out_of_memory = tight
             self.plain = plain_commands(self.level, tight)
             self.access.refresh()
 
@@ -130,7 +130,7 @@ class ServerState(Listener[ClientState]):
         backend = self._restored
         if level > self.level < backend.level:
             self.level = backend.level
-            self.plain = plain_commands(self.level, self.tight)
+            self.plain = plain_commands(self.level, self.out_of_memory)
             self.access.refresh()
         return self.loading or level <= self.level or level <= backend.usable
 
@@ -165,11 +165,11 @@ class ServerState(Listener[ClientState]):
         """Stop showing commands to this client."""
         if self.monitors.pop(connection.id, None) and not self.monitors:
             self.stats.monitor = None
-            if self.telling is not None:
-                self.telling.calls.watch(False)
+            if self.db_events is not None:
+                self.db_events.calls.watch(False)
 
     @property
     def keys(self) -> int:
         """Return how many keys this member stores in the databases of Redis."""
-        told = [each for name, each in self.backend.stored().items() if name.startswith("db")]
-        return sum(int(each.split(",")[0].removeprefix("keys=")) for each in told)
+        databases = [each for name, each in self.backend.stored().items() if name.startswith("db")]
+        return sum(int(each.split(",")[0].removeprefix("keys=")) for each in databases)

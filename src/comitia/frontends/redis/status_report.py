@@ -26,14 +26,14 @@ def add_to_summary(
         if limit and policy == "noeviction":  # a cache is meant to be full
             summary.stored["quota_bytes"] = limit
     if out_of_memory:
-        summary.alarms["OOM"] = LOW_MEMORY if limiter is not None and limiter.short else OOM
+        summary.alarms["OOM"] = LOW_MEMORY if limiter is not None and limiter.low_memory else OOM
 
 
 class LockReporter(Reporter):
     """The service behind `comitia.connect`; elections, semaphores and barriers count as locks."""
 
-    def __init__(self, databases: Redis, measures: CommandStats) -> None:
-        self._databases, self._measures = databases, measures
+    def __init__(self, databases: Redis, stats: CommandStats) -> None:
+        self._databases, self._measures = databases, stats
 
     def summary(self) -> Summary:
         sessions, locks = self._databases.coordination.counts
@@ -41,12 +41,12 @@ class LockReporter(Reporter):
         return Summary(port="redis", stored=stored, totals=_requests(self._measures, of_locks=True))
 
 
-def _requests(measures: CommandStats, of_locks: bool) -> dict[str, int]:
+def _requests(stats: CommandStats, of_locks: bool) -> dict[str, int]:
     counted = []
-    for name, figures in measures.commands.items():
+    for name, figures in stats.commands.items():
         group = name.partition(b".")[0]
         locks = group.upper() == b"COORDINATION"
-        if group not in measures.naming.machines and locks == of_locks:
+        if group not in stats.naming.machines and locks == of_locks:
             counted.append(figures)
     return {
         "requests": sum(each.calls for each in counted),

@@ -50,7 +50,7 @@ class Subscriber(Protocol):
 
     subscribed: dict[bytes, dict[bytes, None]]
     """Its subscriptions, by kind."""
-    named: int
+    subscription_bytes: int
     """The approximate bytes of their names."""
     version: int
     """The version of its protocol."""
@@ -75,7 +75,7 @@ class SubscriptionOwner(Protocol):
         """Return the backend that executes commands."""
 
     @property
-    def telling(self) -> DatabaseEvents | None:
+    def db_events(self) -> DatabaseEvents | None:
         """Return the source of messages, if there is one."""
 
     def nodes(self, here: Address) -> ReplicationView:
@@ -97,17 +97,17 @@ _decode_counts = msgspec.msgpack.Decoder(dict[bytes, int]).decode
 class Subscriptions:
     """The subscriptions, by kind and name."""
 
-    def __init__(self, door: SubscriptionOwner) -> None:
-        self._door, self._backend = door, door.backend
-        self.telling = door.telling
+    def __init__(self, server: SubscriptionOwner) -> None:
+        self._server, self._backend = server, server.backend
+        self.db_events = server.db_events
         """The source of messages; None if there is none."""
         self._all: dict[bytes, dict[bytes, Subscribers]] = {CHANNEL: {}, PATTERN: {}, SHARD: {}}
         self._due: dict[Subscriber, list[bytes]] = {}  # messages not yet written
         self._timers: list[asyncio.TimerHandle] = []  # while any client subscribes
         self._failed = 0  # failed checks in a row
         self._master: Address | None = None  # the previous leader
-        if self.telling is not None:
-            self.telling.peer_queries.answer = self._answer
+        if self.db_events is not None:
+            self.db_events.peer_queries.answer = self._answer
 
     def __bool__(self) -> bool:
         return any(self._all.values())
@@ -118,23 +118,23 @@ class Subscriptions:
         known = connection.subscribed.setdefault(kind, {})
         if name not in known:
             known[name] = None
-            connection.named += len(name) + NAME_OVERHEAD
+            connection.subscription_bytes += len(name) + NAME_OVERHEAD
         if not self._timers:
             self._begin()
 
     def _begin(self) -> None:
         self._failed, self._master = 0, self._nodes().master
-        if self.telling is not None:
-            self.telling.subscribe(self._deliver)
+        if self.db_events is not None:
+            self.db_events.subscribe(self._deliver)
         loop = asyncio.get_running_loop()
         self._timers = [
             loop.call_later(CHECK_S, self._check),
-            loop.call_later(LEADER_POLL_S, self._look),
+            loop.call_later(LEADER_POLL_S, self._check_leader),
         ]
 
     def _end(self) -> None:
-        if self.telling is not None:
-            self.telling.subscribe(None)
+        if self.db_events is not None:
+            self.db_events.subscribe(None)
         for timer in self._timers:
             timer.cancel()
         self._timers = []
@@ -143,7 +143,7 @@ class Subscriptions:
         """The client gets no later messages; send it at once those that are still due."""
         self._write(connection)
         if connection.subscribed.get(kind, {}).pop(name, False) is None:
-            connection.named -= len(name) + NAME_OVERHEAD
+            connection.subscription_bytes -= len(name) + NAME_OVERHEAD
             subscribers = self._all[kind][name]
             del subscribers[connection]
             if not subscribers:
@@ -202,7 +202,7 @@ class Subscriptions:
         )
         return {name: len(self._all[kind]) for name, kind in names}
 
-    def heard(self, args: Sequence[bytes]) -> int:
+    def count_receivers(self, args: Sequence[bytes]) -> int:
         """Return how many clients of this member receive the message of a PUBLISH."""
         channel = args[1]
         if args[0].upper() == b"SPUBLISH":
@@ -234,11 +234,11 @@ class Subscriptions:
     # -- the leader --
 
     def _nodes(self) -> ReplicationView:
-        return self._door.nodes(Address("127.0.0.1", self._door.port))
+        return self._server.nodes(Address("127.0.0.1", self._server.port))
 
-    def _look(self) -> None:
+    def _check_leader(self) -> None:
         """Notify subscribers when another member leads."""
-        self._timers[1] = asyncio.get_running_loop().call_later(LEADER_POLL_S, self._look)
+        self._timers[1] = asyncio.get_running_loop().call_later(LEADER_POLL_S, self._check_leader)
         nodes = self._nodes()
         before, now = self._master, nodes.master
         if now is None or now == before:
@@ -268,13 +268,13 @@ class Subscriptions:
     def count_all(self, question: SubscriberQuery, done: Callable[[Counter[bytes]], None]) -> None:
         """Call `done` with the number of subscribers on all members together."""
 
-        def told(answers: list[bytes]) -> None:
+        def on_answers(answers: list[bytes]) -> None:
             total = self.count(question)
             for answer in filter(None, answers):
                 total.update(_decode_counts(answer))
             done(total)
 
-        if self.telling is None:
-            asyncio.get_running_loop().call_soon(told, [])
+        if self.db_events is None:
+            asyncio.get_running_loop().call_soon(on_answers, [])
         else:
-            self.telling.peer_queries.ask(msgspec.msgpack.encode(question), told)
+            self.db_events.peer_queries.ask(msgspec.msgpack.encode(question), on_answers)

@@ -28,7 +28,13 @@ class Transaction:
     """The commands that a client has queued since MULTI, and its watched keys."""
 
     __slots__ = (
-        "_watched", "open", "queued", "queued_bytes", "spoiled", "watch_failed", "watching",
+        "_watched",
+        "dirty",
+        "open",
+        "queued",
+        "queued_bytes",
+        "watch_failed",
+        "watching",
     )  # fmt: skip
 
     def __init__(self) -> None:
@@ -38,7 +44,7 @@ class Transaction:
 
     def close(self) -> None:
         """End the transaction and drop its commands; keys stay watched."""
-        self.open = self.spoiled = False
+        self.open = self.dirty = False
         self.queued: list[tuple[Command, Sequence[bytes]]] = []
         self.queued_bytes = 0
 
@@ -55,9 +61,9 @@ class Transaction:
         """Return the queued commands."""
         return [command for command, _ in self.queued]
 
-    def spoil(self) -> None:
+    def mark_dirty(self) -> None:
         """A command was invalid: an open transaction must not be executed."""
-        self.spoiled = self.open
+        self.dirty = self.open
 
     def queue(self, command: Command, args: Sequence[bytes], in_parts: bool = False) -> Reply:
         """Queue `args` for EXEC; a long transaction may cross the log `in_parts`."""
@@ -71,7 +77,7 @@ class Transaction:
                 or not in_parts
             )
         ):
-            self.spoil()
+            self.mark_dirty()
             self.queued.clear()
             return _TOO_LONG
         self.queued.append((command, args))

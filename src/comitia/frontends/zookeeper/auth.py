@@ -45,7 +45,7 @@ class ClientAuthenticator:
         self._exchanges: dict[ClientSession, DigestHandshake] = {}
         self._old: dict[ClientSession, list[Identity]] = {}  # in place of logins, until the upgrade
         # Every wrong response differs, even for one old password: it must hinder only its user.
-        self._guesses: defaultdict[bytes, LoginThrottle] = defaultdict(LoginThrottle)
+        self._throttles: defaultdict[bytes, LoginThrottle] = defaultdict(LoginThrottle)
         self._guard.follow_users(self._review)
 
     def _right(self, user: bytes) -> AccessLevel:
@@ -64,7 +64,7 @@ class ClientAuthenticator:
             return NO_AUTH
         return UNIMPLEMENTED if usable_level < 3 else 0
 
-    def prove(self, client: ClientSession, *identities: Identity) -> None:
+    def add_identities(self, client: ClientSession, *identities: Identity) -> None:
         """`client` has these identities from now on."""
         client.identities = [*dict.fromkeys((*client.identities, *identities))]
         shown = client.identities
@@ -77,7 +77,7 @@ class ClientAuthenticator:
         """All members know users in ACLs from now on."""
         self._old.clear()
         for client in self._clients.values():
-            self.prove(client)
+            self.add_identities(client)
 
     def forget(self, client: ClientSession) -> None:
         """`client` has gone."""
@@ -87,7 +87,7 @@ class ClientAuthenticator:
     def _admit(self, client: ClientSession, *identities: Identity) -> None:
         client.admitted = True
         self._on_admitted(client.id)
-        self.prove(client, *identities)
+        self.add_identities(client, *identities)
 
     def digest(self, client: ClientSession, secret: bytes) -> None:
         """`client` has sent `user:password`."""
@@ -97,12 +97,12 @@ class ClientAuthenticator:
         words = user.decode("utf-8", "replace"), password.decode("utf-8", "replace")
         try:
             logs_in = right > AccessLevel.NONE and self._guard.verifies(*words, _source(client))
-        except TooManyAttempts as guessing:  # the client tries again, as after any lost connection
-            self._warn(str(guessing))
+        except TooManyAttempts as error:  # the client tries again, as after any lost connection
+            self._warn(str(error))
             client.close()
             return
         if not logs_in:
-            self.prove(client, digest)
+            self.add_identities(client, digest)
             return
         if not self._machine.tree.upgraded:
             self._old[client] = [*dict.fromkeys((*self._old.get(client, ()), digest))]
@@ -124,11 +124,11 @@ class ClientAuthenticator:
         if not (keys := self._guard.sasl_keys(name)):
             raise self._refusal(client, f"set the password of {name!r} again, by ACL SETUSER")
         try:
-            self._guesses[user].check(_source(client), user, token)
-        except TooManyAttempts as guessing:
-            raise self._refusal(client, str(guessing)) from None
+            self._throttles[user].check(_source(client), user, token)
+        except TooManyAttempts as error:
+            raise self._refusal(client, str(error)) from None
         if (confirmation := exchange.confirmation(keys)) is None:
-            self._guesses[user].wrong(_source(client), user, token)
+            self._throttles[user].wrong(_source(client), user, token)
             raise self._refusal(client, f"wrong password for {name!r}")
         self._admit(client, (LOGIN if user == DEFAULT else SASL, user))
         return confirmation

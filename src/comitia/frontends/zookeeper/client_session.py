@@ -10,7 +10,14 @@ class ClientSession(ClientConnection):
     """The state of a client that authentication, watches and statistics use."""
 
     __slots__ = (
-        "admitted", "credentials", "identities", "received", "sent", "session", "timeout_s", "told",
+        "admitted",
+        "credentials",
+        "events_sent_until",
+        "identities",
+        "received",
+        "sent",
+        "session",
+        "timeout_s",
     )  # fmt: skip
 
     def __init__(self, listener: ListenerAPI) -> None:
@@ -23,7 +30,7 @@ class ClientSession(ClientConnection):
         """The identities in the form that the machine takes."""
         self.admitted = False
         """Whether the client has logged in, or need not."""
-        self.told = 0
+        self.events_sent_until = 0
         """No earlier connection of the session was sent an event above this zxid."""
         self.received = self.sent = 0
 

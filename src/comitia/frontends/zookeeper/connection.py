@@ -99,38 +99,54 @@ class ZooKeeperConnection(ClientSession):
 
     # With all these in its dictionary, each object would need a table of their names.
     __slots__ = (
-        "_asked_s", "_attachment", "_awaited", "_behind", "_confirmed", "_first", "_frames",
-        "_leaving", "_out", "_owed", "_renew_s", "_renewed_s", "_requests", "_serial", "_size",
-        "_speaks_until_s", "_task", "_timer", "door",
+        "_asked_s",
+        "_attachment",
+        "_awaited",
+        "_confirmed",
+        "_first",
+        "_frames",
+        "_has_reply",
+        "_held_events",
+        "_leaving",
+        "_may_send_until_s",
+        "_out",
+        "_renew_s",
+        "_renewed_s",
+        "_requests",
+        "_serial",
+        "_size",
+        "_task",
+        "_timer",
+        "server",
     )  # fmt: skip
 
-    def __init__(self, door: ZooKeeperListener) -> None:
-        super().__init__(door)
-        self.door = door
+    def __init__(self, server: ZooKeeperListener) -> None:
+        super().__init__(server)
+        self.server = server
         self._first = b""  # the bytes that came before the session
-        self._frames = jute.FrameParser(door.backend.settings.zookeeper_max_request_bytes)
+        self._frames = jute.FrameParser(server.backend.settings.zookeeper_max_request_bytes)
         self._requests: deque[jute.Request] = deque()  # not yet answered
         self._confirmed = False  # the tree is recent enough for all of `_requests`
         self._awaited = 0  # calls to the backend that have not answered yet
         self._asked_s = 0.0  # when the reads that wait for confirmation arrived
         self._out: list[bytes] = []
         self._size = 0  # of `_out`
-        self._owed = False  # `_out` contains a reply
+        self._has_reply = False  # `_out` contains a reply
         self._attachment = self._serial = 0  # see `SENDER`
-        self._renewed_s = self._renew_s = self._speaks_until_s = 0.0  # see `renewals`
+        self._renewed_s = self._renew_s = self._may_send_until_s = 0.0  # see `renewals`
         self._leaving = False  # the client has asked to close its session
         self._timer: asyncio.TimerHandle | None = None
         self._task: asyncio.Task[None] | None = None  # makes a long reply, or waits for one
-        self._behind: list[bytes] | None = None  # the events that wait for a long reply
+        self._held_events: list[bytes] | None = None  # the events that wait for a long reply
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
         if peer := transport.get_extra_info("peername"):
-            self.door.logins.prove(self, (b"ip", peer[0].partition("%")[0].encode()))
-        self._timer = asyncio.get_running_loop().call_later(LEADERLESS_S, self._look)
+            self.server.auth.add_identities(self, (b"ip", peer[0].partition("%")[0].encode()))
+        self._timer = asyncio.get_running_loop().call_later(LEADERLESS_S, self._check)
 
     def connection_lost(self, exc: Exception | None) -> None:
-        listens = self.door.watches.listens(self)
+        listens = self.server.watches.has_persistent(self)
         super().connection_lost(exc)
         if self._timer is not None:
             self._timer.cancel()
@@ -139,10 +155,10 @@ class ZooKeeperConnection(ClientSession):
             self._task = None
         if not self.admitted and self.session == LONG.pack(self._attachment):
             # Clients without the password must leave no new sessions behind.
-            self.door.backend.write([[b"CLOSE", self._next_sender(False)]], 64, ignore_replies)
-        elif listens and self.door.machine.tree.upgraded:  # see `missed`
-            left = [b"LEFT", self._next_sender(False), LONG.pack(self.door.machine.tree.zxid)]
-            self.door.backend.write([left], 64, ignore_replies)
+            self.server.backend.write([[b"CLOSE", self._next_sender(False)]], 64, ignore_replies)
+        elif listens and self.server.machine.tree.upgraded:  # see `missed`
+            left = [b"LEFT", self._next_sender(False), LONG.pack(self.server.machine.tree.zxid)]
+            self.server.backend.write([left], 64, ignore_replies)
         self._requests.clear()
         self._out.clear()
 
@@ -156,35 +172,47 @@ class ZooKeeperConnection(ClientSession):
     def _begin(self, data: bytes) -> None:
         """Handle bytes before the session: a word of four letters, or the request for a session."""
         data = self._first = self._first + data
-        if (answer := four_letter_words.answer(self.door.info, data[:4])) is not None:
+        if (answer := four_letter_words.answer(self.server.info, data[:4])) is not None:
             if isinstance(answer, bytes):
-                self._say_last(answer)
+                self._send_and_close(answer)
             else:
                 self._wait_for(self._long_word(answer))
             return
         try:
             found = jute.parse_connect(data)
         except (jute.BadFrame, *FAULTS) as fault:
-            self._give_up(str(fault) if isinstance(fault, jute.BadFrame) else "a malformed connect")
+            self._disconnect(
+                str(fault) if isinstance(fault, jute.BadFrame) else "a malformed connect"
+            )
             return
         if found is None:
             return
         connect, self._first = found
-        settings = self.door.backend.settings
+        settings = self.server.backend.settings
         timeout_ms = max(connect.timeout_ms, settings.zookeeper_min_session_timeout_ms)
         timeout_ms = min(timeout_ms, settings.zookeeper_max_session_timeout_ms)
         connect = connect._replace(timeout_ms=timeout_ms)
         command: Command
         if connect.session == NO_SESSION:
-            connect = connect._replace(password=secrets.token_bytes(12) + self.door.mark)
+            connect = connect._replace(
+                password=secrets.token_bytes(12) + self.server.password_suffix
+            )
             command = [b"OPEN", INT.pack(timeout_ms), connect.password]
         else:
             times = INT.pack(timeout_ms), LONG.pack(0)
-            command = [b"ATTACH", connect.session, *times, connect.password, self.door.mark]
+            command = [
+                b"ATTACH",
+                connect.session,
+                *times,
+                connect.password,
+                self.server.password_suffix,
+            ]
         self.busy, self._awaited, asked_s = True, 1, monotonic()
-        self.door.ensemble.greet()
+        self.server.ensemble.before_session()
         # By the time of the reply, this member has applied all that the client can have seen.
-        self.door.backend.write([command], 64, lambda said: self._attached(connect, asked_s, said))
+        self.server.backend.write(
+            [command], 64, lambda replies: self._attached(connect, asked_s, replies)
+        )
 
     def _attached(
         self,
@@ -202,7 +230,7 @@ class ZooKeeperConnection(ClientSession):
             )
             return
         self.session, self.timeout_s = session, connect.timeout_ms / 1000
-        self.door.attach(self, self._attachment)
+        self.server.attach(self, self._attachment)
         self._reply(
             jute.connect_response(connect.timeout_ms, session, connect.password, connect.modern)
         )
@@ -212,50 +240,52 @@ class ZooKeeperConnection(ClientSession):
 
     def _wait_for(self, work: Coroutine[Any, Any, None]) -> None:
         """Take no request until `work` has answered the present one."""
-        self.busy, self._awaited, self._task = True, 1, self.door.start_task(work)
+        self.busy, self._awaited, self._task = True, 1, self.server.start_task(work)
 
-    def _say_last(self, data: bytes) -> None:
+    def _send_and_close(self, data: bytes) -> None:
         self._task, self._awaited, self.busy = None, 0, False
         self.write(data)
         self.finish()
 
     async def _long_word(self, steps: SlicedWork[bytes]) -> None:
-        async with self.door.long_replies:
-            text = await self.door.budget.sliced_reads.run(steps)
+        async with self.server.long_replies:
+            text = await self.server.budget.sliced_reads.run(steps)
         if len(text) > FLUSH_BYTES and self._timer is not None:  # it may take as long as it reads
             self._timer.cancel()
-            self.door.note_stranger(self.id, False)
-        self._say_last(text)
+            self.server.note_stranger(self.id, False)
+        self._send_and_close(text)
 
     def _end_with(self, session: bytes, frame: bytes) -> None:
         """Tell the client that its session has ended, but only when its nodes are gone."""
-        self._awaited = int(self.door.machine.has_orphans(session))
+        self._awaited = int(self.server.machine.has_orphans(session))
         if self._awaited:
             if self._transport is not None:
                 asyncio.get_running_loop().call_later(
                     CLEANUP_POLL_S, self._end_with, session, frame
                 )
         elif self.session:
-            self.closing, self._speaks_until_s = True, math.inf
-            self._go_on(frame)
+            self.closing, self._may_send_until_s = True, math.inf
+            self._reply_and_continue(frame)
         else:
-            self._say_last(frame)
+            self._send_and_close(frame)
 
-    def _look(self) -> None:
+    def _check(self) -> None:
         """Disconnect a client that gets no session here, or does not give the password."""
         if self.session and self.admitted:
             self._timer = None
-        elif self._awaited and not self.door.backend.facts()["leader"]:
+        elif self._awaited and not self.server.backend.facts()["leader"]:
             self.close()
         elif not self._awaited and monotonic() > self.since_s + HANDSHAKE_TIMEOUT_S:
             self.abort()
         else:
-            self._timer = asyncio.get_running_loop().call_later(LEADERLESS_S, self._look)
+            self._timer = asyncio.get_running_loop().call_later(LEADERLESS_S, self._check)
 
     def renewed(self, asked_s: float) -> None:
         """The cluster has decided a renewal for which this member asked at `asked_s`."""
         self._renewed_s, self._renew_s = asked_s, asked_s + renew_after_s(self.timeout_s)
-        self._speaks_until_s = max(self._speaks_until_s, asked_s + may_send_for_s(self.timeout_s))
+        self._may_send_until_s = max(
+            self._may_send_until_s, asked_s + may_send_for_s(self.timeout_s)
+        )
         if self._out:
             self._settle()
             self.proceed()
@@ -265,7 +295,7 @@ class ZooKeeperConnection(ClientSession):
         if not self._leaving:
             self.close()
 
-    def _give_up(self, reason: str) -> None:
+    def _disconnect(self, reason: str) -> None:
         log.warning("ZooKeeper client disconnected", client=self.address, reason=reason)
         self._cut = True
         self.finish()
@@ -277,13 +307,15 @@ class ZooKeeperConnection(ClientSession):
             self._begin(data)
             return
         if self.last_s > self._renew_s and self.admitted:
-            self.door.renewals.want(self, urgent=False)
+            self.server.renewals.request(self, urgent=False)
         requests = self._frames.cut(data)
         if len(data) > BUDGETED_BYTES or not requests:
-            self.door.budget.unfinished.note(self)
+            self.server.budget.unfinished.note(self)
         alone = len(requests) == 1 and not self._requests
         if alone and requests[0][1] == PING:
-            self._go_on(REPLY.pack(16, requests[0][0], self.door.machine.tree.zxid, 0))
+            self._reply_and_continue(
+                REPLY.pack(16, requests[0][0], self.server.machine.tree.zxid, 0)
+            )
             return
         self._requests += requests
         self._confirmed = False
@@ -291,16 +323,16 @@ class ZooKeeperConnection(ClientSession):
             self._advance()
         elif (word := WORDS.get(requests[0][1])) is not None:  # as `_advance` would, but sooner
             self.busy = True
-            self._write(word, requests[0][2], self in self.door.watches.held)
+            self._write(word, requests[0][2], self in self.server.watches.held)
         elif requests[0][1] in READS:
             self.busy, self._awaited, self._asked_s = True, 1, self.last_s
-            self.door.backend.sync(self._synced)
+            self.server.backend.sync(self._synced)
         else:
             self._advance()
 
     def _keep(self, data: bytes) -> None:
         if self.session and self.admitted and self.last_s > self._renew_s:
-            self.door.renewals.want(self, urgent=False)  # its ping waits behind a long reply
+            self.server.renewals.request(self, urgent=False)  # its ping waits behind a long reply
         super()._keep(data)
 
     def resume(self) -> bool:
@@ -337,14 +369,14 @@ class ZooKeeperConnection(ClientSession):
                 self._reply(frame)
             else:
                 self._awaited, self._asked_s = 1, self.last_s
-                self.door.backend.sync(self._synced)
+                self.server.backend.sync(self._synced)
                 break
         if self._awaited and not self._out:
             self.busy = True
             return
         self._settle()
         if self._frames.fault and not requests and not self.closing:
-            self._give_up(self._frames.fault)
+            self._disconnect(self._frames.fault)
         elif not self.busy and (requests or self.closing):
             asyncio.get_running_loop().call_soon(self.proceed)  # other clients have their turn
 
@@ -355,21 +387,25 @@ class ZooKeeperConnection(ClientSession):
         """
         self._awaited -= 1
         if type(replies) is FailedOutcomes:
-            self.door.refused(replies.behind)
+            self.server.refused(replies.behind)
             self.close()
         return self._transport is not None and not self._transport.is_closing()
 
     def _synced(self, replies: Sequence[Reply] | FailedOutcomes) -> None:
-        if type(replies) is FailedOutcomes and replies.behind.reason.passes and self._is_patient():
-            self.door.backend.sync(self._synced)
+        if (
+            type(replies) is FailedOutcomes
+            and replies.behind.reason.passes
+            and self._may_wait_for_election()
+        ):
+            self.server.backend.sync(self._synced)
         elif self._answered(replies) and (frame := self._answer()):
-            self._go_on(frame)
+            self._reply_and_continue(frame)
 
-    def _go_on(self, frame: bytes) -> None:
+    def _reply_and_continue(self, frame: bytes) -> None:
         """Send the reply `frame`, and go on: no call to the backend is under way."""
         now_s = monotonic()
         more = self._requests or self._out or self.closing or self._frames.fault
-        if more or now_s >= self._speaks_until_s:
+        if more or now_s >= self._may_send_until_s:
             self._reply(frame)
             self._confirmed = True
             self._advance()
@@ -377,30 +413,30 @@ class ZooKeeperConnection(ClientSession):
             self.received += 1
             self.sent += 1
             self.busy = False
-            self.door.latency.add(now_s - self.last_s)
+            self.server.latency.add(now_s - self.last_s)
             self.write(frame)
         if not self.busy and (self._kept or self._ended):
             self.proceed()
 
-    def _is_patient(self) -> bool:
+    def _may_wait_for_election(self) -> bool:
         """Return whether the client had better wait for an election than lose its connection."""
         return not self.closing and monotonic() < self._asked_s + self.timeout_s * TIMEOUT_FRACTION
 
     def _submit(self) -> None:
         """Hand the next writes to the log, each in a call that is answered at its own moment."""
         reads = 0
-        prompt = len(self._requests) > 1 or self in self.door.watches.held
+        prompt = len(self._requests) > 1 or self in self.server.watches.held
         for _, operation, request in self._requests:
             if operation == CLOSE:
                 sender = self._next_sender(prompt)
                 self._leaving = True
-                self.door.backend.write([[b"CLOSE", sender]], 64, self._written)
+                self.server.backend.write([[b"CLOSE", sender]], 64, self._written)
                 return
             if operation in WORDS:
                 self._write(WORDS[operation], request, prompt)
                 continue
             reads += 1
-            largest = self.door.backend.settings.zookeeper_max_request_bytes
+            largest = self.server.backend.settings.zookeeper_max_request_bytes
             if reads > min(MAX_INTERLEAVED_READS, UNREAD // largest) or operation not in _SHORT:
                 return
 
@@ -413,11 +449,11 @@ class ZooKeeperConnection(ClientSession):
 
     def _write(self, word: bytes, request: bytes, prompt: bool) -> None:
         sender = self._next_sender(prompt)
-        if word == b"LOAD" and self.door.logins.import_error(self, self.door.backend.usable):
+        if word == b"LOAD" and self.server.auth.import_error(self, self.server.backend.usable):
             self.close()  # as after an unknown operation; the gap in the senders stops later writes
             return
         size = 64 + len(request) + len(self.credentials)
-        self.door.backend.write([[word, sender, request, self.credentials]], size, self._written)
+        self.server.backend.write([[word, sender, request, self.credentials]], size, self._written)
 
     def _written(self, replies: Sequence[Reply] | FailedOutcomes) -> None:
         """The machine has executed a write and, if that was prompt, nothing after it."""
@@ -428,7 +464,7 @@ class ZooKeeperConnection(ClientSession):
             self.close()
             return
         if error != _NO_ERROR:
-            self.door.errors += 1
+            self.server.errors += 1
         xid, operation, _ = self._requests.popleft()
         frame = BEFORE_RESULT.pack(len(reply) + 4, xid) + reply
         if operation == CLOSE:
@@ -438,7 +474,7 @@ class ZooKeeperConnection(ClientSession):
             while self._requests[0][1] not in _LOGGED:
                 self._reply(self._answer())
         else:
-            self._go_on(frame)
+            self._reply_and_continue(frame)
 
     def _answer(self, refusal: int = 0) -> bytes:
         """Take the first request, and return its reply from this member's tree as it is now.
@@ -447,7 +483,7 @@ class ZooKeeperConnection(ClientSession):
         """
         body: Answer
         xid, operation, request = self._requests.popleft()
-        tree, error = self.door.machine.tree, 0
+        tree, error = self.server.machine.tree, 0
         try:
             if refusal:
                 raise KeeperError(refusal)
@@ -462,11 +498,11 @@ class ZooKeeperConnection(ClientSession):
                 else:
                     raise KeeperError(records.MALFORMED)
             else:
-                body = LOCAL.get(operation, unknown)(self.door.local_context, self, request)
+                body = LOCAL.get(operation, unknown)(self.server.local_context, self, request)
         except FAULTS as fault:
             # Java's client reads a token from every reply to SASL, and fails if it is a null one.
             error, body = code_of(fault), INT.pack(-1) * (operation == SASL)
-            self.door.errors += 1
+            self.server.errors += 1
             if error in _FATAL_ERRORS or operation not in _SUPPORTED:
                 self.closing = True
         if not isinstance(body, bytes):
@@ -476,10 +512,10 @@ class ZooKeeperConnection(ClientSession):
         return REPLY.pack(16 + len(body), xid, zxid, error) + body
 
     async def _long_read(self, xid: int, operation: int, steps: SlicedWork[bytes]) -> None:
-        door, sets_watches = self.door, operation in (records.SET_WATCHES, records.SET_WATCHES2)
-        async with nullcontext() if sets_watches else door.long_replies:
-            frame = await door.budget.sliced_reads.run(self._framed(xid, steps, sets_watches))
-        events, self._behind, self._task = self._behind or (), None, None
+        server, sets_watches = self.server, operation in (records.SET_WATCHES, records.SET_WATCHES2)
+        async with nullcontext() if sets_watches else server.long_replies:
+            frame = await server.budget.sliced_reads.run(self._framed(xid, steps, sets_watches))
+        events, self._held_events, self._task = self._held_events or (), None, None
         self._reply(frame)
         for event in events:
             self.notify(event)
@@ -489,30 +525,30 @@ class ZooKeeperConnection(ClientSession):
 
     def _framed(self, xid: int, steps: SlicedWork[bytes], events_first: bool) -> SlicedWork[bytes]:
         """Return the reply to a long read, with the zxid of its first step."""
-        zxid, self._behind = self.door.machine.tree.zxid, None if events_first else []
+        zxid, self._held_events = self.server.machine.tree.zxid, None if events_first else []
         try:
             error, body = 0, (yield from steps)
         except FAULTS as fault:
             error, body = code_of(fault), b""
-            self.door.errors += 1
+            self.server.errors += 1
         return REPLY.pack(16 + len(body), xid, zxid, error) + body
 
     def _read_and_watch(self, operation: int, path: bytes) -> Answer:
-        door = self.door
+        server = self.server
         try:
-            body = READS[operation](door.machine.tree, path, self.credentials)
+            body = READS[operation](server.machine.tree, path, self.credentials)
         except KeeperError as refused:
             if operation == EXISTS and refused.code == NO_NODE:
-                door.watches.add(self, watches.DATA, path)
+                server.watches.add(self, watches.DATA, path)
             raise
         if not isinstance(body, bytes):
             return self._list_and_watch(path, body)
-        door.watches.add(self, _WATCHING[operation], path)
+        server.watches.add(self, _WATCHING[operation], path)
         return body
 
     def _list_and_watch(self, path: bytes, steps: SlicedWork[bytes]) -> SlicedWork[bytes]:
-        self.door.machine.tree.find(path, self.credentials, acl.READ)
-        self.door.watches.add(self, watches.CHILDREN, path)
+        self.server.machine.tree.find(path, self.credentials, acl.READ)
+        self.server.watches.add(self, watches.CHILDREN, path)
         return (yield from steps)
 
     # -- replies and events --
@@ -520,41 +556,41 @@ class ZooKeeperConnection(ClientSession):
     def _reply(self, frame: bytes) -> None:
         self._out.append(frame)
         self._size += len(frame)
-        self._owed = True
+        self._has_reply = True
         self.received += 1
 
     def notify(self, event: bytes) -> None:
         """Send an event soon, behind the replies so far."""
-        if self._behind is not None:
-            self._behind.append(event)
+        if self._held_events is not None:
+            self._held_events.append(event)
             return
         if not self._out:
-            self.door.flush_soon(self)
+            self.server.flush_soon(self)
         self._out.append(event)
         self._size += len(event)
 
     def _settle(self) -> None:
         self.flush()
-        self.busy = self._owed or self._awaited > 0
+        self.busy = self._has_reply or self._awaited > 0
 
     def flush(self) -> None:
         """Send the replies and events, unless the session may have ended: see `renewals`."""
         if not self._out or self._transport is None or self._transport.is_closing():
             return
         now_s = monotonic()
-        if now_s < self._speaks_until_s:
+        if now_s < self._may_send_until_s:
             frames, self._out, self._size = self._out, [], 0
             self.sent += len(frames)
-            if self._owed:
-                self._owed = False
-                self.door.latency.add(now_s - self.last_s)
+            if self._has_reply:
+                self._has_reply = False
+                self.server.latency.add(now_s - self.last_s)
             # With TLS, kazoo overlooks a frame that shares a record with the one before it.
-            for piece in frames if self.door.tls else (b"".join(frames),):
+            for piece in frames if self.server.tls else (b"".join(frames),):
                 self.write(piece)  # the member's budget ends a client that does not read
             return
-        if self._owed or self.last_s > self._renewed_s:  # events alone keep no session alive
-            self.door.renewals.want(self, urgent=True)
-        self.door.budget.unread.note(self)
+        if self._has_reply or self.last_s > self._renewed_s:  # events alone keep no session alive
+            self.server.renewals.request(self, urgent=True)
+        self.server.budget.unread.note(self)
 
 
 _SUPPORTED: Final = frozenset((*READS, *LOCAL))

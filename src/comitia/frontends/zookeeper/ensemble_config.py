@@ -31,25 +31,25 @@ class EnsembleConfig:
 
     def __init__(self, backend: MachineBackend, machine: ZooKeeper) -> None:
         self._backend, self._machine = backend, machine
-        self._looking = PeriodicTimer(lambda: CHECK_S, self._look)
+        self._timer = PeriodicTimer(lambda: CHECK_S, self._check)
         self._compared = False
 
     def start(self, cluster: ClusterInfo) -> None:
         """The member serves."""
         self._cluster = cluster
-        self._looking.start()
+        self._timer.start()
 
     def stop(self) -> None:
         """Stop looking."""
-        self._looking.stop()
+        self._timer.stop()
 
-    def greet(self) -> None:
+    def before_session(self) -> None:
         """A client is about to ask for its session."""
         self._upgrade()
         if not self._compared:
             self._compare()
 
-    def _look(self) -> None:
+    def _check(self) -> None:
         if self._machine.sessions and self._backend.leads:
             self._upgrade()
             self._compare()

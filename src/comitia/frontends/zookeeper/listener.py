@@ -53,22 +53,20 @@ class ZooKeeperListener(Listener["ZooKeeperConnection"]):
         super().__init__(backend.intake)
         self.backend, self.machine = backend, machine
         backend.when_full = partial(write_when_full, backend, machine)
-        self.mark = b""
+        self.password_suffix = b""
         """Ends each password.  A cluster restored from a backup has another name and mark."""
         self.watches: WatchTable[ClientSession] = WatchTable()
         self.history = ChangeHistory(machine.tree.zxid)
         self.renewals = SessionRenewer(backend)
         self.ensemble = EnsembleConfig(backend, machine)
-        self.logins = ClientAuthenticator(
+        self.auth = ClientAuthenticator(
             backend.guard,
             machine,
             self.connections,
             partial(self.note_stranger, strange=False),
-            self.complain,
+            self.warn,
         )
-        self.local_context = RequestContext(
-            backend, machine, self.logins, self.watches, self.history
-        )
+        self.local_context = RequestContext(backend, machine, self.auth, self.watches, self.history)
         self.long_replies = asyncio.Semaphore(MAX_LONG_REPLIES)
         self.info = ServerInfo(self, backend, machine, self.watches)
         self.latency = self.info.latency
@@ -77,12 +75,12 @@ class ZooKeeperListener(Listener["ZooKeeperConnection"]):
         self._attached: dict[bytes, ZooKeeperConnection] = {}
         self._left: dict[
             bytes, int
-        ] = {}  # by session without a connection: see `ZooKeeperConnection.told`
+        ] = {}  # by session without a connection: see `ZooKeeperConnection.events_sent_until`
         self._taken_over = (0, 0)  # the latest attachment, and its entry of `_left`
         self._unflushed: list[ZooKeeperConnection] = []
         self._tasks: set[asyncio.Task[None]] = set()
         self._follows = False
-        self._complained_s = -WARNING_INTERVAL_S
+        self._warned_s = -WARNING_INTERVAL_S
 
     async def wait(self, listen: socket.socket) -> None:
         """Follow the tree while the log is replayed: returning clients may have missed that."""
@@ -92,7 +90,7 @@ class ZooKeeperListener(Listener["ZooKeeperConnection"]):
         self.ensemble.start(self.cluster)
 
     async def serve(self, listen: socket.socket) -> None:
-        self.mark = blake2b(self.cluster.name.encode(), digest_size=4).digest()
+        self.password_suffix = blake2b(self.cluster.name.encode(), digest_size=4).digest()
         self._follow()
         await self.start(listen)
 
@@ -117,7 +115,9 @@ class ZooKeeperListener(Listener["ZooKeeperConnection"]):
 
     def attach(self, client: ZooKeeperConnection, attachment: int) -> None:
         """`client` has taken its session, at the zxid `attachment`."""
-        client.told = self._taken_over[1] if self._taken_over[0] == attachment else attachment
+        client.events_sent_until = (
+            self._taken_over[1] if self._taken_over[0] == attachment else attachment
+        )
         self._attached[client.session] = client
         self.note_stranger(client.id, not client.admitted)
 
@@ -127,7 +127,7 @@ class ZooKeeperListener(Listener["ZooKeeperConnection"]):
             self.info.sent += connection.sent
         super().goodbye(connection)
         self._unwatch(connection)
-        self.logins.forget(connection)
+        self.auth.forget(connection)
         if self._attached.get(connection.session) is connection:
             del self._attached[connection.session]
 
@@ -155,12 +155,12 @@ class ZooKeeperListener(Listener["ZooKeeperConnection"]):
         """A client loses its connection, and ZooKeeper's protocol cannot tell it the reason."""
         self.failures += 1
         if not why.reason.passes:
-            self.complain(why.text)
+            self.warn(why.text)
 
-    def complain(self, reason: str) -> None:
+    def warn(self, reason: str) -> None:
         """Log why clients are refused, but not too often."""
-        if monotonic() > self._complained_s + WARNING_INTERVAL_S:
-            self._complained_s = monotonic()
+        if monotonic() > self._warned_s + WARNING_INTERVAL_S:
+            self._warned_s = monotonic()
             log.warning("ZooKeeper clients refused", reason=reason)
 
     # -- for operators --
@@ -195,7 +195,7 @@ class ZooKeeperListener(Listener["ZooKeeperConnection"]):
         watched = self.watches.held
         for zxid, kind, path, acl in changes:
             if kind == UPGRADED:
-                self.logins.upgraded()
+                self.auth.upgraded()
             elif kind == LEFT:
                 self._left[path] = LONG.unpack(acl)[0]
             elif kind == DETACHED:

@@ -32,7 +32,7 @@ class RequestContext(NamedTuple):
 
     backend: MachineBackend
     machine: ZooKeeper
-    logins: ClientAuthenticator
+    auth: ClientAuthenticator
     watches: WatchTable[ClientSession]
     history: ChangeHistory
 
@@ -48,14 +48,14 @@ def _auth(member: RequestContext, client: ClientSession, request: bytes) -> byte
         return b""  # every client has this identity from the start
     if scheme != b"digest" or len(secret) > MAX_SECRET or len(client.identities) >= MAX_IDENTITIES:
         raise KeeperError(records.AUTH_FAILED)
-    member.logins.digest(client, secret)
+    member.auth.digest(client, secret)
     return b""
 
 
 def _sasl(member: RequestContext, client: ClientSession, request: bytes) -> bytes:
     if len(client.identities) >= MAX_IDENTITIES:
         raise KeeperError(records.AUTH_FAILED)
-    return string(member.logins.sasl(client, read_string(request, 0)[0]))
+    return string(member.auth.sasl(client, read_string(request, 0)[0]))
 
 
 def _who_am_i(member: RequestContext, client: ClientSession, request: bytes) -> bytes:
@@ -130,14 +130,14 @@ def _set_watches(
 
 def _import_limit(member: RequestContext, client: ClientSession, request: bytes) -> bytes:
     """Return the size of the largest request that `comitia import` may send."""
-    if error := member.logins.import_error(client, member.backend.usable):
+    if error := member.auth.import_error(client, member.backend.usable):
         raise KeeperError(error)
     return INT.pack(member.backend.settings.zookeeper_max_request_bytes)
 
 
 def _import_verify(member: RequestContext, client: ClientSession, request: bytes) -> bytes:
     """Return how the tree differs from the imported nodes in `request`."""
-    if error := member.logins.import_error(client, member.backend.usable):
+    if error := member.auth.import_error(client, member.backend.usable):
         raise KeeperError(error)
     return bulk_import.verify(member.machine.tree, request, client.credentials)
 

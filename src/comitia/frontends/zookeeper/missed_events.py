@@ -82,14 +82,14 @@ class WatchRecovery:
         `paths` are those of data, exist, child, persistent and recursive watches.
         """
         data, exist, child, persistent, recursive = paths
-        found = self._lasting(persistent, recursive) if persistent or recursive else []
-        told = {each[:3] for each in found}
+        found = self._of_persistent(persistent, recursive) if persistent or recursive else []
+        sent = {each[:3] for each in found}
         ordinary = chain(
             self._of_existing(data, DATA),
             self._of_missing(exist),
             self._of_existing(child, CHILDREN),
         )
-        found += [each for each in dict.fromkeys(ordinary) if each[:3] not in told]
+        found += [each for each in dict.fromkeys(ordinary) if each[:3] not in sent]
         return sorted(found, key=lambda each: each[0])
 
     def _stat(self, path: bytes) -> tuple[int, ...] | None:
@@ -130,10 +130,12 @@ class WatchRecovery:
         assert stat is not None
         return stat[PZXID]
 
-    def _lasting(self, persistent: Sequence[bytes], recursive: Sequence[bytes]) -> list[Change]:
+    def _of_persistent(
+        self, persistent: Sequence[bytes], recursive: Sequence[bytes]
+    ) -> list[Change]:
         client, watches = self._client, self._watches
-        told = max(self._seen, client.told)
-        changes = self._history.since(told) if self._history.reaches(told) else []
+        sent = max(self._seen, client.events_sent_until)
+        changes = self._history.since(sent) if self._history.reaches(sent) else []
         if len(roots := (*persistent, *recursive)) <= FEW_WATCHES:  # much quicker than `covers`
             changes = [each for each in changes if each[2].startswith(roots)]
         # A client may spread its watches over several requests, and needs each event once.

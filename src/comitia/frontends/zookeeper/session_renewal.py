@@ -60,13 +60,13 @@ class SessionRenewer:
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
         self._wanted: dict[SessionConnection, None] = {}
-        self._under_way: set[SessionConnection] = set()
+        self._in_flight: set[SessionConnection] = set()
         self._timer: asyncio.TimerHandle | None = None
         self._due_s = 0.0
 
-    def want(self, connection: SessionConnection, urgent: bool) -> None:
+    def request(self, connection: SessionConnection, urgent: bool) -> None:
         """Renew a session soon, or at once if it is `urgent`, unless that is under way."""
-        if connection in self._under_way:
+        if connection in self._in_flight:
             return
         self._wanted[connection] = None
         wait_s = 0.0 if urgent else renew_after_s(connection.timeout_s) * BATCH_FRACTION
@@ -84,9 +84,9 @@ class SessionRenewer:
 
     def _ask(self) -> None:
         asked, self._wanted, self._timer = self._wanted, {}, None
-        self._under_way.update(asked)
+        self._in_flight.update(asked)
         self._send(asked, asked_s := monotonic())
-        asyncio.get_running_loop().call_later(MIN_TIMEOUT_S, self._look, asked, asked_s)
+        asyncio.get_running_loop().call_later(MIN_TIMEOUT_S, self._check, asked, asked_s)
 
     def _send(self, asked: dict[SessionConnection, None], asked_s: float) -> None:
         names = b"".join([each.session for each in asked])
@@ -103,18 +103,18 @@ class SessionRenewer:
             return
         connections = [*asked]
         asked.clear()
-        self._under_way.difference_update(connections)
+        self._in_flight.difference_update(connections)
         for connection in connections:
             if type(replies) is FailedOutcomes:
                 connection.close()
             else:
                 connection.renewed(asked_s)
 
-    def _look(self, asked: dict[SessionConnection, None], asked_s: float) -> None:
+    def _check(self, asked: dict[SessionConnection, None], asked_s: float) -> None:
         waited_s = monotonic() - asked_s
         for connection in [each for each in asked if waited_s > each.timeout_s * TIMEOUT_FRACTION]:
             del asked[connection]
-            self._under_way.remove(connection)
+            self._in_flight.remove(connection)
             connection.close()
         if asked:
-            asyncio.get_running_loop().call_later(0.25, self._look, asked, asked_s)
+            asyncio.get_running_loop().call_later(0.25, self._check, asked, asked_s)

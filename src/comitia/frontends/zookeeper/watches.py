@@ -41,7 +41,7 @@ class WatchTable(Generic[W]):
         """Return whether this watch is set."""
         return (mode, path) in self.held.get(watcher, ())
 
-    def listens(self, watcher: W) -> bool:
+    def has_persistent(self, watcher: W) -> bool:
         """Return whether a client may have a persistent or recursive watch."""
         held = self.held.get(watcher, ())
         return len(held) > PAGE or any(mode >= PERSISTENT for mode, _ in held)

@@ -49,13 +49,13 @@ commands.help("ACL", since="6.0.0")
 def _submit_change(connection: ClientState, submit: BackendCommand) -> Action:
     """Send a change of users to the log, if possible."""
     if connection.transaction.open:
-        connection.transaction.spoil()
+        connection.transaction.mark_dirty()
         return _IN_MULTI
-    if connection.door.loading:
+    if connection.server.loading:
         return LOADING
-    if not isinstance(connection.door.backend, ReplicatedService):
+    if not isinstance(connection.server.backend, ReplicatedService):
         return _NO_LOG
-    return submit if connection.door.allows(1) else TOO_NEW
+    return submit if connection.server.allows(1) else TOO_NEW
 
 
 @commands.command(
@@ -64,15 +64,15 @@ def _submit_change(connection: ClientState, submit: BackendCommand) -> Action:
 )  # fmt: skip
 def setuser(connection: ClientState, args: Args) -> Action:
     """ACL SETUSER username [rule ...]"""
-    name, access = args[2], connection.door.access
+    name, access = args[2], connection.server.access
     if b" " in name or b"\\0" in name or not name:
         return Failure("ERR Usernames can't contain spaces or null characters")
     rules = [_with_hashed_password(rule) for rule in join_selectors(args[3:])]
     for rule in rules:
         for each in rule[1:-1].split() if rule[:1] == b"(" else [rule]:
-            _check(connection.door.table, each, rule)
+            _check(connection.server.table, each, rule)
     given = [*access.first_rules(name), *rules]
-    known = access.everybody.get(name) or AclUser(name)
+    known = access.all_users.get(name) or AclUser(name)
     try:
         user = apply_rules(
             known, rules
@@ -83,7 +83,7 @@ def setuser(connection: ClientState, args: Args) -> Action:
     for service in SERVICES:
         if last.get(service.encode()) == b"+@" and not (user.everything or user.uses(service)):
             return Failure(f"ERR +@{service} has no effect beside +@all: write (+@{service})")
-    if (user.everything or user.uses("zookeeper")) and connection.door.allows(3):
+    if (user.everything or user.uses("zookeeper")) and connection.server.allows(3):
         for password in (rule[1:] for rule in args[3:] if rule[:1] == b">"):
             given += [b"$%b:%b" % (hash_password(password), key) for key in keys_of(name, password)]
     return _submit_change(connection, BackendCommand([b"USER", name, *given], True, last=True))
@@ -97,7 +97,7 @@ def _with_hashed_password(rule: bytes) -> bytes:
 
 
 def _check(table: CommandTable, rule: bytes, said: bytes) -> None:
-    """Refuse a rule, among those `said`, for an unknown command or category."""
+    """Refuse a rule, among those `last_command`, for an unknown command or category."""
     if rule[:1] == b"$":  # see `AclUser.sasl`
         raise CommandError(
             Failure(f"ERR Error in ACL SETUSER modifier '{text_of(said)}': Syntax error")
@@ -136,7 +136,7 @@ def deluser(connection: ClientState, args: Args) -> Action:
 )  # fmt: skip
 def getuser(connection: ClientState, args: Args) -> Action:
     """ACL GETUSER username"""
-    user = connection.door.access.everybody.get(args[2])
+    user = connection.server.access.all_users.get(args[2])
     if user is None:
         return None
     flags: list[Reply] = [b"on" if user.on else b"off", *([b"nopass"] if user.nopass else [])]
@@ -168,7 +168,7 @@ def _commands(user: AclUser) -> list[bytes]:
 )  # fmt: skip
 def list_(connection: ClientState, args: Args) -> Action:
     """ACL LIST"""
-    users = connection.door.access.everybody.values()
+    users = connection.server.access.all_users.values()
     return [b" ".join([b"user", user.name, *user.words()]) for user in users]
 
 
@@ -178,7 +178,7 @@ def list_(connection: ClientState, args: Args) -> Action:
 )  # fmt: skip
 def users(connection: ClientState, args: Args) -> Action:
     """ACL USERS"""
-    return list(connection.door.access.everybody)
+    return list(connection.server.access.all_users)
 
 
 @commands.command(
@@ -203,7 +203,7 @@ def cat(connection: ClientState, args: Args) -> Action:
         return Failure(f"ERR Unknown category '{text_of(args[2])}'")
     return [
         each.name.lower().encode()
-        for each in connection.door.table.everything()
+        for each in connection.server.table.everything()
         if wanted in categories_of(each) and not each.subcommands
     ]
 
@@ -227,10 +227,10 @@ def genpass(connection: ClientState, args: Args) -> Action:
 )  # fmt: skip
 def dryrun(connection: ClientState, args: Args) -> Action:
     """ACL DRYRUN username command [arg ...]"""
-    user = connection.door.access.everybody.get(args[2])
+    user = connection.server.access.all_users.get(args[2])
     if user is None:
         return Failure(f"ERR User '{text_of(args[2])}' not found")
-    command = connection.door.table.find(args[3:])
+    command = connection.server.table.find(args[3:])
     if not isinstance(command, Command):
         if "unknown" in command.text:
             return Failure(f"ERR Command '{text_of(args[3])}' not found")
@@ -250,7 +250,7 @@ def dryrun(connection: ClientState, args: Args) -> Action:
 )  # fmt: skip
 def log(connection: ClientState, args: Args) -> Action:
     """ACL LOG [count | RESET]"""
-    access: AccessControl = connection.door.access
+    access: AccessControl = connection.server.access
     if len(args) > 2 and args[2].upper() == b"RESET":
         access.refused.clear()
         return OK

@@ -39,18 +39,20 @@ _NO_PASSWORD = Failure(
 
 def _authenticate(connection: ClientState, name: bytes, password: bytes) -> None:
     """Authenticate the client, or refuse it."""
-    door = connection.door
+    server = connection.server
     try:
-        user = door.access.known(name, password, connection.address.rpartition(":")[0].strip("[]"))
+        user = server.access.authenticate(
+            name, password, connection.address.rpartition(":")[0].strip("[]")
+        )
     except TooManyAttempts as error:
-        door.access.note(connection, AclDenial("auth", b"AUTH"), name)
+        server.access.note(connection, AclDenial("auth", b"AUTH"), name)
         raise CommandError(Failure(f"WRONGPASS {error}")) from error
     if user is None:
-        if door.loading:  # the users may not be known yet
+        if server.loading:  # the users may not be known yet
             raise CommandError(LOADING)
-        door.access.note(connection, AclDenial("auth", b"AUTH"), name)
+        server.access.note(connection, AclDenial("auth", b"AUTH"), name)
         raise CommandError(_WRONG_PASSWORD)
-    door.access.admit(connection, user)
+    server.access.admit(connection, user)
 
 
 def _name(connection: ClientState, name: bytes) -> None:
@@ -67,7 +69,7 @@ def auth(connection: ClientState, args: Args) -> Action:
     """AUTH [username] password"""
     if len(args) > 3:
         return SYNTAX_ERROR
-    if len(args) == 2 and connection.door.access.everybody[DEFAULT].nopass:
+    if len(args) == 2 and connection.server.access.all_users[DEFAULT].nopass:
         return _NO_PASSWORD
     _authenticate(connection, DEFAULT if len(args) == 2 else args[1], args[-1])
     return OK
@@ -153,8 +155,8 @@ def time_(connection: ClientState, args: Args) -> Action:
 )  # fmt: skip
 def select(connection: ClientState, args: Args) -> Action:
     """SELECT index"""
-    number = database(args[1], connection.door.databases)
-    if number and not connection.door.allows(1):
+    number = database(args[1], connection.server.databases)
+    if number and not connection.server.allows(1):
         return TOO_NEW
     connection.database = number
     return OK
@@ -176,13 +178,13 @@ def quit_(connection: ClientState, args: Args) -> Action:
 )  # fmt: skip
 def reset(connection: ClientState, args: Args) -> Action:
     """RESET"""
-    connection.transaction.abandon(connection.id, connection.door.backend)
-    connection.door.subscriptions.leave(connection)
-    connection.door.tracking.end(connection)
-    connection.door.hide(connection)
+    connection.transaction.abandon(connection.id, connection.server.backend)
+    connection.server.subscriptions.leave(connection)
+    connection.server.tracking.end(connection)
+    connection.server.hide(connection)
     connection.version, connection.name, connection.database = 2, b"", 0
     connection.silent = False
-    connection.door.access.welcome(connection)
+    connection.server.access.welcome(connection)
     return "RESET"
 
 
@@ -242,7 +244,7 @@ def client_info(connection: ClientState, args: Args) -> Action:
 )  # fmt: skip
 def client_list(connection: ClientState, args: Args) -> Action:
     """CLIENT LIST [TYPE normal | pubsub] [ID id ...]"""
-    everybody = connection.door.connections
+    everybody = connection.server.connections
     chosen = list(everybody.values())
     if len(args) > 2:
         match args[2].upper():
@@ -274,8 +276,8 @@ def _flags(connection: ClientState) -> str:
     flags = "P" if connection.subscribed else ""
     flags += "x" if connection.transaction.open else ""
     flags += "b" if connection.waiter else ""
-    if (copies := connection.copies) is not None:
-        flags += "t" + "R" * copies.broken + "B" * copies.bcast
+    if (options := connection.tracking) is not None:
+        flags += "t" + "R" * options.broken + "B" * options.bcast
     return flags or "N"
 
 
@@ -283,8 +285,8 @@ def _describe(connection: ClientState) -> bytes:
     now_s = time.monotonic()
     multi = len(connection.transaction) if connection.transaction.open else -1
     counts = [len(connection.subscribed.get(kind, ())) for kind in (b"", b"p", b"s")]
-    said = text_of(connection.said.lower()) or "NULL"
-    redirect = -1 if connection.copies is None else connection.copies.redirect
+    said = text_of(connection.last_command.lower()) or "NULL"
+    redirect = -1 if connection.tracking is None else connection.tracking.redirect
     text = (
         f"id={connection.id} addr={connection.address} laddr={connection.local_address} fd=0 "
         f"name={connection.name.decode()} age={now_s - connection.since_s:.0f} "
@@ -322,12 +324,12 @@ def client_reply(connection: ClientState, args: Args) -> Action:
 )  # fmt: skip
 def client_kill(connection: ClientState, args: Args) -> Action:
     """CLIENT KILL address | [ID id] [ADDR address] [LADDR address] [TYPE type] [USER name]"""
-    everybody = list(connection.door.connections.values())
+    everybody = list(connection.server.connections.values())
     if len(args) == 3:
         found = [each for each in everybody if each.address.encode() == args[2]]
         if not found:
             return Failure("ERR No such client")
-        connection.door.kill(found[:1], connection)
+        connection.server.kill(found[:1], connection)
         return OK
     if len(args) % 2:
         return SYNTAX_ERROR
@@ -346,7 +348,7 @@ def client_kill(connection: ClientState, args: Args) -> Action:
             case b"TYPE":
                 everybody = _of_type(everybody, value)
             case b"USER":
-                if value not in connection.door.access.everybody:
+                if value not in connection.server.access.all_users:
                     return Failure(f"ERR No such user '{text_of(value)}'")
                 everybody = [each for each in everybody if _user(each) == value]
             case b"SKIPME" if value.lower() in (b"yes", b"no"):
@@ -355,7 +357,7 @@ def client_kill(connection: ClientState, args: Args) -> Action:
                 return SYNTAX_ERROR
     if skip_me:
         everybody = [each for each in everybody if each is not connection]
-    connection.door.kill(everybody, connection)
+    connection.server.kill(everybody, connection)
     return len(everybody)
 
 
@@ -371,10 +373,10 @@ def client_unblock(connection: ClientState, args: Args) -> Action:
             return Failure("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR")
         if args[3].upper() == b"ERROR":
             reply = Failure("UNBLOCKED client unblocked via CLIENT UNBLOCK")
-    other = connection.door.connections.get(integer(args[2]))
+    other = connection.server.connections.get(integer(args[2]))
     if other is None or other.waiter is None:
         return 0
-    connection.door.room.end(other.waiter, [reply])
+    connection.server.blocked.end(other.waiter, [reply])
     return 1
 
 

@@ -69,25 +69,25 @@ class LocalSetting(NamedTuple):
     most: int = INT64_MAX
 
 
-def _set_slowlog_length(door: ServerState, count: int) -> None:
-    door.stats.slow_log = deque(islice(door.stats.slow_log, count), maxlen=count)
+def _set_slowlog_length(server: ServerState, count: int) -> None:
+    server.stats.slow_log = deque(islice(server.stats.slow_log, count), maxlen=count)
 
 
-def _set_latency_threshold(door: ServerState, ms: int) -> None:
-    door.stats.spike_ms = ms
+def _set_latency_threshold(server: ServerState, ms: int) -> None:
+    server.stats.spike_ms = ms
 
 
-def _set_slowlog_threshold(door: ServerState, us: int) -> None:
-    door.stats.slow_us = us
+def _set_slowlog_threshold(server: ServerState, us: int) -> None:
+    server.stats.slow_us = us
 
 
-def _set_max_tracked(door: ServerState, count: int) -> None:
-    door.tracking.most = count
-    door.tracking.limit()
+def _set_max_tracked(server: ServerState, count: int) -> None:
+    server.tracking.most = count
+    server.tracking.limit()
 
 
-def _set_max_clients(door: ServerState, count: int) -> None:
-    if (possible := door.possible(count)) < count:
+def _set_max_clients(server: ServerState, count: int) -> None:
+    if (possible := server.possible(count)) < count:
         raise CommandError(
             Failure(
                 "ERR CONFIG SET failed (possibly related to argument 'maxclients') - The operating "
@@ -95,19 +95,23 @@ def _set_max_clients(door: ServerState, count: int) -> None:
                 f"{possible}"
             )
         )
-    door.max_clients = count
+    server.max_clients = count
 
 
 LOCAL_SETTINGS: Final = {
     b"latency-monitor-threshold": LocalSetting(
-        lambda door: door.stats.spike_ms, _set_latency_threshold
+        lambda server: server.stats.spike_ms, _set_latency_threshold
     ),
-    b"maxclients": LocalSetting(lambda door: door.max_clients, _set_max_clients, 1, (1 << 32) - 1),
+    b"maxclients": LocalSetting(
+        lambda server: server.max_clients, _set_max_clients, 1, (1 << 32) - 1
+    ),
     b"slowlog-log-slower-than": LocalSetting(
-        lambda door: door.stats.slow_us, _set_slowlog_threshold, -1
+        lambda server: server.stats.slow_us, _set_slowlog_threshold, -1
     ),
-    b"slowlog-max-len": LocalSetting(lambda door: door.stats.slow_log.maxlen, _set_slowlog_length),
-    b"tracking-table-max-keys": LocalSetting(lambda door: door.tracking.most, _set_max_tracked),
+    b"slowlog-max-len": LocalSetting(
+        lambda server: server.stats.slow_log.maxlen, _set_slowlog_length
+    ),
+    b"tracking-table-max-keys": LocalSetting(lambda server: server.tracking.most, _set_max_tracked),
 }
 
 
@@ -142,22 +146,22 @@ def _between(name: bytes, value: bytes, least: int, most: int) -> int:
     return number
 
 
-def _settings(door: ServerState) -> dict[bytes, bytes]:
-    telling = door.subscriptions.telling
-    most, policy = (0, "noeviction") if door.bounds is None else door.bounds.limit
+def _settings(server: ServerState) -> dict[bytes, bytes]:
+    events = server.subscriptions.db_events
+    most, policy = (0, "noeviction") if server.limiter is None else server.limiter.limit
     return {
         b"appendfsync": b"always",
         b"appendonly": b"yes",
         b"client-output-buffer-limit": b"normal 0 0 0 slave 0 0 0 pubsub %d 0 0" % UNREAD,
         b"cluster-enabled": b"no",
-        b"databases": b"%d" % door.databases,
-        **{name: b"%d" % (own.get(door) or 0) for name, own in LOCAL_SETTINGS.items()},
+        b"databases": b"%d" % server.databases,
+        **{name: b"%d" % (own.get(server) or 0) for name, own in LOCAL_SETTINGS.items()},
         MAXMEMORY: b"%d" % most,
         POLICY: policy.encode(),
-        ELEMENTS: b"%d" % (0 if door.bounds is None else door.bounds.most_elements),
+        ELEMENTS: b"%d" % (0 if server.limiter is None else server.limiter.most_elements),
         **IGNORED_SETTINGS,
-        EVENTS: b"" if telling is None else telling.events.encode(),
-        b"port": b"%d" % door.port,
+        EVENTS: b"" if events is None else events.keyspace_events.encode(),
+        b"port": b"%d" % server.port,
         b"proto-max-bulk-len": b"%d" % MAX_BULK,
         b"replica-read-only": b"no",
         PASSWORD: b"",  # only its hash is known
@@ -179,7 +183,7 @@ commands.help("CONFIG", since="5.0.0")
 def config_get(connection: ClientState, args: Args) -> Action:
     """CONFIG GET pattern [pattern ...]"""
     fits = [matcher(pattern.lower()) for pattern in args[2:]]
-    settings = _settings(connection.door)
+    settings = _settings(connection.server)
     return {name: settings[name] for name in settings if any(fit(name) for fit in fits)}
 
 
@@ -189,7 +193,7 @@ def config_get(connection: ClientState, args: Args) -> Action:
 )  # fmt: skip
 def config_set(connection: ClientState, args: Args) -> Action:
     """CONFIG SET name value [name value ...]"""
-    settings = _settings(connection.door)
+    settings = _settings(connection.server)
     if len(args) % 2:
         return Failure("ERR wrong number of arguments for 'config|set' command")
     for_all: list[bytes] = []
@@ -209,14 +213,14 @@ def config_set(connection: ClientState, args: Args) -> Action:
         seen.add(name.lower())
         if name.lower() not in settings:
             return Failure(f"ERR Unknown option or number of arguments for CONFIG SET - '{shown}'")
-        if name.lower() == EVENTS and connection.door.subscriptions.telling is not None:
+        if name.lower() == EVENTS and connection.server.subscriptions.db_events is not None:
             for_all = [b"NOTIFY", flags_of(value).encode()]
-        elif name.lower() in (MAXMEMORY, POLICY) and connection.door.bounds is not None:
-            limit = _limit(name.lower(), value, limit or connection.door.bounds.limit)
+        elif name.lower() in (MAXMEMORY, POLICY) and connection.server.limiter is not None:
+            limit = _limit(name.lower(), value, limit or connection.server.limiter.limit)
             for_all = [b"LIMIT", b"%d" % limit[0], limit[1].encode()]
-        elif name.lower() == ELEMENTS and connection.door.bounds is not None:
+        elif name.lower() == ELEMENTS and connection.server.limiter is not None:
             for_all = [b"QUOTA", b"%d" % _between(ELEMENTS, value, 0, INT64_MAX)]
-        elif name.lower() == PASSWORD and connection.door.bounds is not None:
+        elif name.lower() == PASSWORD and connection.server.limiter is not None:
             rules = [b"resetpass", b"#" + hash_password(value)] if value else [b"nopass"]
             for_all = [b"USER", DEFAULT, *rules]
         elif name.lower() in LOCAL_SETTINGS:
@@ -228,15 +232,15 @@ def config_set(connection: ClientState, args: Args) -> Action:
                 "can't set immutable config"
             )
     for name in sorted(numbers):  # first the setting that the system may refuse
-        LOCAL_SETTINGS[name].set(connection.door, numbers[name])
+        LOCAL_SETTINGS[name].set(connection.server, numbers[name])
     if not for_all:
         return OK
-    if not connection.door.allows(1):
+    if not connection.server.allows(1):
         return TOO_NEW
 
     def finish(reply: Reply) -> Reply:
-        if limit is not None and connection.door.bounds is not None:
-            connection.door.bounds.look_soon()
+        if limit is not None and connection.server.limiter is not None:
+            connection.server.limiter.check_soon()
         return reply
 
     return BackendCommand(for_all, True, finish, last=True)
@@ -248,8 +252,8 @@ def config_set(connection: ClientState, args: Args) -> Action:
 )  # fmt: skip
 def config_resetstat(connection: ClientState, args: Args) -> Action:
     """CONFIG RESETSTAT"""
-    connection.door.accepted = connection.door.rejected = 0
-    connection.door.stats.reset()
-    if connection.door.telling is not None:
-        connection.door.telling.calls.counts.clear()
+    connection.server.accepted = connection.server.rejected = 0
+    connection.server.stats.reset()
+    if connection.server.db_events is not None:
+        connection.server.db_events.calls.counts.clear()
     return OK

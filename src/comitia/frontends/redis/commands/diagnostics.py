@@ -44,16 +44,16 @@ def slowlog_get(connection: ClientState, args: Args) -> Action:
     count = integer(args[2], wrong) if len(args) == 3 else SLOWLOG_DEFAULT_COUNT
     if count < -1:
         return wrong
-    found = [*connection.door.stats.slow_log]
+    found = [*connection.server.stats.slow_log]
     return [
         [each.id, int(each.at_s), each.took_us, list(each.args), *_client_identity(each.sender)]
         for each in (found if count == -1 else found[:count])
     ]
 
 
-def _client_identity(asker: object) -> tuple[bytes, bytes]:
+def _client_identity(sender: object) -> tuple[bytes, bytes]:
     """Return address and name of a client; nothing for a command of the member itself."""
-    address, name = getattr(asker, "address", ""), getattr(asker, "name", b"")
+    address, name = getattr(sender, "address", ""), getattr(sender, "name", b"")
     return str(address).encode(), name if isinstance(name, bytes) else b""
 
 
@@ -63,7 +63,7 @@ def _client_identity(asker: object) -> tuple[bytes, bytes]:
 )  # fmt: skip
 def slowlog_len(connection: ClientState, args: Args) -> Action:
     """SLOWLOG LEN"""
-    return len(connection.door.stats.slow_log)
+    return len(connection.server.stats.slow_log)
 
 
 @commands.command(
@@ -72,7 +72,7 @@ def slowlog_len(connection: ClientState, args: Args) -> Action:
 )  # fmt: skip
 def slowlog_reset(connection: ClientState, args: Args) -> Action:
     """SLOWLOG RESET"""
-    connection.door.stats.slow_log.clear()
+    connection.server.stats.slow_log.clear()
     return OK
 
 
@@ -86,10 +86,10 @@ commands.help("LATENCY", since="2.8.13")
 )  # fmt: skip
 def latency_latest(connection: ClientState, args: Args) -> Action:
     """LATENCY LATEST"""
-    measures = connection.door.stats
+    stats = connection.server.stats
     return [
-        [event.encode(), *spikes[-1], measures.highest[event]]
-        for event, spikes in measures.spikes.items()
+        [event.encode(), *spikes[-1], stats.highest[event]]
+        for event, spikes in stats.spikes.items()
     ]
 
 
@@ -99,7 +99,7 @@ def latency_latest(connection: ClientState, args: Args) -> Action:
 )  # fmt: skip
 def latency_history(connection: ClientState, args: Args) -> Action:
     """LATENCY HISTORY event"""
-    return [list(each) for each in connection.door.stats.spikes.get(text_of(args[2]), ())]
+    return [list(each) for each in connection.server.stats.spikes.get(text_of(args[2]), ())]
 
 
 @commands.command(
@@ -108,11 +108,11 @@ def latency_history(connection: ClientState, args: Args) -> Action:
 )  # fmt: skip
 def latency_reset(connection: ClientState, args: Args) -> Action:
     """LATENCY RESET [event ...]"""
-    measures = connection.door.stats
-    wanted = [text_of(arg) for arg in args[2:]] or [*measures.spikes]
-    found = [event for event in wanted if measures.spikes.pop(event, None)]
+    stats = connection.server.stats
+    wanted = [text_of(arg) for arg in args[2:]] or [*stats.spikes]
+    found = [event for event in wanted if stats.spikes.pop(event, None)]
     for event in found:
-        del measures.highest[event]
+        del stats.highest[event]
     return len(found)
 
 
@@ -123,16 +123,16 @@ def latency_reset(connection: ClientState, args: Args) -> Action:
 def latency_histogram(connection: ClientState, args: Args) -> Action:
     """LATENCY HISTOGRAM [command ...]"""
     wanted = {text_of(arg.lower()) for arg in args[2:]}
-    table, told = connection.door.table, dict[bytes, Reply]()
-    for name, figures in connection.door.stats.by_name():
+    table, fields = connection.server.table, dict[bytes, Reply]()
+    for name, figures in connection.server.stats.by_name():
         if table.get(name.encode("latin-1")) is None or (wanted and name not in wanted):
             continue
         total, below = 0, dict[int, Reply]()
         for power, calls in sorted(figures.buckets.items()):
             total += calls
             below[1 << power] = total
-        told[name.encode()] = {b"calls": figures.calls, b"histogram_usec": cast(Reply, below)}
-    return told
+        fields[name.encode()] = {b"calls": figures.calls, b"histogram_usec": cast(Reply, below)}
+    return fields
 
 
 @commands.command(
@@ -141,20 +141,20 @@ def latency_histogram(connection: ClientState, args: Args) -> Action:
 )  # fmt: skip
 def latency_doctor(connection: ClientState, args: Args) -> Action:
     """LATENCY DOCTOR"""
-    measures = connection.door.stats
+    stats = connection.server.stats
     lines = []
-    if not measures.spike_ms:
+    if not stats.spike_ms:
         lines.append(
             "Nothing is watched. CONFIG SET latency-monitor-threshold 100 lets this member note "
             "commands that hold up all others for 100 ms or longer."
         )
-    elif not measures.spikes:
-        lines.append(f"No command held up others for {measures.spike_ms} ms or longer.")
-    for event, spikes in measures.spikes.items():
+    elif not stats.spikes:
+        lines.append(f"No command held up others for {stats.spike_ms} ms or longer.")
+    for event, spikes in stats.spikes.items():
         mean = sum(took_ms for _, took_ms in spikes) / len(spikes)
         lines.append(
             f"{event}: in {len(spikes)} seconds something took {mean:.0f} ms on average, and "
-            f"{measures.highest[event]} ms at most, while nobody else was served. SLOWLOG GET "
+            f"{stats.highest[event]} ms at most, while nobody else was served. SLOWLOG GET "
             "tells which commands: ask for less at once (SCAN, HSCAN, LRANGE of a part)."
         )
     lines.append(
@@ -170,10 +170,10 @@ def latency_doctor(connection: ClientState, args: Args) -> Action:
 )  # fmt: skip
 def monitor(connection: ClientState, args: Args) -> Action:
     """MONITOR"""
-    connection.door.monitors[connection.id] = connection
-    connection.door.stats.monitor = partial(show, connection.door)
-    if connection.door.telling is not None:
-        connection.door.telling.calls.watch(True)
+    connection.server.monitors[connection.id] = connection
+    connection.server.stats.monitor = partial(show, connection.server)
+    if connection.server.db_events is not None:
+        connection.server.db_events.calls.watch(True)
     return OK
 
 
@@ -181,39 +181,39 @@ HIDDEN: Final = frozenset({"AUTH", "HELLO", "AWAIT", "LEVEL"})
 """Commands that could show a password, and internal ones."""
 
 
-def show(door: ServerState, asked: Sequence[tuple[Command, object]]) -> None:
+def show(server: ServerState, asked: Sequence[tuple[Command, object]]) -> None:
     """Show commands, each with its sender, to the clients that monitor."""
-    if shown := monitor_lines(door, asked):
-        for connection in [*door.monitors.values()]:
+    if shown := monitor_lines(server, asked):
+        for connection in [*server.monitors.values()]:
             connection.push(shown)
 
 
-def monitor_lines(door: ServerState, asked: Sequence[tuple[Command, object]]) -> bytes:
+def monitor_lines(server: ServerState, asked: Sequence[tuple[Command, object]]) -> bytes:
     """Return commands in the format for monitoring clients, as status replies."""
     now = f"{time.time():.6f}"
     shown = []
-    for command, asker in asked:
+    for command, sender in asked:
         command = without_restrictions(command)
         database = b"0"
         if command[0].isdigit() and len(command) > 1:
             database, *command = command
         if command[0] == b"EXEC":
             inner = decode_exec(command) or ()
-            shown.append(monitor_lines(door, [(each, asker) for each in inner]))
+            shown.append(monitor_lines(server, [(each, sender) for each in inner]))
             continue
         if command[0] in (b"WATCH", b"UNWATCH"):
             command = [command[0], *command[2:]]  # without the number of the client
-        known = door.table.find(command)
+        known = server.table.find(command)
         name = text_of(command[0]).upper()
         if name in HIDDEN or isinstance(known, Failure) or "admin" in known.flags:
             continue
-        address = _client_identity(asker)[0].decode() or "member"
+        address = _client_identity(sender)[0].decode() or "member"
         if address == "member" and command == PROBE_READ:
             continue  # it is sent several times a second
         words = " ".join(map(quoted, command))
         shown.append(f"+{now} [{database.decode()} {address}] {words}\r\n".encode())
-        if known.group == "scripting" and known.find is not None and door.telling is not None:
-            for number, call in door.telling.calls.next_run():
+        if known.group == "scripting" and known.find is not None and server.db_events is not None:
+            for number, call in server.db_events.calls.next_run():
                 words = " ".join(map(quoted, call))
                 shown.append(f"+{now} [{number} lua] {words}\r\n".encode())
     return b"".join(shown)
@@ -241,14 +241,14 @@ commands.help("MEMORY", since="4.0.0")
 )  # fmt: skip
 def memory_stats(connection: ClientState, args: Args) -> Action:
     """MEMORY STATS"""
-    door = connection.door
+    server = connection.server
     used = used_bytes()
-    peak, data = max(used, peak_bytes()), max(used - door.begun_bytes, 0)
-    keys = door.keys
+    peak, data = max(used, peak_bytes()), max(used - server.startup_bytes, 0)
+    keys = server.keys
     return {
         b"peak.allocated": peak,
         b"total.allocated": used,
-        b"startup.allocated": door.begun_bytes,
+        b"startup.allocated": server.startup_bytes,
         b"keys.count": keys,
         b"keys.bytes-per-key": data // keys if keys else 0,
         b"dataset.bytes": data,
@@ -271,7 +271,7 @@ def memory_doctor(connection: ClientState, args: Args) -> Action:
             "(MEMORY USAGE tells how large one is), or take a machine with more memory."
         )
     else:
-        keys = connection.door.keys
+        keys = connection.server.keys
         text += f" for {keys} key{'s' * (keys != 1)}: there is room."
     return Verbatim((b"txt", text.encode()))
 

@@ -35,7 +35,7 @@ def client_pause(connection: ClientState, args: Args) -> Action:
     ms = integer(args[2], _NO_TIME)
     if ms < 0:
         return _NEGATIVE
-    connection.door.pause.begin(ms, mode == b"ALL")
+    connection.server.pause.begin(ms, mode == b"ALL")
     return OK
 
 
@@ -45,5 +45,5 @@ def client_pause(connection: ClientState, args: Args) -> Action:
 )  # fmt: skip
 def client_unpause(connection: ClientState, args: Args) -> Action:
     """CLIENT UNPAUSE"""
-    connection.door.pause.end()
+    connection.server.pause.end()
     return OK

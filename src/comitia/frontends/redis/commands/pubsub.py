@@ -44,9 +44,11 @@ def _confirmation(connection: ClientState, kind: bytes, verb: bytes, name: bytes
 
 def _subscribe_command(kind: bytes) -> Callable[[ClientState, Args], Action]:
     def subscribe(connection: ClientState, args: Args) -> Action:
-        subscriptions = connection.door.subscriptions
+        subscriptions = connection.server.subscriptions
         if (
-            connection.named + sum(map(len, args[1:])) + NAME_OVERHEAD * (len(args) - 1)
+            connection.subscription_bytes
+            + sum(map(len, args[1:]))
+            + NAME_OVERHEAD * (len(args) - 1)
             > MAX_SUBSCRIPTION_BYTES
         ):
             return _TOO_MUCH
@@ -55,17 +57,17 @@ def _subscribe_command(kind: bytes) -> Callable[[ClientState, Args], Action]:
             if isinstance(reply, Failure):  # not now: clients that subscribe again by themselves,
                 connection.closing = True  # after a break, read no errors and would hear nothing
                 return reply
-            if connection.id not in connection.door.connections:
+            if connection.id not in connection.server.connections:
                 return reply
-            told: list[Reply] = []
+            confirmations: list[Reply] = []
             for name in args[1:]:
                 subscriptions.add(connection, kind, name)
-                told.append(_confirmation(connection, kind, b"subscribe", name))
-            return MultiReply(told)
+                confirmations.append(_confirmation(connection, kind, b"subscribe", name))
+            return MultiReply(confirmations)
 
         if kind == CHANNEL and all(name == SWITCH_MASTER for name in args[1:]):
             return finish(None)  # this needs no leader
-        if subscriptions.telling is None:
+        if subscriptions.db_events is None:
             return _NO_LOG
         # Earlier messages are not for them, even if this member has not received these yet.
         return BackendCommand(PROBE_READ, False, finish, last=True)
@@ -76,11 +78,11 @@ def _subscribe_command(kind: bytes) -> Callable[[ClientState, Args], Action]:
 
 def _unsubscribe_command(kind: bytes) -> Callable[[ClientState, Args], Action]:
     def unsubscribe(connection: ClientState, args: Args) -> Action:
-        told: list[Reply] = []
+        confirmations: list[Reply] = []
         for name in args[1:] or list(connection.subscribed.get(kind, ())):
-            connection.door.subscriptions.remove(connection, kind, name)
-            told.append(_confirmation(connection, kind, b"unsubscribe", name))
-        return MultiReply(told or [_confirmation(connection, kind, b"unsubscribe", None)])
+            connection.server.subscriptions.remove(connection, kind, name)
+            confirmations.append(_confirmation(connection, kind, b"unsubscribe", name))
+        return MultiReply(confirmations or [_confirmation(connection, kind, b"unsubscribe", None)])
 
     unsubscribe.__doc__ = f"{kind.decode().upper()}UNSUBSCRIBE [name ...]"
     return unsubscribe
@@ -108,15 +110,15 @@ commands.help("PUBSUB", since="6.2.0")
 
 
 def _count_subscribers(
-    connection: ClientState, question: SubscriberQuery, tell: Callable[[Counter[bytes]], Reply]
+    connection: ClientState, question: SubscriberQuery, reply_for: Callable[[Counter[bytes]], Reply]
 ) -> Action:
-    """Answer with the result of `tell` for the subscribers at all members."""
-    subscriptions = connection.door.subscriptions
+    """Answer with the result of `reply_for` for the subscribers at all members."""
+    subscriptions = connection.server.subscriptions
 
     def begin(done: Callable[[Reply], None]) -> None:
-        subscriptions.count_all(question, lambda counts: done(tell(counts)))
+        subscriptions.count_all(question, lambda counts: done(reply_for(counts)))
 
-    return DeferredReply(begin, tell(subscriptions.count(question)))
+    return DeferredReply(begin, reply_for(subscriptions.count(question)))
 
 
 def _channels_command(kind: bytes) -> Callable[[ClientState, Args], Action]:

@@ -41,7 +41,7 @@ def restore_in_parts(backend: Backend, database: int, args: Sequence[bytes]) -> 
     except CommandError as refusal:
         return refusal.failure
 
-    def begin(tell: ResultCallback) -> None:
+    def begin(callback: ResultCallback) -> None:
         def read() -> Value | Failure:
             try:
                 return value_in(strip_trailer(args[3]), LEVEL, MAX_VALUE_BYTES)
@@ -51,7 +51,7 @@ def restore_in_parts(backend: Backend, database: int, args: Sequence[bytes]) -> 
         def build(reading: asyncio.Future[Value | Failure]) -> None:
             value = reading.result()
             if isinstance(value, Failure):
-                tell(value)
+                callback(value)
                 return
             name = b"comitia:restore:" + secrets.token_hex(8).encode()
             last = last_step(name, args[1], ttl_ms, replace, after=not absolute)
@@ -65,7 +65,7 @@ def restore_in_parts(backend: Backend, database: int, args: Sequence[bytes]) -> 
                 return [with_database(database, each) for each in step]
 
             def ended(reply: Reply | FailedOutcomes) -> None:
-                tell(reply if type(reply) is FailedOutcomes else _final_reply(reply, past))
+                callback(reply if type(reply) is FailedOutcomes else _final_reply(reply, past))
 
             past = absolute and ttl_ms is not None and ttl_ms <= 1000 * time.time()
             done = encode_exec(NO_CLIENT, addressed(last))

@@ -62,7 +62,7 @@ def wait(connection: ClientState, args: Args) -> Action:
     """WAIT numreplicas timeout"""
     _check_timeout(args[2])
     integer(args[1])
-    return connection.nodes.copies
+    return connection.nodes.min_replicas
 
 
 @commands.command(
@@ -74,7 +74,7 @@ def waitaof(connection: ClientState, args: Args) -> Action:
     _check_timeout(args[3])
     integer(args[1])
     integer(args[2])
-    return [1, connection.nodes.copies]
+    return [1, connection.nodes.min_replicas]
 
 
 commands.container(
@@ -84,11 +84,13 @@ commands.container(
 commands.help("SENTINEL", since="6.2.0")
 
 
-def _after_election(connection: ClientState, tell: Callable[[ReplicationView], Reply]) -> Action:
-    """Answer with the result of `tell` for the members, as soon as one of them leads."""
+def _after_election(
+    connection: ClientState, reply_for: Callable[[ReplicationView], Reply]
+) -> Action:
+    """Answer with the result of `reply_for` for the members, as soon as one of them leads."""
     nodes = connection.nodes
     if nodes.leader is not None:
-        return tell(nodes)
+        return reply_for(nodes)
     end_s = time.monotonic() + ELECTION_S
 
     def begin(done: Callable[[Reply], None]) -> None:
@@ -96,9 +98,9 @@ def _after_election(connection: ClientState, tell: Callable[[ReplicationView], R
         if nodes.leader is None and time.monotonic() < end_s and not connection.closing:
             asyncio.get_running_loop().call_later(POLL_S, begin, done)
         else:
-            done(tell(nodes))
+            done(reply_for(nodes))
 
-    return DeferredReply(begin, tell(nodes))
+    return DeferredReply(begin, reply_for(nodes))
 
 
 def _encode_fields(facts: dict[str, object]) -> dict[bytes, Reply]:
@@ -109,7 +111,7 @@ def _instance_fields(
     nodes: ReplicationView, id: NodeId, name: str, flags: str
 ) -> dict[str, object]:
     """Return the facts given for every member, whatever its role."""
-    at = nodes.doors[id]
+    at = nodes.addresses[id]
     return {
         "name": name,
         "ip": at.host,
@@ -136,8 +138,8 @@ def _master(nodes: ReplicationView, name: str) -> Reply:
             "role-reported-time": 0,
             "config-epoch": 0,
             "num-slaves": len(nodes.replicas),
-            "num-other-sentinels": len(nodes.doors) - 1,
-            "quorum": len(nodes.doors) // 2 + 1,
+            "num-other-sentinels": len(nodes.addresses) - 1,
+            "quorum": len(nodes.addresses) // 2 + 1,
             "failover-timeout": int(1000 * ELECTION_S),
             "parallel-syncs": 1,
         }
@@ -172,12 +174,12 @@ def _replicas(nodes: ReplicationView) -> Reply:
 def masters(connection: ClientState, args: Args) -> Action:
     """SENTINEL MASTERS"""
 
-    def tell(nodes: ReplicationView) -> Reply:
+    def reply_for(nodes: ReplicationView) -> Reply:
         if nodes.leader is None:
             return _NO_LEADER
         return [_master(nodes, name) for name in nodes.names]
 
-    return _after_election(connection, tell)
+    return _after_election(connection, reply_for)
 
 
 @commands.command(
@@ -200,11 +202,11 @@ def address(connection: ClientState, args: Args) -> Action:
     if not connection.nodes.known_as(args[2]):
         return NULL_ARRAY
 
-    def tell(nodes: ReplicationView) -> Reply:
+    def reply_for(nodes: ReplicationView) -> Reply:
         at = nodes.master
         return NULL_ARRAY if at is None else [at.host.encode(), b"%d" % at.port]
 
-    return _after_election(connection, tell)
+    return _after_election(connection, reply_for)
 
 
 def followers(connection: ClientState, args: Args) -> Action:
@@ -236,7 +238,7 @@ def sentinels(connection: ClientState, args: Args) -> Action:
     facts = {"last-hello-message": 0, "voted-leader": "?", "voted-leader-epoch": 0}
     return [
         _encode_fields(_instance_fields(nodes, id, nodes.run_id(id), "sentinel") | facts)
-        for id in nodes.doors
+        for id in nodes.addresses
         if id != nodes.id
     ]
 
@@ -251,15 +253,15 @@ def ckquorum(connection: ClientState, args: Args) -> Action:
     if not nodes.known_as(args[2]):
         return _NO_SUCH
 
-    def tell(nodes: ReplicationView) -> Reply:
-        up = len(nodes.doors)
+    def reply_for(nodes: ReplicationView) -> Reply:
+        up = len(nodes.addresses)
         if nodes.leader is None:
             return Failure(
                 f"NOQUORUM {up} usable Sentinels. Not enough available to choose a leader"
             )
         return f"OK {up} usable Sentinels. Quorum and failover authorization can be reached"
 
-    return _after_election(connection, tell)
+    return _after_election(connection, reply_for)
 
 
 @commands.command(

@@ -57,7 +57,7 @@ def _document(command: Command) -> dict[bytes, Reply]:
 )  # fmt: skip
 def command(connection: ClientState, args: Args) -> Action:
     """COMMAND"""
-    return [_describe(each) for each in connection.door.table]
+    return [_describe(each) for each in connection.server.table]
 
 
 commands.help("COMMAND", since="5.0.0")
@@ -69,7 +69,7 @@ commands.help("COMMAND", since="5.0.0")
 )  # fmt: skip
 def command_count(connection: ClientState, args: Args) -> Action:
     """COMMAND COUNT"""
-    return len(list(connection.door.table))
+    return len(list(connection.server.table))
 
 
 @commands.command(
@@ -80,7 +80,7 @@ def command_info(connection: ClientState, args: Args) -> Action:
     """COMMAND INFO [name ...]"""
     if len(args) == 2:
         return command(connection, args)
-    found = map(connection.door.table.get, args[2:])
+    found = map(connection.server.table.get, args[2:])
     return [None if each is None else _describe(each) for each in found]
 
 
@@ -90,7 +90,7 @@ def command_info(connection: ClientState, args: Args) -> Action:
 )  # fmt: skip
 def command_docs(connection: ClientState, args: Args) -> Action:
     """COMMAND DOCS [name ...]"""
-    table = connection.door.table
+    table = connection.server.table
     found = [table.get(name) for name in args[2:]] if len(args) > 2 else list(table)
     return {each.name.lower().encode(): _document(each) for each in found if each is not None}
 
@@ -101,7 +101,7 @@ def command_docs(connection: ClientState, args: Args) -> Action:
 )  # fmt: skip
 def command_list(connection: ClientState, args: Args) -> Action:
     """COMMAND LIST [FILTERBY MODULE name | ACLCAT category | PATTERN pattern]"""
-    every = [*connection.door.table.everything()]
+    every = [*connection.server.table.everything()]
     if len(args) > 2:
         if len(args) != 5 or args[2].upper() != b"FILTERBY":
             return SYNTAX_ERROR
@@ -125,7 +125,7 @@ def command_list(connection: ClientState, args: Args) -> Action:
 )  # fmt: skip
 def command_getkeys(connection: ClientState, args: Args) -> Action:
     """COMMAND GETKEYS command [argument ...]"""
-    found = connection.door.table.find(args[2:])
+    found = connection.server.table.find(args[2:])
     if isinstance(found, Failure):
         if "wrong number" in found.text:
             return Failure("ERR Invalid number of arguments specified for command")

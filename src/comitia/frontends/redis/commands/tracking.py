@@ -38,28 +38,28 @@ commands.help("CLIENT", since="5.0.0")
 
 def _options(connection: ClientState, args: Args) -> TrackingOptions:
     """Return the meaning of the arguments behind ON or OFF."""
-    copies, rest = TrackingOptions(), list(args)
+    options, rest = TrackingOptions(), list(args)
     while rest:
         match rest.pop(0).upper():
             case b"REDIRECT" if rest:
-                if copies.redirect:
+                if options.redirect:
                     raise CommandError(_ONE)
-                copies.redirect = integer(rest.pop(0))
-                if copies.redirect not in connection.door.connections:
+                options.redirect = integer(rest.pop(0))
+                if options.redirect not in connection.server.connections:
                     raise CommandError(_NOBODY)
             case b"PREFIX" if rest:
-                copies.prefixes += (rest.pop(0),)
+                options.prefixes += (rest.pop(0),)
             case b"BCAST":
-                copies.bcast = True
+                options.bcast = True
             case b"OPTIN":
-                copies.optin = True
+                options.optin = True
             case b"OPTOUT":
-                copies.optout = True
+                options.optout = True
             case b"NOLOOP":
-                copies.noloop = True
+                options.noloop = True
             case _:
                 raise CommandError(SYNTAX_ERROR)
-    return copies
+    return options
 
 
 def _check_no_overlap(known: Sequence[bytes], prefixes: Sequence[bytes]) -> None:
@@ -84,34 +84,34 @@ def _check_no_overlap(known: Sequence[bytes], prefixes: Sequence[bytes]) -> None
 )  # fmt: skip
 def client_tracking(connection: ClientState, args: Args) -> Action:
     """CLIENT TRACKING ON|OFF [REDIRECT id] [BCAST [PREFIX prefix ...]] [OPTIN | OPTOUT] [NOLOOP]"""
-    tracking, before = connection.door.tracking, connection.copies
-    copies = _options(connection, args[3:])
+    tracking, before = connection.server.tracking, connection.tracking
+    options = _options(connection, args[3:])
     if args[2].upper() == b"OFF":
         tracking.end(connection)
         return OK
     if args[2].upper() != b"ON":
         return SYNTAX_ERROR
-    if tracking.telling is None:
+    if tracking.db_events is None:
         return _NO_LOG
-    if copies.prefixes and not copies.bcast:
+    if options.prefixes and not options.bcast:
         return _NO_PREFIX
-    if before is not None and before.bcast is not copies.bcast:
+    if before is not None and before.bcast is not options.bcast:
         return Failure(_OTHER.format("BCAST", " on/off"))
-    if copies.bcast and (copies.optin or copies.optout):
+    if options.bcast and (options.optin or options.optout):
         return _ALL_OR_SOME
-    if copies.optin and copies.optout:
+    if options.optin and options.optout:
         return _BOTH
     if before is not None and (
-        (copies.optin and before.optout) or (copies.optout and before.optin)
+        (options.optin and before.optout) or (options.optout and before.optin)
     ):
         return Failure(_OTHER.format("OPTIN/OPTOUT", ""))
-    if copies.bcast:
+    if options.bcast:
         known = () if before is None else before.prefixes
-        _check_no_overlap(known, copies.prefixes)
-        copies.prefixes = tuple(dict.fromkeys((*known, *(copies.prefixes or (b"",)))))
+        _check_no_overlap(known, options.prefixes)
+        options.prefixes = tuple(dict.fromkeys((*known, *(options.prefixes or (b"",)))))
     if before is not None:
-        copies.caching = before.caching
-    tracking.begin(connection, copies)
+        options.caching = before.caching
+    tracking.begin(connection, options)
     return OK
 
 
@@ -121,19 +121,19 @@ def client_tracking(connection: ClientState, args: Args) -> Action:
 )  # fmt: skip
 def client_caching(connection: ClientState, args: Args) -> Action:
     """CLIENT CACHING YES | NO"""
-    copies = connection.copies
-    if copies is None:
+    options = connection.tracking
+    if options is None:
         return _NOT_CACHING
     word = args[2].upper()
     if word not in (b"YES", b"NO"):
         return SYNTAX_ERROR
-    mode, right = ("OPTIN", copies.optin) if word == b"YES" else ("OPTOUT", copies.optout)
+    mode, right = ("OPTIN", options.optin) if word == b"YES" else ("OPTOUT", options.optout)
     if not right:
         return Failure(
             f"ERR CLIENT CACHING {word.decode()} is only valid when tracking is enabled in "
             f"{mode} mode."
         )
-    copies.caching = True
+    options.caching = True
     return OK
 
 
@@ -143,7 +143,7 @@ def client_caching(connection: ClientState, args: Args) -> Action:
 )  # fmt: skip
 def client_getredir(connection: ClientState, args: Args) -> Action:
     """CLIENT GETREDIR"""
-    return -1 if connection.copies is None else connection.copies.redirect
+    return -1 if connection.tracking is None else connection.tracking.redirect
 
 
 @commands.command(
@@ -152,20 +152,20 @@ def client_getredir(connection: ClientState, args: Args) -> Action:
 )  # fmt: skip
 def client_trackinginfo(connection: ClientState, args: Args) -> Action:
     """CLIENT TRACKINGINFO"""
-    copies = connection.copies
-    if copies is None:
+    options = connection.tracking
+    if options is None:
         return {b"flags": SetReply([b"off"]), b"redirect": -1, b"prefixes": []}
-    told = {
-        b"bcast": copies.bcast,
-        b"optin": copies.optin,
-        b"caching-yes": copies.optin and copies.caching,
-        b"optout": copies.optout,
-        b"caching-no": copies.optout and copies.caching,
-        b"noloop": copies.noloop,
-        b"broken_redirect": copies.broken,
+    fields = {
+        b"bcast": options.bcast,
+        b"optin": options.optin,
+        b"caching-yes": options.optin and options.caching,
+        b"optout": options.optout,
+        b"caching-no": options.optout and options.caching,
+        b"noloop": options.noloop,
+        b"broken_redirect": options.broken,
     }
     return {
-        b"flags": SetReply([b"on", *(name for name, true in told.items() if true)]),
-        b"redirect": copies.redirect,
-        b"prefixes": sorted(copies.prefixes),
+        b"flags": SetReply([b"on", *(name for name, true in fields.items() if true)]),
+        b"redirect": options.redirect,
+        b"prefixes": sorted(options.prefixes),
     }

@@ -29,12 +29,12 @@ _NOT_HERE = Failure("ERR not executed: not allowed in a transaction")
 
 def _barred(connection: ClientState) -> Failure | None:
     """Return why the queued commands may not be executed any more, if so."""
-    door, state = connection.door, connection.transaction
+    server, state = connection.server, connection.transaction
     if connection.restricted:
         for command, args in state.queued:
-            if (denial := door.access.forbids(connection, command, args)) is not None:
+            if (denial := server.access.forbids(connection, command, args)) is not None:
                 return denial
-    if door.tight and any("denyoom" in command.flags for command, _ in state.queued):
+    if server.out_of_memory and any("denyoom" in command.flags for command, _ in state.queued):
         return OUT_OF_MEMORY
     return None
 
@@ -43,7 +43,7 @@ def _execute(connection: ClientState) -> Action:
     """Close the transaction, and return the answer to EXEC."""
     state = connection.transaction
     queued, size, watching = state.queued, state.queued_bytes, state.watching
-    spoiled = state.spoiled or state.watch_failed
+    spoiled = state.dirty or state.watch_failed
     state.close()
     if spoiled:
         return state.unwatch(connection.id, _ABORTED)
@@ -102,7 +102,8 @@ def _in_parts(
     last = [*transaction[:2], b"0", name, b"%d" % len(words)]
     backend = connection.backend
     later = DeferredReply(
-        lambda tell: MultipartWrite(backend, steps(name, words), last, tell).begin(), _NOT_HERE
+        lambda callback: MultipartWrite(backend, steps(name, words), last, callback).begin(),
+        _NOT_HERE,
     )
     later.finish = finish
     return later
