@@ -20,7 +20,7 @@ from functools import lru_cache
 from pathlib import Path
 from typing import Any
 
-from comitia.bench.load import Load, measure
+from comitia.bench.load import RedisLoad, measure_redis
 from comitia.bft.messages import timestamp
 from comitia.kernel import Message, NodeId, Out
 from comitia.kernel.stable_state import StableCodec, Values
@@ -34,7 +34,7 @@ from comitia.protocols.pbft.messages import ClientRequest
 AUTHENTICATORS = ("signatures", "macs")
 BATCHES = (1, 16, 128, 1024)
 PARTS = ("crypto", "codec", "disk format", "protocol")
-LOADS = [Load(name, "set", *how) for name, how in
+LOADS = [RedisLoad(name, "set", *how) for name, how in
          {"1": (1, 1), "64": (64, 1), "256": (256, 1), "64 x 16": (64, 16)}.items()]  # fmt: skip
 
 
@@ -199,7 +199,7 @@ def through_a_gateway(seconds: float, rounds: int) -> None:
                 at = cluster.addresses(())
                 rates = [
                     max(
-                        asyncio.run(measure(load, at, seconds, 10_000, 3)).rate
+                        asyncio.run(measure_redis(load, at, seconds, 10_000, 3)).rate
                         for _ in range(rounds)
                     )
                     for load in LOADS

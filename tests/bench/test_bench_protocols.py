@@ -14,9 +14,9 @@ import pytest
 from click.testing import CliRunner
 
 from comitia import protocols
+from comitia.bench.comparison import LoadCosts, ProtocolResult, select_protocols
+from comitia.bench.comparison_chart import draw, table
 from comitia.cli import main
-from comitia.cli.support.bench_charts import draw, table
-from comitia.cli.support.bench_protocols import Compared, Under, chosen
 from comitia.ops.temporary_cluster import protocol_options
 
 
@@ -26,8 +26,8 @@ def bench(*options: str, code: int = 2) -> str:
     return result.output
 
 
-def under(per_second: float) -> Under:
-    return Under(
+def under(per_second: float) -> LoadCosts:
+    return LoadCosts(
         clients=1, pipeline=1, per_second=per_second, p50_ms=1.5, p99_ms=20, messages=6.25,
         bytes=300, syncs=3.5, errors={},
     )  # fmt: skip
@@ -35,9 +35,9 @@ def under(per_second: float) -> Under:
 
 LOADS = {load: under(1234.5) for load in ("1", "64", "256", "64 x 16")}
 FOUND = [
-    Compared(protocol="raft", loads=LOADS, leader_lost_ms=[400, 650], other_lost_ms=[12]),
-    Compared(protocol="abd", led=False, loads=LOADS, other_lost_ms=[9, 10]),
-    Compared(protocol="zab", failure="n1 ended with code 1"),
+    ProtocolResult(protocol="raft", loads=LOADS, leader_lost_ms=[400, 650], other_lost_ms=[12]),
+    ProtocolResult(protocol="abd", led=False, loads=LOADS, other_lost_ms=[9, 10]),
+    ProtocolResult(protocol="zab", failure="n1 ended with code 1"),
 ]
 
 
@@ -80,14 +80,14 @@ def test_what_cannot_be_measured_or_drawn_is_refused_before_anything_starts(
 
 
 def test_all_protocols_that_serve_are_compared_raft_first() -> None:
-    names = chosen("all")
+    names = select_protocols("all")
     assert names[:1] == ("raft",)
     assert names[-2:] == ("caspaxos", "abd")
-    assert chosen("abd,raft,abd") == ("abd", "raft")
+    assert select_protocols("abd,raft,abd") == ("abd", "raft")
 
 
 def test_options_are_those_of_the_protocol_and_refused_before_anything_starts() -> None:
-    assert chosen("pbft", "authenticator=macs") == ("pbft",)
+    assert select_protocols("pbft", "authenticator=macs") == ("pbft",)
     assert "want signatures or macs" in bench(
         "--protocol", "pbft", "--options", "authenticator=mac"
     )

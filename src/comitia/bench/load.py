@@ -19,7 +19,7 @@ WARM_UP_S = 0.5
 
 
 @dataclass(frozen=True)
-class Load:
+class RedisLoad:
     """The behaviour of each client."""
 
     name: str
@@ -30,20 +30,22 @@ class Load:
     """The number of commands that a client sends at once."""
 
 
-def standard(clients: int, pipeline: int) -> list[Load]:
+def standard_loads(clients: int, pipeline: int) -> list[RedisLoad]:
     """Return the standard loads: one command at a time, then pipelined."""
     return [
-        Load(f"{command} {clients}" + (f" x {depth}" if depth > 1 else ""), command, clients, depth)
+        RedisLoad(
+            f"{command} {clients}" + (f" x {depth}" if depth > 1 else ""), command, clients, depth
+        )
         for depth in dict.fromkeys((1, pipeline))
         for command in ("set", "get")
     ]
 
 
 @dataclass
-class Measured:
+class LoadResult:
     """The results of a load."""
 
-    load: Load
+    load: RedisLoad
     target: str
     commands: int = 0
     answered: int = 0
@@ -122,14 +124,14 @@ class _Client(asyncio.Protocol):
 class _Run:
     """One load."""
 
-    def __init__(self, load: Load, targets: Sequence[Address], seconds: float) -> None:
+    def __init__(self, load: RedisLoad, targets: Sequence[Address], seconds: float) -> None:
         self.load, self._targets, self._seconds = load, targets, seconds
-        self.measured = Measured(load, ", ".join(map(str, targets)))
+        self.measured = LoadResult(load, ", ".join(map(str, targets)))
         self._open = 0
         self._begin_s = self._end_s = 0.0
         self._over = asyncio.get_running_loop().create_future()
 
-    async def run(self, requests: Sequence[bytes]) -> Measured:
+    async def run(self, requests: Sequence[bytes]) -> LoadResult:
         loop = asyncio.get_running_loop()
         self._begin_s = time.monotonic() + WARM_UP_S
         self._end_s = self._begin_s + self._seconds
@@ -175,7 +177,7 @@ class _Run:
             self._over.set_result(None)
 
 
-def _requests(load: Load, keys: int, size: int) -> list[bytes]:
+def _requests(load: RedisLoad, keys: int, size: int) -> list[bytes]:
     """Return batches to choose from: enough of them to cover every key."""
     random = Random(1)
     value = b"x" * size
@@ -188,8 +190,8 @@ def _requests(load: Load, keys: int, size: int) -> list[bytes]:
     return [b"".join(one() for _ in range(load.pipeline)) for _ in range(count)]
 
 
-async def measure(
-    load: Load, targets: Sequence[Address], seconds: float, keys: int, size: int
-) -> Measured:
+async def measure_redis(
+    load: RedisLoad, targets: Sequence[Address], seconds: float, keys: int, size: int
+) -> LoadResult:
     """Run `load`, its clients spread over `targets`.  Raises OSError if no node listens there."""
     return await _Run(load, targets, seconds).run(_requests(load, keys, size))

@@ -14,7 +14,7 @@ from comitia.cli.support.node_options import address, credential_options, output
 from comitia.system.event_loop import run
 
 if TYPE_CHECKING:
-    from comitia.bench.load import Measured
+    from comitia.bench.load import LoadResult
     from comitia.system.addresses import Address
 
 T = TypeVar("T")
@@ -129,14 +129,14 @@ def command(
     at the leader or, in a protocol without one, at every member. docs/benchmarks.md says how to
     read the table.
     """
-    from comitia.bench.load import measure, standard
+    from comitia.bench.load import measure_redis, standard_loads
     from comitia.system.addresses import Address
 
     check_together(context, wanted is not None)
     if wanted is not None:
-        from comitia.cli.support.bench_protocols import Settings, compare_all
+        from comitia.bench.comparison import ComparisonSettings, compare_all
 
-        settings = Settings(
+        settings = ComparisonSettings(
             seconds=seconds, keys=keys, size=size, kills=kills, where=data, options=options
         )
         sys.exit(compare_all(wanted, settings, plot, output))
@@ -145,11 +145,11 @@ def command(
         _record(ours, clients, seconds, keys, record)
         return
 
-    async def main() -> list[Measured]:
+    async def main() -> list[LoadResult]:
         found = []
-        for load in standard(clients, pipeline):
+        for load in standard_loads(clients, pipeline):
             for target in (ours[0], *map(Address.parse, against)):
-                found.append(await measure(load, [target], seconds, keys, size))
+                found.append(await measure_redis(load, [target], seconds, keys, size))
         return found
 
     measured = _measured(main())
@@ -207,7 +207,7 @@ def _record(targets: list[Address], clients: int, seconds: float, keys: int, fil
 PERCENTS = (50, 99, 100)
 
 
-def _json(measured: list[Measured]) -> None:
+def _json(measured: list[LoadResult]) -> None:
     import msgspec
 
     rows = [
@@ -223,7 +223,7 @@ def _json(measured: list[Measured]) -> None:
     click.echo(msgspec.json.encode(rows))
 
 
-def _table(measured: list[Measured], compared: bool) -> None:
+def _table(measured: list[LoadResult], compared: bool) -> None:
     from rich.console import Console
     from rich.table import Table
 

@@ -96,7 +96,7 @@ def command(
     """
     import msgspec
 
-    from comitia.cli.support.bench_protocols import chosen
+    from comitia.bench.comparison import select_protocols
     from comitia.ops.local_cluster import NodeFailed
     from comitia.system.event_loop import run
     from comitia.system.signals import stopping_like_ctrl_c
@@ -108,7 +108,7 @@ def command(
         raise click.UsageError("restore would lose what the program writes after the backup")
     seed = SystemRandom().randrange(1 << 31) if seed is None else seed
     reports: list[TortureReport] = []
-    for name in with_door(chosen(protocol, options), door, protocol == "all"):
+    for name in with_door(select_protocols(protocol, options), door, protocol == "all"):
         where = Path(tempfile.mkdtemp(prefix=f"comitia-torture-{name}-", dir=_made(data)))
         plan = TorturePlan(
             protocol=name,

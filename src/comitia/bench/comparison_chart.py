@@ -9,17 +9,17 @@ from typing import Any
 
 import click
 
-from comitia.cli.support.bench_protocols import Compared, Under
+from comitia.bench.comparison import LoadCosts, ProtocolResult
 
-ENDINGS = (".svg", ".png", ".pdf")
+FORMATS = (".svg", ".png", ".pdf")
 ONE, MANY = "1", "64"
 """The loads that show the cost of one operation alone, and among many others."""
 COLOURS = ("#0072B2", "#E69F00", "#009E73", "#CC79A7")  # distinguishable for the colour-blind
 
-Row = tuple[str, Callable[[Compared], str]]
+Row = tuple[str, Callable[[ProtocolResult], str]]
 
 
-def table(found: Sequence[Compared]) -> None:
+def table(found: Sequence[ProtocolResult]) -> None:
     """Print the table, with a column for each protocol."""
     from rich.console import Console
     from rich.table import Table
@@ -63,12 +63,12 @@ def _rows() -> list[Row]:
     return rows
 
 
-def _rate(load: str) -> Callable[[Compared], str]:
+def _rate(load: str) -> Callable[[ProtocolResult], str]:
     return _cell(load, "per_second", 0)
 
 
-def _cell(load: str, name: str, digits: int) -> Callable[[Compared], str]:
-    def cell(each: Compared) -> str:
+def _cell(load: str, name: str, digits: int) -> Callable[[ProtocolResult], str]:
+    def cell(each: ProtocolResult) -> str:
         under = each.loads.get(load)
         return "-" if under is None else f"{getattr(under, name):,.{digits}f}"
 
@@ -81,8 +81,8 @@ def _longest(times_ms: Sequence[float]) -> str:
 
 def check_plot(path: Path) -> None:
     """Raise UsageError or ClickException if no picture could be drawn: before hours of work."""
-    if path.suffix.lower() not in ENDINGS:
-        raise click.UsageError(f"--plot {path}: want an ending of {', '.join(ENDINGS)}")
+    if path.suffix.lower() not in FORMATS:
+        raise click.UsageError(f"--plot {path}: want an ending of {', '.join(FORMATS)}")
     if not path.absolute().parent.is_dir() or not os.access(path.absolute().parent, os.W_OK):
         raise click.ClickException(f"--plot {path}: its directory is not there, or not writable")
     try:
@@ -93,7 +93,7 @@ def check_plot(path: Path) -> None:
         ) from None
 
 
-def draw(found: Sequence[Compared], path: Path) -> None:
+def draw(found: Sequence[ProtocolResult], path: Path) -> None:
     """Draw all the data of the table.  Raises ClickException."""
     from matplotlib.figure import Figure
 
@@ -101,7 +101,7 @@ def draw(found: Sequence[Compared], path: Path) -> None:
     panels = figure.subplots(2, 3).flatten()
     loads = list(dict.fromkeys(load for each in found for load in each.loads))
     _bars(panels[0], found, "SET a second", loads, "per_second", log=True)
-    _waits(panels[1], found)
+    _latencies(panels[1], found)
     pair = [ONE, MANY]
     _bars(panels[2], found, "messages an operation", pair, "messages")
     _bars(panels[3], found, "bytes between nodes an operation", pair, "bytes")
@@ -116,7 +116,7 @@ def draw(found: Sequence[Compared], path: Path) -> None:
 
 def _bars(
     axes: Any,
-    found: Sequence[Compared],
+    found: Sequence[ProtocolResult],
     title: str,
     loads: Sequence[str],
     name: str,
@@ -136,10 +136,10 @@ def _bars(
     if log:
         axes.set_yscale("log")
     axes.margins(y=0.15)
-    _dress(axes, found, title)
+    _style_axes(axes, found, title)
 
 
-def _waits(axes: Any, found: Sequence[Compared]) -> None:
+def _latencies(axes: Any, found: Sequence[ProtocolResult]) -> None:
     for index, (name, label) in enumerate(
         (("p50_ms", "half, p50"), ("p99_ms", "all but 1 %, p99"))
     ):
@@ -151,10 +151,10 @@ def _waits(axes: Any, found: Sequence[Compared]) -> None:
             label=label,
         )
         axes.bar_label(bars, fmt=_short, fontsize=6, padding=1)
-    _dress(axes, found, "ms a SET waits, 64 clients")
+    _style_axes(axes, found, "ms a SET waits, 64 clients")
 
 
-def _outages(axes: Any, found: Sequence[Compared]) -> None:
+def _outages(axes: Any, found: Sequence[ProtocolResult]) -> None:
     """Draw a point per kill: the longest outage matters most, the others show the spread."""
     for index, (name, label) in enumerate(
         (("leader_lost_ms", "the leader killed"), ("other_lost_ms", "another killed"))
@@ -176,10 +176,10 @@ def _outages(axes: Any, found: Sequence[Compared]) -> None:
     axes.yaxis.set_major_formatter(_plain)
     axes.yaxis.set_minor_formatter(_plain)
     axes.margins(y=0.2)
-    _dress(axes, found, "longest ms in which no client was served")
+    _style_axes(axes, found, "longest ms in which no client was served")
 
 
-def _value(under: Under | None, name: str) -> float:
+def _value(under: LoadCosts | None, name: str) -> float:
     return float("nan") if under is None else float(getattr(under, name))
 
 
@@ -194,7 +194,7 @@ def _short(value: float) -> str:
     return f"{value / 1000:.3g}k" if value >= 1000 else f"{value:.3g}"
 
 
-def _dress(axes: Any, found: Sequence[Compared], title: str) -> None:
+def _style_axes(axes: Any, found: Sequence[ProtocolResult], title: str) -> None:
     axes.set_title(title, fontsize=10)
     axes.set_xticks(range(len(found)), [each.protocol for each in found], fontsize=8)
     axes.set_xlim(-0.6, len(found) - 0.4)

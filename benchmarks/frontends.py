@@ -1,6 +1,6 @@
 """Three Comitia nodes beside three servers of ZooKeeper and three of etcd, in one run: the ratios.
 
-    python benchmarks/doors.py [--rounds 3] [--seconds 2] [--door zookeeper] [--quick]
+    python benchmarks/frontends.py [--rounds 3] [--seconds 2] [--door zookeeper] [--quick]
 
 64 clients, spread over the three members, each wait for the answer to one request of 100 bytes.
 ZooKeeper's reads may be stale; its clients get close to a linearizable read by sending `sync`

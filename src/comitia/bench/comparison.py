@@ -13,7 +13,7 @@ import click
 import msgspec
 
 from comitia import protocols
-from comitia.bench.load import Load, measure
+from comitia.bench.load import RedisLoad, measure_redis
 from comitia.bench.outage import outage_ms
 from comitia.cli.support.progress import progress_bar
 from comitia.node.config import ConfigError
@@ -23,20 +23,20 @@ from comitia.system.event_loop import run
 from comitia.system.signals import stopping_like_ctrl_c
 
 LOADS = (
-    Load("1", "set", 1, 1),
-    Load("64", "set", 64, 1),
-    Load("256", "set", 256, 1),
-    Load("64 x 16", "set", 64, 16),
+    RedisLoad("1", "set", 1, 1),
+    RedisLoad("64", "set", 64, 1),
+    RedisLoad("256", "set", 256, 1),
+    RedisLoad("64 x 16", "set", 64, 16),
 )
-COUNTED = {
+COST_METRICS = {
     "messages": "comitia_link_sent_frames_total",
     "bytes": "comitia_link_sent_bytes_total",
     "syncs": "comitia_wal_sync_duration_seconds_count",
 }
-CATCH_UP_S = 60.0
+CATCH_UP_TIMEOUT_S = 60.0
 
 
-class Under(msgspec.Struct, kw_only=True):
+class LoadCosts(msgspec.Struct, kw_only=True):
     """The results of one load; the last three are totals of all nodes, per operation."""
 
     clients: int
@@ -50,12 +50,12 @@ class Under(msgspec.Struct, kw_only=True):
     errors: dict[str, int]
 
 
-class Compared(msgspec.Struct, kw_only=True):
+class ProtocolResult(msgspec.Struct, kw_only=True):
     """The results of one protocol."""
 
     protocol: str
     led: bool = True
-    loads: dict[str, Under] = {}
+    loads: dict[str, LoadCosts] = {}
     leader_lost_ms: list[float] = []
     """For each time the leader was killed: the longest time in which no client was served."""
     other_lost_ms: list[float] = []
@@ -64,7 +64,7 @@ class Compared(msgspec.Struct, kw_only=True):
     """The reason why the other results are missing."""
 
 
-class Settings(msgspec.Struct, kw_only=True, frozen=True):
+class ComparisonSettings(msgspec.Struct, kw_only=True, frozen=True):
     """The settings of a measurement."""
 
     seconds: float
@@ -83,18 +83,18 @@ class Settings(msgspec.Struct, kw_only=True, frozen=True):
         return 1 + len(LOADS) + 2 * self.kills
 
 
-def compare_all(wanted: str, settings: Settings, plot: Path | None, output: str) -> int:
+def compare_all(wanted: str, settings: ComparisonSettings, plot: Path | None, output: str) -> int:
     """Measure the `wanted` protocols and show them; return the exit code.
 
     Raises UsageError, ClickException.
     """
-    from comitia.cli.support.bench_charts import check_plot, draw, table
+    from comitia.bench.comparison_chart import check_plot, draw, table
 
-    names = chosen(wanted, settings.options)
+    names = select_protocols(wanted, settings.options)
     if plot is not None:
         check_plot(plot)
     with stopping_like_ctrl_c(), progress_bar(len(names) * settings.steps) as bar:
-        found = [compare(name, settings, bar.advance) for name in names]
+        found = [measure_protocol(name, settings, bar.advance) for name in names]
     if plot is not None:
         draw(found, plot)
     if output == "json":
@@ -104,7 +104,7 @@ def compare_all(wanted: str, settings: Settings, plot: Path | None, output: str)
     return 1 if any(each.failure for each in found) else 0
 
 
-def chosen(wanted: str, options: str = "") -> tuple[str, ...]:
+def select_protocols(wanted: str, options: str = "") -> tuple[str, ...]:
     """Return the `wanted` protocols that accept these `options`.  Raises UsageError."""
     from comitia.frontends.registry import servable_protocols
 
@@ -124,12 +124,12 @@ Tell = Callable[[str], None]
 """Called with the current activity, once per step."""
 
 
-def compare(protocol: str, settings: Settings, tell: Tell) -> Compared:
+def measure_protocol(protocol: str, settings: ComparisonSettings, tell: Tell) -> ProtocolResult:
     """Measure `protocol` on fresh nodes."""
-    found = Compared(protocol=protocol)
+    found = ProtocolResult(protocol=protocol)
     with tempfile.TemporaryDirectory(prefix="comitia-bench-", dir=settings.where) as directory:
-        chosen = {"log-level": "warning", "options": settings.options}
-        cluster = temporary_cluster(Path(directory), protocol, chosen)
+        select_protocols = {"log-level": "warning", "options": settings.options}
+        cluster = temporary_cluster(Path(directory), protocol, select_protocols)
         try:
             tell(f"{protocol}: starting {len(cluster.ids)} nodes")
             cluster.start_all()
@@ -140,18 +140,18 @@ def compare(protocol: str, settings: Settings, tell: Tell) -> Compared:
                 found.led = status.led
             for load in LOADS:
                 tell(f"{protocol}: SET, {load.name} clients")
-                found.loads[load.name] = _under(cluster, load, settings)
+                found.loads[load.name] = _measure_load(cluster, load, settings)
             for lost, kind in _victims(found.led, settings.kills):
                 tell(f"{protocol}: kill -9 of {kind}")
-                asyncio.run(_lose(cluster, lost, found))
+                asyncio.run(_measure_outage(cluster, lost, found))
         except (NodeFailed, OSError, TimeoutError) as error:
-            found.failure = _cause(cluster) or str(error) or "no answer in time"
+            found.failure = _crash_report(cluster) or str(error) or "no answer in time"
         finally:
             cluster.stop()
     return found
 
 
-def _cause(cluster: LocalCluster) -> str | None:
+def _crash_report(cluster: LocalCluster) -> str | None:
     """Return the end of the log of a node that ended by itself, or None."""
     for id, process in cluster.processes.items():
         if (code := process.poll()) is not None:
@@ -159,15 +159,17 @@ def _cause(cluster: LocalCluster) -> str | None:
     return None
 
 
-def _under(cluster: LocalCluster, load: Load, settings: Settings) -> Under:
+def _measure_load(
+    cluster: LocalCluster, load: RedisLoad, settings: ComparisonSettings
+) -> LoadCosts:
     """Measure a load; clients go to the leader, or to every member if the protocol has none."""
     leader = cluster.leader()
     targets = cluster.addresses(cluster.ids if leader is None else [leader])
     before = _counters(cluster)
-    measured = run(measure(load, targets, settings.seconds, settings.keys, settings.size))
+    measured = run(measure_redis(load, targets, settings.seconds, settings.keys, settings.size))
     spent = {name: count - before[name] for name, count in _counters(cluster).items()}
     p50_ms, p99_ms = measured.percentiles(50, 99)
-    return Under(
+    return LoadCosts(
         clients=load.clients,
         pipeline=load.pipeline,
         per_second=measured.rate,
@@ -180,12 +182,12 @@ def _under(cluster: LocalCluster, load: Load, settings: Settings) -> Under:
 
 def _counters(cluster: LocalCluster) -> dict[str, float]:
     """Return the sums of the COUNTED values over all nodes."""
-    sums = dict.fromkeys(COUNTED, 0.0)
+    sums = dict.fromkeys(COST_METRICS, 0.0)
     for id in cluster.processes:
         with urllib.request.urlopen(f"http://{cluster.http(id)}/metrics", timeout=10) as answer:
             lines = answer.read().decode().splitlines()
         values = dict(line.rsplit(" ", 1) for line in lines if not line.startswith("#"))
-        for name, metric in COUNTED.items():
+        for name, metric in COST_METRICS.items():
             sums[name] += float(values[metric])
     return sums
 
@@ -199,7 +201,7 @@ def _victims(led: bool, kills: int) -> Iterator[tuple[bool, str]]:
         yield from [(False, "a member")] * kills
 
 
-async def _lose(cluster: LocalCluster, lost: bool, found: Compared) -> None:
+async def _measure_outage(cluster: LocalCluster, lost: bool, found: ProtocolResult) -> None:
     """Kill the leader or another member under load, note the outage, and start the victim again."""
     leader = cluster.leader()
     victim = leader if lost and leader is not None else next(i for i in cluster.ids if i != leader)
@@ -207,7 +209,7 @@ async def _lose(cluster: LocalCluster, lost: bool, found: Compared) -> None:
     times_ms = found.leader_lost_ms if lost else found.other_lost_ms
     times_ms.append(await outage_ms(others, lambda: cluster.kill(victim)))
     cluster.start(victim)
-    deadline_s = time.monotonic() + CATCH_UP_S
+    deadline_s = time.monotonic() + CATCH_UP_TIMEOUT_S
     while not _caught_up(cluster, victim):
         if time.monotonic() > deadline_s:
             raise TimeoutError(f"n{victim} did not catch up after it was killed")
