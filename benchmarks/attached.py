@@ -1,9 +1,9 @@
-"""What a call costs from another process of a program, beside one from the process with the member.
+"""Compares calls of an embedded object from the member's process and from an attached process.
 
     python benchmarks/attached.py [--rounds 20] [--seconds 0.1]
 
-Rounds alternate between the two processes.  Shown are the processor time that both need for a call,
-and how long it takes: medians, and the median of the rounds' ratios.
+Rounds alternate between the two processes.  The table shows the CPU time that both together need
+for a call, and the call's duration: the medians, and the median of the rounds' ratios.
 """
 
 from __future__ import annotations
@@ -18,6 +18,8 @@ import time
 from collections.abc import Callable
 from statistics import median
 from typing import Any
+
+from harness import argument_parser
 
 import comitia
 
@@ -76,7 +78,7 @@ def coroutines(call: Any, callers: int, until_s: float) -> int:
 
 
 def work(data: str) -> None:
-    """Be one of the processes: do what each line says, and tell calls, seconds, processor time."""
+    """Run the load that each input line names; print its calls, seconds and total CPU time."""
     counter = comitia.open(Counter, data)
     print(counter.get(), flush=True)
     for line in sys.stdin:
@@ -89,7 +91,7 @@ def work(data: str) -> None:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
+    parser = argument_parser(__doc__)
     parser.add_argument("--rounds", type=int, default=20)
     parser.add_argument("--seconds", type=float, default=0.1)
     parser.add_argument("--work", help=argparse.SUPPRESS)
@@ -101,16 +103,16 @@ def main() -> None:
         words = [sys.executable, __file__, "--work", f"{data}/counter"]
         pipes: dict[str, Any] = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
         found = []
-        for _ in range(2):  # the first one has the member
+        for _ in range(2):  # the first process hosts the member
             found.append(subprocess.Popen(words, **pipes))
             found[-1].stdout.readline()
 
-        def told(process: Any, *words: object) -> list[float]:
+        def run_in(process: Any, *words: object) -> list[float]:
             print(*words, file=process.stdin, flush=True)
             return [float(word) for word in process.stdout.readline().split()]
 
         def used_s() -> float:
-            return sum(told(process, "threads get 0 0")[2] for process in found)
+            return sum(run_in(process, "threads get 0 0")[2] for process in found)
 
         print(f"{'':20}{'processor time':>26}{'duration':>26}")
         for case in CASES:
@@ -119,7 +121,7 @@ def main() -> None:
                 costs = {}
                 for place in (0, 1) if number % 2 else (1, 0):
                     before_s = used_s()
-                    calls, took_s, _ = told(found[place], *case, chosen.seconds)
+                    calls, took_s, _ = run_in(found[place], *case, chosen.seconds)
                     costs[place] = (used_s() - before_s) / calls, took_s / calls
                 rounds.append(costs)
             line = f"{case[2]:3} {case[0]:10} {case[1]:4}"

@@ -1,11 +1,11 @@
-"""States generated a second of one core, and bytes a state, of the model checker.
+"""Measures the model checker: states generated per second on one core, and bytes per state.
 
     python benchmarks/checker.py
 
-Every row runs in a process of its own, so that its memory is its own; seconds are those of the
-processor, so that a busy machine does not matter much.  "full" is the plain search; "reduced" uses
-all reductions, and so has fewer states to generate.  What is generated counts in the last pass
-only, the seconds are those of all.
+Every row runs in a process of its own, so that its memory is measured alone.  Times are CPU times,
+so a busy machine matters little.  "full" is the plain search; "reduced" uses all reductions, and so
+has fewer states to generate.  The generated states are those of the last pass, but the seconds are
+those of all passes.
 """
 
 from __future__ import annotations
@@ -16,6 +16,8 @@ import sys
 import time
 from collections.abc import Callable
 from pathlib import Path
+
+from harness import argument_parser
 
 sys.path.insert(0, str(Path(__file__).parents[1] / "tests"))
 
@@ -65,4 +67,6 @@ def main(row: str | None = None) -> None:
 
 
 if __name__ == "__main__":
-    main(*sys.argv[1:])
+    parser = argument_parser(__doc__)
+    parser.add_argument("row", nargs="?", choices=list(ROWS), metavar="ROW", help="only this row")
+    main(parser.parse_args().row)

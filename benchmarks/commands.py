@@ -1,32 +1,32 @@
-"""What common commands of each type cost beside SET, here and on redis-server.
+"""Measures the CPU cost of common commands relative to SET, on Comitia and on redis-server.
 
     python benchmarks/commands.py [--rounds 5]
 
-64 clients ask one command at a time.  A cost is the time that the leader's process, or that of
-redis-server with `appendfsync always`, uses a processor for: of several rounds the least, for
-others may use the machine, too.
+64 clients each send one command at a time.  The cost of a command is the CPU time of the leader's
+process, or of redis-server with `appendfsync always`.  The lowest of several rounds counts, because
+other programs may be using the machine.
 """
 
 from __future__ import annotations
 
-import argparse
 import socket
 import tempfile
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from cluster import CLIENTS, Peers
-from large import busy_s
-from snapshot import command
+from harness import CLIENTS, ComitiaLauncher, argument_parser, cpu_seconds
+
+from comitia.bench.launchers import RedisLauncher
+from comitia.wire.redis.encoder import bulk_command
 
 RELEASE = (
     b"if redis.call('get', KEYS[1]) == ARGV[1] then "
     b"return redis.call('del', KEYS[1]) else return 0 end"
 )
-"""How clients release a lock that is theirs."""
+"""The script with which a client releases its own lock."""
 
 Words = tuple[bytes, ...]
-ASKED: dict[str, Callable[[int], Words]] = {
+COMMANDS: dict[str, Callable[[int], Words]] = {
     "SET": lambda n: (b"SET", b"key:%d" % (n % 1000), b"value"),
     "release a lock by EVAL": lambda n: (b"EVAL", RELEASE, b"1", b"lock:%d" % n, b"me"),
     "INCR": lambda n: (b"INCR", b"counter:%d" % (n % 1000)),
@@ -41,8 +41,8 @@ ASKED: dict[str, Callable[[int], Words]] = {
 }
 
 
-def ask(clients: list[socket.socket], requests: Iterator[bytes]) -> None:
-    """Let each client ask, then read its answer, until there are no more requests."""
+def send_in_lockstep(clients: list[socket.socket], requests: Iterator[bytes]) -> None:
+    """Send one request on each connection and then read the replies, until all are sent."""
     while some := [(sock, request) for sock, request in zip(clients, requests, strict=False)]:
         for sock, request in some:
             sock.sendall(request)
@@ -51,18 +51,18 @@ def ask(clients: list[socket.socket], requests: Iterator[bytes]) -> None:
             assert reply[:1] not in b"-", reply
 
 
-def measured(port: int, pid: int, turns: int, rounds: int) -> dict[str, float]:
-    """Return the microseconds of a processor that each command takes."""
+def measure(port: int, pid: int, turns: int, rounds: int) -> dict[str, float]:
+    """Return the CPU time of each command, in microseconds."""
     clients = [socket.create_connection(("127.0.0.1", port)) for _ in range(CLIENTS)]
-    found = dict.fromkeys(ASKED, float("inf"))
+    found = dict.fromkeys(COMMANDS, float("inf"))
     for round in range(rounds):
         numbers = range(round * turns * CLIENTS, (round + 1) * turns * CLIENTS)
         locks = [word for n in numbers for word in (b"lock:%d" % n, b"me")]
-        ask(clients[:1], iter([command(b"MSET", *locks)]))
-        for name, words in ASKED.items():
-            before_s = busy_s(pid)
-            ask(clients, (command(*words(n)) for n in numbers))
-            found[name] = min(found[name], (busy_s(pid) - before_s) / len(numbers) * 1e6)
+        send_in_lockstep(clients[:1], iter([bulk_command([b"MSET", *locks])]))
+        for name, words in COMMANDS.items():
+            before_s = cpu_seconds(pid)
+            send_in_lockstep(clients, (bulk_command(words(n)) for n in numbers))
+            found[name] = min(found[name], (cpu_seconds(pid) - before_s) / len(numbers) * 1e6)
     for sock in clients:
         sock.close()
     return found
@@ -70,24 +70,23 @@ def measured(port: int, pid: int, turns: int, rounds: int) -> dict[str, float]:
 
 def main() -> None:
     """Print a line for each command."""
-    parser = argparse.ArgumentParser(description=__doc__)
+    parser = argument_parser(__doc__)
     parser.add_argument("--rounds", type=int, default=5)
-    parser.add_argument("--turns", type=int, default=100, help="commands of a client in a round")
-    parser.add_argument("--port", type=int, default=23500, help="the first of 40 free ports")
+    parser.add_argument("--turns", type=int, default=100, help="commands per client and round")
+    parser.add_argument("--port", type=int, default=23500, help="the first of 30 free ports")
     arguments = parser.parse_args()
-    with tempfile.TemporaryDirectory(dir=".") as directory:
-        peers = Peers(Path(directory).resolve(), arguments.port)
-        try:
-            ours, theirs = peers.comitia(), peers.redis()
-            name = f"n{ours - arguments.port}"
-            costs = [
-                measured(port, peers.processes[who].pid, arguments.turns, arguments.rounds)
-                for port, who in ((ours, name), (theirs, "redis-True"))
-            ]
-        finally:
-            peers.stop()
+    with (
+        tempfile.TemporaryDirectory(dir=".") as directory,
+        ComitiaLauncher(Path(directory), first_port=arguments.port) as ours,
+        RedisLauncher(Path(directory), 1, RedisLauncher.SYNC_EVERY_WRITE) as theirs,
+    ):
+        costs = []
+        for servers in (ours, theirs):
+            leader = servers.leader()
+            port, pid = servers.ports[leader], servers.processes[leader].pid
+            costs.append(measure(port, pid, arguments.turns, arguments.rounds))
     print(f"{'':24} {'here':>10} {'x SET':>6} {'redis':>10} {'x SET':>6}")
-    for name in ASKED:
+    for name in COMMANDS:
         line = "".join(f" {c[name]:7.1f} us {c[name] / c['SET']:6.2f}" for c in costs)
         print(f"{name:24}{line}")
 

@@ -1,12 +1,12 @@
-"""A counter in three processes, by `comitia.open` and by PySyncObj with its journal: the ratio.
+"""Compares a counter in three processes with `comitia.open` and with PySyncObj and its journal.
 
     pip install pysyncobj
     python benchmarks/embedded.py [--rounds 5] [--threads 16]
 
-Threads of all three processes add one and wait for the answer.  Rounds alternate, every second one
-backwards; a figure is the median of its rounds, the ratio the median of the ratios of the rounds.
-Comitia has every addition on the disks of a majority before it answers; PySyncObj writes its
-journal and leaves it to the system when that reaches a disk.
+Threads in all three processes add one and wait for the result.  Every second round runs in reverse
+order.  A figure is the median of its rounds, and the ratio is the median of the rounds' ratios.
+Comitia syncs every addition to the disks of a majority before it answers; PySyncObj writes its
+journal without syncing it.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ import tempfile
 import threading
 import time
 from collections.abc import Callable
+from importlib.util import find_spec
 from pathlib import Path
 from statistics import median
 
@@ -63,7 +64,7 @@ def pysyncobj_counter(node: int, ports: list[str], data: Path) -> Callable[[], o
 
 
 def work(system: str, node: int, ports: list[str], data: Path, threads: int) -> None:
-    """Be one process: add until told to stop, and tell how often, and how long one took."""
+    """Run one member: after a line of input, add for 3 s; print the rate and median latency."""
     add = {"comitia": comitia_counter, "pysyncobj": pysyncobj_counter}[system](node, ports, data)
     while True:
         try:
@@ -93,8 +94,8 @@ def work(system: str, node: int, ports: list[str], data: Path, threads: int) -> 
     sys.stdin.readline()
 
 
-def measured(system: str, threads: int) -> tuple[float, float]:
-    """Return additions a second of three processes, and the median wait in ms."""
+def measure(system: str, threads: int) -> tuple[float, float]:
+    """Return the additions per second of three processes, and the median latency in ms."""
     ports = [str(at.peer) for at in Ports.free(3).values()]
     with tempfile.TemporaryDirectory() as data:
         words = [sys.executable, __file__, "--work", system, "--threads", str(threads)]
@@ -105,11 +106,11 @@ def measured(system: str, threads: int) -> tuple[float, float]:
             assert process.stdout.readline() == "ready\n"
         for process in found:
             print(file=process.stdin, flush=True)
-        told = [tuple(map(float, process.stdout.readline().split())) for process in found]
+        figures = [tuple(map(float, process.stdout.readline().split())) for process in found]
         for process in found:
             process.kill()
             process.wait()
-    return sum(rate for rate, _ in told), median(wait for _, wait in told)
+    return sum(rate for rate, _ in figures), median(wait for _, wait in figures)
 
 
 def main() -> None:
@@ -124,13 +125,17 @@ def main() -> None:
     if chosen.work:
         work(chosen.work, chosen.node, chosen.ports.split(","), chosen.data, chosen.threads)
         return
+    systems = SYSTEMS if find_spec("pysyncobj") else SYSTEMS[:1]
     rounds = []
     for number in range(chosen.rounds):
-        order = SYSTEMS if number % 2 == 0 else SYSTEMS[::-1]
-        rounds.append({system: measured(system, chosen.threads) for system in order})
-    for system in SYSTEMS:
+        order = systems if number % 2 == 0 else systems[::-1]
+        rounds.append({system: measure(system, chosen.threads) for system in order})
+    for system in systems:
         rate, wait = (median(each[system][place] for each in rounds) for place in (0, 1))
         print(f"{system:10} {rate:8.0f} additions/s   {wait:8.2f} ms")
+    if "pysyncobj" not in systems:
+        print("for the ratio: pip install pysyncobj")
+        return
     ratios = [each["comitia"][0] / each["pysyncobj"][0] for each in rounds]
     print(f"ratio      {median(ratios):8.1f}")
 

@@ -1,4 +1,4 @@
-"""Seeds and states per second and core, in one process, in two, and on Dask and Spark.
+"""Measures seeds and states per second and core: in one process, in two, on Dask and on Spark.
 
     python benchmarks/engines.py [--seeds 600] [--states 1500000] [--rounds 3] [--engines dask]
     python benchmarks/engines.py --large 200000000 --folder FOLDER
@@ -43,7 +43,7 @@ def paxos() -> World:
 
 
 class Tree(SystemSpace):
-    """A binary tree of `size` states, as wide as those of three nodes; every eighth leads back."""
+    """A binary tree of `size` states, as large as those of three nodes, with some back edges."""
 
     def __init__(self, size: int) -> None:
         super().__init__(System([1], lambda _: ()))
@@ -62,7 +62,7 @@ def local_dask() -> Any:
     import dask
     from distributed import Nanny, Scheduler, SpecCluster
 
-    # Otherwise the cluster gives up a killed worker that is not back within 15 s.
+    # Otherwise the cluster drops a killed worker that is not back within 15 s.
     dask.config.set({"distributed.deploy.lost-worker-timeout": "1h"})
     # Without an address, Dask serves its health checks on all interfaces.
     closed = {"host": "127.0.0.1", "dashboard": False, "dashboard_address": "127.0.0.1:0"}
@@ -73,7 +73,7 @@ def local_dask() -> Any:
 
 @contextmanager
 def engine(name: str) -> Iterator[Any]:
-    """Provide the argument `on` for a local cluster."""
+    """Start a local cluster of the engine `name`, and yield the argument `on` for it."""
     if MODULES.get(name) == "distributed":
         import dask
         import distributed  # noqa: F401 - it defines the settings

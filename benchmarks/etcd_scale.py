@@ -1,4 +1,4 @@
-"""The memory of a million etcd keys at each member, and the time that their deletion takes.
+"""Measures each member's memory for a million etcd keys, and the time to delete them.
 
     python benchmarks/etcd_scale.py [--members 3] [--keys 1000000]
 
@@ -7,38 +7,30 @@ The keys have 30 bytes, and their values 100.  They are written in transactions 
 
 from __future__ import annotations
 
-import argparse
 import tempfile
 import time
+from collections.abc import Iterable
 from pathlib import Path
 
-from door_load import VALUE, Etcd
-from etcd_load import DATA, END_HEADERS, END_STREAM, HEADERS, frame, literal
-from zookeeper_scale import show_memory
+from harness import argument_parser, loopback, print_memory
 
+from comitia.bench.drivers.etcd import EtcdDriver, grpc_message
+from comitia.bench.load import run_load
 from comitia.ops.local_cluster import LocalCluster, Ports
 from comitia.system.ports import free_block
 from comitia.wire.etcd.messages import METHODS
 from comitia.wire.etcd.protobuf import Values
 
-REST_S = 40
-"""In this time, a member without clients makes a snapshot and drops its log."""
-AT_ONCE = 100
+IDLE_S = 40
+"""Within this time, an idle member takes a snapshot and truncates its log."""
+PUTS_PER_TXN = 100
+VALUE = b"x" * 100
 
 
-class Client(Etcd):
-    """Sends any request that fits into one frame."""
-
-    def call(self, name: str, request: Values) -> None:
-        """Raises ConnectionError if the request fails."""
-        message = METHODS[name].request.encode(request)
-        self._stream, self._answered = self._stream + 2, False
-        self.socket.sendall(
-            frame(HEADERS, END_HEADERS, self._stream, literal(b":path", METHODS[name].path))
-            + frame(DATA, END_STREAM, self._stream, len(message).to_bytes(5) + message)
-        )
-        while not self.receive():
-            continue
+def call_each(port: int, method: str, requests: Iterable[Values], count: int) -> None:
+    """Send the `count` requests one after the other.  Raises ConnectionError if one fails."""
+    messages = (grpc_message(METHODS[method].request.encode(each)) for each in requests)
+    run_load([EtcdDriver(loopback(port), method, messages)], round_trips=count).without_errors()
 
 
 def key(number: int) -> bytes:
@@ -47,23 +39,26 @@ def key(number: int) -> bytes:
 
 def measure(cluster: LocalCluster, count: int) -> None:
     pids = [each.pid for each in cluster.processes.values()]
-    client = Client(cluster.door("etcd", cluster.leader() or 1), 0, "write")
-    for first in range(0, count, AT_ONCE):
-        numbers = range(first, min(first + AT_ONCE, count))
-        puts = [{"request_put": {"key": key(each), "value": VALUE}} for each in numbers]
-        client.call("Txn", {"success": puts})
-    show_memory(pids, f"{count:,} keys, just written")
-    time.sleep(REST_S)
-    show_memory(pids, f"{count:,} keys, at rest")
+    port = cluster.door("etcd", cluster.leader() or 1)
+
+    def transaction(first: int) -> Values:
+        numbers = range(first, min(first + PUTS_PER_TXN, count))
+        return {"success": [{"request_put": {"key": key(n), "value": VALUE}} for n in numbers]}
+
+    firsts = range(0, count, PUTS_PER_TXN)
+    call_each(port, "Txn", map(transaction, firsts), len(firsts))
+    print_memory(pids, f"{count:,} keys, just written")
+    time.sleep(IDLE_S)
+    print_memory(pids, f"{count:,} keys, at rest")
     for begin, end in (0, count // 100), (count // 100, count // 9), (count // 9, count):
         began_s = time.monotonic()
-        client.call("DeleteRange", {"key": key(begin), "range_end": key(end)})
+        call_each(port, "DeleteRange", [{"key": key(begin), "range_end": key(end)}], 1)
         print(f"{end - begin:,} keys deleted at once: {time.monotonic() - began_s:.2f} s")
-    show_memory(pids, "with the history of these deletions")
+    print_memory(pids, "with the history of these deletions")
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
+    parser = argument_parser(__doc__)
     parser.add_argument("--members", type=int, default=3)
     parser.add_argument("--keys", type=int, default=1_000_000)
     args = parser.parse_args()

@@ -1,4 +1,4 @@
-"""The moments that a user of `comitia up` notices: its start, `status`, idleness, large values.
+"""Measures what a user of `comitia up` notices: start-up, `status`, idle CPU and large values.
 
     python benchmarks/everyday.py
 
@@ -7,7 +7,6 @@ It needs Linux and redis-benchmark, and takes about a minute.
 
 from __future__ import annotations
 
-import argparse
 import subprocess
 import sys
 import tempfile
@@ -16,23 +15,22 @@ from pathlib import Path
 from statistics import median
 
 import redis
-from cluster import CLIENTS, ENVIRONMENT
+from harness import CLIENTS, ENVIRONMENT, argument_parser, cpu_seconds
 from redis.backoff import NoBackoff
 from redis.retry import Retry
-from zookeeper_scale import processor_s
 
 from comitia.clients.admin import status_of
 
 COMITIA = [sys.executable, "-m", "comitia"]
-COMPILING = ENVIRONMENT | {"PYTHONDONTWRITEBYTECODE": ""}  # as in an installed package
+WITH_BYTECODE_CACHE = ENVIRONMENT | {"PYTHONDONTWRITEBYTECODE": ""}  # as in an installed package
 IDLE_S = 20
 
 
-def started(data: Path, port: int) -> tuple[subprocess.Popen[bytes], float]:
+def start(data: Path, port: int) -> tuple[subprocess.Popen[bytes], float]:
     """Run `comitia up`; return it, and the seconds until a SET was answered."""
     begun_s = time.monotonic()
     command = [*COMITIA, "up", "--data", str(data), "--port", str(port)]
-    up = subprocess.Popen(command, env=COMPILING, stdout=subprocess.DEVNULL)
+    up = subprocess.Popen(command, env=WITH_BYTECODE_CACHE, stdout=subprocess.DEVNULL)
     with redis.Redis("127.0.0.1", port, retry=Retry(NoBackoff(), 0)) as client:
         while up.poll() is None:
             try:
@@ -47,24 +45,28 @@ def started(data: Path, port: int) -> tuple[subprocess.Popen[bytes], float]:
 def status_s(http: str) -> float:
     """Return how long `comitia status` takes."""
     begun_s = time.monotonic()
-    subprocess.run([*COMITIA, "status", "--node", http], env=COMPILING, stdout=subprocess.DEVNULL)
+    subprocess.run(
+        [*COMITIA, "status", "--node", http], env=WITH_BYTECODE_CACHE, stdout=subprocess.DEVNULL
+    )
     return time.monotonic() - begun_s
 
 
-def busy_s(parent: int) -> list[float]:
-    """Return the processor time that each child of a process has used."""
+def children_cpu_seconds(parent: int) -> list[float]:
+    """Return the CPU time that each child of a process has used."""
     nodes = subprocess.check_output(["pgrep", "-P", str(parent)], text=True).split()
-    return [processor_s(int(pid)) for pid in nodes]
+    return [cpu_seconds(int(pid)) for pid in nodes]
 
 
-def running(up: subprocess.Popen[bytes], port: int) -> None:
-    """Print the figures of a cluster that serves."""
+def measure(up: subprocess.Popen[bytes], port: int) -> None:
+    """Measure `status`, idle CPU and large values on a running cluster, and print them."""
     http = f"127.0.0.1:{port + 200}"
     time.sleep(3)
     print(f"comitia status: {median(status_s(http) for _ in range(5)):.2f} s")
-    before = busy_s(up.pid)
+    before = children_cpu_seconds(up.pid)
     time.sleep(IDLE_S)
-    shares = [(new - old) / IDLE_S for new, old in zip(busy_s(up.pid), before, strict=True)]
+    shares = [
+        (new - old) / IDLE_S for new, old in zip(children_cpu_seconds(up.pid), before, strict=True)
+    ]
     first = status_of(http)
     print("idle:", *(f"{each:.2%}" for each in shares), f"of a core; n{first.leader} leads")
     load = f"-p {port + (first.leader or 1) - 1} -c {CLIENTS} -n 3000 -d 100000 -r 1000 -t set"
@@ -73,23 +75,23 @@ def running(up: subprocess.Popen[bytes], port: int) -> None:
             ["redis-benchmark", *load.split(), "--csv"], capture_output=True, text=True
         )
         row = done.stdout.splitlines()[-1].replace('"', "").split(",")
-        told = done.stderr.strip() if done.returncode else f"{row[1]}/s, at most {row[-1]} ms"
-        print(f"SET of 100 kB: {told}; {status_of(http).epoch - first.epoch} new terms")
+        figures = done.stderr.strip() if done.returncode else f"{row[1]}/s, at most {row[-1]} ms"
+        print(f"SET of 100 kB: {figures}; {status_of(http).epoch - first.epoch} new terms")
 
 
 def main() -> None:
     """Start a new cluster four times; the first start compiles the modules and does not count."""
-    parser = argparse.ArgumentParser(description=__doc__)
+    parser = argument_parser(__doc__)
     parser.add_argument("--port", type=int, default=23000, help="the first of 450 free ports")
     port = parser.parse_args().port
     for number in range(4):
         with tempfile.TemporaryDirectory(dir=".") as data:
-            up, took_s = started(Path(data), port)
+            up, took_s = start(Path(data), port)
             try:
                 if number:
                     print(f"comitia up, until the first SET is answered: {took_s:.2f} s")
                 if number == 3:
-                    running(up, port)
+                    measure(up, port)
             finally:
                 up.terminate()
                 up.wait()

@@ -1,63 +1,63 @@
-"""Three Comitia nodes beside three servers of ZooKeeper and three of etcd, in one run: the ratios.
+"""Compares the ZooKeeper and etcd front ends with three servers of each original system.
 
     python benchmarks/frontends.py [--rounds 3] [--seconds 2] [--door zookeeper] [--quick]
 
-64 clients, spread over the three members, each wait for the answer to one request of 100 bytes.
+64 clients are spread over the three members, and each has one request of 100 bytes in flight.
 ZooKeeper's reads may be stale; its clients get close to a linearizable read by sending `sync`
-first, so Comitia's read is compared with that pair.  For the failover time the leader is killed,
-and clients of the other members try a write every 25 ms until one succeeds.  The same writes also
-go to Comitia's Redis door, which has the simplest protocol and keeps no history: that shows how
-much the other two doors cost.  An update is the transaction with which Kubernetes writes an object.
+first, so Comitia's read is compared with that pair.  An update is the transaction with which
+Kubernetes writes an object.  The same writes also go to Comitia's Redis front end, which has the
+simplest protocol and keeps no history: that shows the cost of the other two front ends.  To measure
+the failover time, the leader is killed, and clients of the other members try a write every 25 ms
+until one succeeds.
 
-All systems have their default settings and sync their logs.  They share this machine's processors
-and its disk with the load, one system at a time, in alternating rounds: trust the ratios, not the
+All systems have their default settings and sync their logs.  They share this machine's cores and
+disk with the load generator, and take turns in alternating rounds: trust the ratios, not the
 figures.  Debian's packages zookeeper and etcd-server provide the originals.
 """
 
 from __future__ import annotations
 
-import argparse
 import asyncio
 import contextlib
-import json
 import platform
 import shutil
-import socket
-import subprocess
 import sys
 import tempfile
 import time
-import urllib.request
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from itertools import cycle
 from pathlib import Path
 from random import Random
 from statistics import median
+from typing import NamedTuple
 
-import door_load
-from cluster import CLIENTS, ENVIRONMENT
-from door_load import Measured
+from harness import CLIENTS, ComitiaLauncher, argument_parser, loopback
 
-from comitia.clients.admin import status_of
-from comitia.clients.errors import IndeterminateOutcome, RequestRefused
+from comitia.bench.drivers import etcd, zookeeper
+from comitia.bench.drivers.base import Driver
+from comitia.bench.drivers.redis import RedisDriver
+from comitia.bench.launchers import ZOOKEEPER_JAR, EtcdLauncher, ServerLauncher, ZooKeeperLauncher
+from comitia.bench.load import run_load
+from comitia.clients.errors import RequestError
 from comitia.clients.etcd import EtcdClient
-from comitia.clients.request_gate import RequestGate
 from comitia.clients.zookeeper import ZooKeeperClient
 from comitia.system.addresses import Address
-from comitia.system.ports import free_ports
+from comitia.wire.redis.encoder import bulk_command
 
-JAR = Path("/usr/share/java/zookeeper.jar")
-MEMBERS = (0, 1, 2)
-WITHIN_S = 90
-AGAIN_S = 0.025
+KEYS = 100
+"""Each client cycles through this many keys of its own."""
+VALUE = b"x" * 100
+FAILOVER_TIMEOUT_S = 90
+RETRY_S = 0.025
+WARM_UP_S = 0.3
 JAVA_WARM_UP_S = 4.0
 """Each load runs this long before it is measured, so that Java has compiled its code."""
-CLIENT = {"zookeeper": door_load.ZooKeeper, "etcd": door_load.Etcd}
 LOADS = {"zookeeper": ("write", "read", "sync and read"), "etcd": ("write", "update", "read")}
 SET = "SET of Redis"
 RATIOS = {
     "zookeeper": [
         ("writes", "write", "write", 2.5),
-        ("writes through the Redis door", SET, "write", 0.0),
+        ("writes through Redis", SET, "write", 0.0),
         ("linearizable reads", "read", "sync and read", 3.0),
         ("reads after sync", "sync and read", "sync and read", 0.0),
         ("reads, stale in the original", "read", "read", 0.0),
@@ -65,229 +65,176 @@ RATIOS = {
     "etcd": [
         ("writes", "write", "write", 3.0),
         ("updates, as Kubernetes writes", "update", "update", 0.0),
-        ("writes through the Redis door", SET, "write", 0.0),
+        ("writes through Redis", SET, "write", 0.0),
         ("linearizable reads", "read", "read", 4.0),
     ],
 }
-"""The name of a ratio, Comitia's load, the original's load, and the aim."""
+"""The name of a ratio, Comitia's load, the original's load, and the target; 0 for none."""
 
 
-class Trio:
-    """Three servers of one system; `ports` has those for clients, by front door."""
+class Figures(NamedTuple):
+    """Requests per second, latencies, and the share of one core that the load generator used."""
 
-    name = ""
-
-    def __init__(self, folder: Path, doors: Sequence[str]) -> None:
-        self.folder = folder / self.name
-        self.ports = {door: free_ports(3) for door in doors}
-        self.inner = [free_ports(3) for _ in MEMBERS]
-        """Each member's ports for other purposes."""
-        self.processes: dict[int, subprocess.Popen[bytes]] = {}
-
-    def command(self, member: int) -> list[str]:
-        raise NotImplementedError
-
-    def leads(self, member: int) -> bool | None:
-        """Return whether a member leads; None or OSError while it does not serve."""
-        raise NotImplementedError
-
-    def start(self, member: int) -> None:
-        folder = self.folder / str(member)
-        folder.mkdir(parents=True, exist_ok=True)
-        with (folder / "output").open("ab") as output:
-            self.processes[member] = subprocess.Popen(
-                self.command(member), cwd=folder, stdout=output, stderr=output, env=ENVIRONMENT
-            )
-
-    def leader(self) -> int:
-        """Wait until all three serve; return the leader."""
-        deadline_s = time.monotonic() + WITHIN_S
-        while time.monotonic() < deadline_s:
-            with contextlib.suppress(OSError):
-                found = [self.leads(member) for member in MEMBERS]
-                if None not in found and sum(map(bool, found)) == 1:
-                    return found.index(True)
-            time.sleep(0.1)
-        raise SystemExit(f"{self.name} has no leader:\n{(self.folder / '0/output').read_text()}")
-
-    def kill(self, member: int) -> None:
-        process = self.processes.pop(member)
-        process.kill()
-        process.wait()
-
-    def clients(self, door: str, load: str) -> list[door_load.Client]:
-        kind = door_load.Updating if load == "update" else CLIENT[door]
-        return [kind(self.ports[door][n % 3], n, load) for n in range(CLIENTS)]
+    rate: float
+    p50_ms: float
+    p99_ms: float
+    cpu_share: float
 
 
-class Comitia(Trio):
-    name = "comitia"
+def zookeeper_driver(at: Address, load: str, keys: list[bytes]) -> Driver:
+    encode = {
+        "create": lambda path: zookeeper.create(path, VALUE),
+        "write": lambda path: zookeeper.set_data(path, VALUE),
+        "read": zookeeper.get_data,
+        "sync and read": lambda path: zookeeper.sync(path) + zookeeper.get_data(path),
+    }[load]
+    requests = cycle([encode(b"/" + key) for key in keys])
+    return zookeeper.ZooKeeperDriver(at, requests, 2 if load == "sync and read" else 1)
 
-    def command(self, member: int) -> list[str]:
-        members = ",".join(f"{each + 1}=127.0.0.1:{self.inner[each][0]}" for each in MEMBERS)
-        ports = dict(zip(("peer", "http", "redis"), self.inner[member], strict=True))
-        ports |= {door: each[member] for door, each in self.ports.items()}
-        flags = f"--node {member + 1} --members {members} --data data --log-level warning"
-        flags += "".join(f" --{name} 127.0.0.1:{port}" for name, port in ports.items())
-        return [sys.executable, "-m", "comitia", "serve", *flags.split()]
 
-    def clients(self, door: str, load: str) -> list[door_load.Client]:
+def etcd_driver(at: Address, load: str, keys: list[bytes]) -> Driver:
+    if load == "update":
+        return etcd.EtcdUpdateDriver(at, b"/registry/%d" % time.time_ns(), VALUE)
+    if load == "read":
+        return etcd.EtcdDriver(at, "Range", cycle([etcd.get(key) for key in keys]))
+    return etcd.EtcdDriver(at, "Put", cycle([etcd.put(key, VALUE) for key in keys]))
+
+
+def drivers(servers: ServerLauncher, frontend: str, load: str) -> Iterator[Driver]:
+    """Yield the connections of a load, spread over the three `servers`."""
+    for number in range(CLIENTS):
+        keys = [b"key-%03d-%03d" % (number, key) for key in range(KEYS)]
         if load == SET:
-            return [door_load.Redis(self.inner[n % 3][2], n) for n in range(CLIENTS)]
-        return super().clients(door, load)
-
-    def leads(self, member: int) -> bool | None:
-        at = f"127.0.0.1:{self.inner[member][1]}"
-        urllib.request.urlopen(f"http://{at}/readyz", timeout=5).close()
-        status = status_of(at)
-        return status.leader == status.node if status.leader else None
+            assert isinstance(servers, ComitiaLauncher)
+            requests = cycle([bulk_command([b"SET", key, VALUE]) for key in keys])
+            yield RedisDriver(loopback(servers.redis_ports[number % 3]), requests)
+        else:
+            connect = zookeeper_driver if frontend == "zookeeper" else etcd_driver
+            yield connect(loopback(servers.ports[number % 3]), load, keys)
 
 
-class ZooKeeper(Trio):
-    name = "zookeeper"
-
-    def command(self, member: int) -> list[str]:
-        folder = self.folder / str(member)
-        settings = {
-            "tickTime": 2000, "initLimit": 10, "syncLimit": 5, "dataDir": folder,
-            "clientPort": self.ports["zookeeper"][member], "clientPortAddress": "127.0.0.1",
-            "maxClientCnxns": 0, "admin.enableServer": "false",
-        }  # fmt: skip
-        for each, (peer, vote, _) in enumerate(self.inner):
-            settings[f"server.{each + 1}"] = f"127.0.0.1:{peer}:{vote}"
-        (folder / "myid").write_text(str(member + 1))
-        (folder / "zoo.cfg").write_text("".join(f"{k}={v}\n" for k, v in settings.items()))
-        main = "org.apache.zookeeper.server.quorum.QuorumPeerMain"
-        return ["java", "-Xmx512m", "-cp", str(JAR), main, str(folder / "zoo.cfg")]
-
-    def leads(self, member: int) -> bool | None:
-        with socket.create_connection(("127.0.0.1", self.ports["zookeeper"][member]), 5) as asking:
-            asking.sendall(b"srvr")
-            said = b"".join(iter(lambda: asking.recv(4096), b""))
-        return b"Mode: leader" in said if b"Mode: " in said else None
+def measure(servers: ServerLauncher, frontend: str, load: str, seconds: float) -> Figures:
+    """Run one load for `seconds`, after a short warm-up."""
+    result = run_load(drivers(servers, frontend, load), seconds=seconds, warm_up_s=WARM_UP_S)
+    return Figures(result.without_errors().rate, *result.percentiles(50, 99), result.cpu_share)
 
 
-class Etcd(Trio):
-    name = "etcd"
+async def first_write(frontend: str, ports: Sequence[int]) -> None:
+    """Return once one of `ports` has acknowledged a write; new clients try every `RETRY_S`."""
+    written, rng = asyncio.Event(), Random(1)
 
-    def command(self, member: int) -> list[str]:
-        peers = [f"http://127.0.0.1:{ports[0]}" for ports in self.inner]
-        client, peer = f"http://127.0.0.1:{self.ports['etcd'][member]}", peers[member]
-        flags = f"--name e{member} --data-dir data --initial-cluster "
-        flags += ",".join(f"e{each}={at}" for each, at in enumerate(peers))
-        flags += f" --listen-client-urls {client} --advertise-client-urls {client}"
-        flags += f" --listen-peer-urls {peer} --initial-advertise-peer-urls {peer}"
-        return ["etcd", *flags.split()]
-
-    def leads(self, member: int) -> bool | None:
-        url = f"http://127.0.0.1:{self.ports['etcd'][member]}/v3/maintenance/status"
-        with urllib.request.urlopen(url, b"{}", timeout=5) as answer:
-            status = json.load(answer)
-        return status["leader"] == status["header"]["member_id"] if "leader" in status else None
-
-
-async def first_write(door: str, ports: Sequence[int]) -> None:
-    """Return once one of `ports` has acknowledged a write; new clients try every `AGAIN_S`."""
-    written, random = asyncio.Event(), Random(1)
-    way = lambda: [Address("127.0.0.1", port) for port in ports], random, RequestGate()
+    def targets() -> list[Address]:
+        return [*map(loopback, ports)]
 
     async def attempt() -> None:
-        client = ZooKeeperClient(*way, 30) if door == "zookeeper" else EtcdClient(*way)
+        client = (
+            ZooKeeperClient(targets, 30, rng)
+            if frontend == "zookeeper"
+            else EtcdClient(targets, rng)
+        )
         try:
             if isinstance(client, ZooKeeperClient):
-                await client.set_data(b"/key-000-000", door_load.VALUE)
+                await client.set_data(b"/key-000-000", VALUE)
             else:
-                await client.call("kv/put", key=b"key-000-000", value=door_load.VALUE)
+                await client.call("kv/put", key=b"key-000-000", value=VALUE)
             written.set()
-        except (RequestRefused, IndeterminateOutcome):
-            return
+        except RequestError:
+            return  # a later attempt may succeed
         finally:
             client.disconnect()
 
     attempts = []
-    async with asyncio.timeout(WITHIN_S):
+    async with asyncio.timeout(FAILOVER_TIMEOUT_S):
         while not written.is_set():
             attempts.append(asyncio.create_task(attempt()))
             with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(written.wait(), AGAIN_S)
+                await asyncio.wait_for(written.wait(), RETRY_S)
 
 
-def failover_s(trio: Trio, door: str) -> float:
+def failover_s(servers: ServerLauncher, frontend: str) -> float:
     """Kill the leader; return the time until another member acknowledges a write."""
-    leader = trio.leader()
-    others = [port for member, port in enumerate(trio.ports[door]) if member != leader]
-    time.sleep(1)  # a member that has just started is not at rest yet
+    leader = servers.leader()
+    others = [port for member, port in enumerate(servers.ports) if member != leader]
+    time.sleep(1)  # a member that has just started is still catching up
     began_s = time.perf_counter()
-    trio.kill(leader)
-    asyncio.run(first_write(door, others))
+    servers.kill(leader)
+    asyncio.run(first_write(frontend, others))
     took_s = time.perf_counter() - began_s
-    trio.start(leader)
-    trio.leader()
+    servers.start(leader)
+    servers.leader()
     return took_s
 
 
-def compare(door: str, ours: Trio, theirs: Trio, rounds: int, seconds: float) -> None:
-    """Measure one front door beside its original, and print the figures and their ratios."""
-    for trio in (ours, theirs):
-        for member in MEMBERS:
-            trio.start(member)
-        trio.leader()
-        asyncio.run(first_write(door, trio.ports[door]))
-        door_load.fill(trio.clients(door, "create"))
-    if isinstance(theirs, ZooKeeper):
-        for load in LOADS[door]:
-            door_load.measure(theirs.clients(door, load), JAVA_WARM_UP_S * min(1, seconds))
-    turns = [(ours, SET), *((trio, load) for load in LOADS[door] for trio in (ours, theirs))]
-    found: dict[tuple[Trio, str], list[Measured]] = {turn: [] for turn in turns}
+def compare(
+    frontend: str, ours: ServerLauncher, theirs: ServerLauncher, rounds: int, seconds: float
+) -> None:
+    """Measure one front end and its original, and print the figures and their ratios."""
+    for servers in (ours, theirs):
+        servers.leader()
+        asyncio.run(first_write(frontend, servers.ports))
+        run_load(drivers(servers, frontend, "create"), round_trips=KEYS).without_errors()
+    if isinstance(theirs, ZooKeeperLauncher):
+        for load in LOADS[frontend]:
+            measure(theirs, frontend, load, JAVA_WARM_UP_S * min(1, seconds))
+    turns = [
+        (ours, SET),
+        *((servers, load) for load in LOADS[frontend] for servers in (ours, theirs)),
+    ]
+    found: dict[tuple[ServerLauncher, str], list[Figures]] = {turn: [] for turn in turns}
     for round in range(rounds):
-        for trio, load in turns if round % 2 == 0 else reversed(turns):
-            found[trio, load].append(door_load.measure(trio.clients(door, load), seconds))
-    print(f"\n{door} clients")
-    for (trio, load), results in found.items():
-        rate, p50_ms, p99_ms, busy = map(median, zip(*results, strict=True))
+        for servers, load in turns if round % 2 == 0 else reversed(turns):
+            found[servers, load].append(measure(servers, frontend, load, seconds))
+    print(f"\n{frontend} clients")
+    for (servers, load), results in found.items():
+        rate, p50_ms, p99_ms, cpu_share = map(median, zip(*results, strict=True))
         print(
-            f"  {trio.name:10} {load:14} {rate:8,.0f}/s   p50 {p50_ms:6.2f} ms   "
-            f"p99 {p99_ms:6.2f} ms   the load took {busy:4.0%} of a processor"
+            f"  {servers.name:10} {load:14} {rate:8,.0f}/s   p50 {p50_ms:6.2f} ms   "
+            f"p99 {p99_ms:6.2f} ms   the load took {cpu_share:4.0%} of a processor"
         )
-    for trio in (ours, theirs):
-        times = sorted(failover_s(trio, door) for _ in range(rounds))
+    for servers in (ours, theirs):
+        times = sorted(failover_s(servers, frontend) for _ in range(rounds))
         span = f"{times[0]:.2f} to {times[-1]:.2f}"
-        print(f"  {trio.name:10} {'failover':14} {median(times):8.2f} s   {span}")
-    for name, our_load, their_load, aim in RATIOS[door]:
+        print(f"  {servers.name:10} {'failover':14} {median(times):8.2f} s   {span}")
+    for name, our_load, their_load, target in RATIOS[frontend]:
         pairs = list(zip(found[ours, our_load], found[theirs, their_load], strict=True))
         ratios = sorted(our.rate / max(their.rate, 1) for our, their in pairs)
         p99 = median(our.p99_ms / their.p99_ms for our, their in pairs)
         print(
             f"  {name:30} {median(ratios):5.2f}x  {ratios[0]:.2f} to {ratios[-1]:.2f}   "
-            f"p99 {p99:.2f}x{f'   (want {aim})' if aim else ''}"
+            f"p99 {p99:.2f}x{f'   (want {target})' if target else ''}"
         )
 
 
+def launch_zookeeper(directory: Path) -> ZooKeeperLauncher:
+    return ZooKeeperLauncher(directory, 3, ["-Xmx512m"], {"maxClientCnxns": 0})
+
+
 def main() -> None:
-    """Compare each front door whose original is installed."""
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--door", choices=list(LOADS), help="only this front door")
+    """Compare each front end whose original is installed."""
+    parser = argument_parser(__doc__)
+    parser.add_argument("--door", choices=list(LOADS), help="only this front end")
     parser.add_argument("--rounds", type=int, default=3, help="how often each load is run")
-    parser.add_argument("--seconds", type=float, default=2.0, help="how long each time")
+    parser.add_argument("--seconds", type=float, default=2.0, help="how long each load lasts")
     parser.add_argument("--quick", action="store_true", help="one round of half a second")
     arguments = parser.parse_args()
     rounds, seconds = (1, 0.5) if arguments.quick else (arguments.rounds, arguments.seconds)
     print(f"Comitia runs on Python {platform.python_version()}, {sys.executable}")
-    for original, installed in ((ZooKeeper, JAR.exists()), (Etcd, shutil.which("etcd"))):
-        door = original.name
-        if arguments.door not in (None, door):
+    originals = {
+        "zookeeper": (ZOOKEEPER_JAR.exists(), launch_zookeeper),
+        "etcd": (shutil.which("etcd"), lambda directory: EtcdLauncher(directory, 3)),
+    }
+    for frontend, (installed, launch) in originals.items():
+        if arguments.door not in (None, frontend):
             continue
         if not installed:
-            print(f"\n{door} is not installed: apt install zookeeper etcd-server")
+            print(f"\n{frontend} is not installed: apt install zookeeper etcd-server")
             continue
-        with tempfile.TemporaryDirectory(dir=".") as folder:
-            trios = [kind(Path(folder).resolve(), [door]) for kind in (Comitia, original)]
-            try:
-                compare(door, trios[0], trios[1], rounds, seconds)
-            finally:
-                for trio in trios:
-                    for member in list(trio.processes):
-                        trio.kill(member)
+        with (
+            tempfile.TemporaryDirectory(dir=".") as directory,
+            ComitiaLauncher(Path(directory), frontend) as ours,
+            launch(Path(directory)) as theirs,
+        ):
+            compare(frontend, ours, theirs, rounds, seconds)
 
 
 if __name__ == "__main__":

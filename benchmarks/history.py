@@ -1,18 +1,17 @@
-"""How fast histories are judged: recorded ones and generated families.
+"""Measures the history checker, on recorded histories and on generated families of them.
 
-    python benchmarks/history.py [--histories FOLDER] [--quick] [--porcupine CHECKOUT]
+    python benchmarks/history.py [--histories DIRECTORY] [--quick] [--porcupine CHECKOUT]
 
-Times are of the process (`time.process_time`), without reading and parsing.  Each line: operations,
-answer, engine, milliseconds, operations a second, and the bar where there is one.
+Times are CPU times, without reading and parsing.  Each line shows the history, the verdict, the
+engine, the milliseconds, the operations per second, and the target if there is one.
 
-With a checkout of Porcupine, in which `go test -c` has left `porcupine.test`, its own tests are
-timed as well, and the same files judged here: reading and judging, as a ratio.  Without one the
-seconds that it took on the machine of docs/history.md stand for it, where its files are at hand.
+With a checkout of Porcupine, the script also reads and checks Porcupine's test files, and prints
+the ratio to Porcupine's own time.  It measures that time if `go test -c` has left `porcupine.test`
+in the checkout, and otherwise uses the time that was measured on the machine of the manual.
 """
 
 from __future__ import annotations
 
-import argparse
 import csv
 import gc
 import os
@@ -23,6 +22,8 @@ import time
 from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
+
+from harness import argument_parser
 
 from comitia.history import (
     UNKNOWN,
@@ -41,13 +42,14 @@ from comitia.history import (
     read,
 )
 
-FOLDER = Path(os.environ.get("COMITIA_HISTORIES", "histories"))
+DIRECTORY = Path(os.environ.get("COMITIA_HISTORIES", "histories"))
 
 
 def clients(count: int, length: int, values: int | None, seed: int = 1) -> list[Operation]:
-    """A register served at random moments to clients that are always busy.
+    """Return a linearizable history of a register with `count` clients that are always busy.
 
-    `values` None: every written value is new.  A quarter are writes, a quarter compare-and-sets.
+    A quarter of the operations are writes, and a quarter compare-and-sets.  If `values` is None,
+    every written value is new.
     """
     rng = random.Random(seed)
     state: int | None = None
@@ -84,7 +86,7 @@ def clients(count: int, length: int, values: int | None, seed: int = 1) -> list[
 
 
 def with_stale_read(right: list[Operation], values: int) -> list[Operation]:
-    """Return `right` with one read, far into it, of a value that nobody wrote for a while."""
+    """Return `right` with one late read changed to a value that was not written recently."""
     at = next(i for i in range(len(right) * 7 // 10, len(right)) if right[i].f == "read")
     read = right[at]
     written: set[object] = set()
@@ -99,7 +101,7 @@ def with_stale_read(right: list[Operation], values: int) -> list[Operation]:
 
 
 def lost_writes(count: int) -> list[Operation]:
-    """Writes of few values that never returned, and reads that see some of them."""
+    """Return `count` writes of a few values that never returned, and reads of some of them."""
     lost = [Operation(n, "write", n % 6, UNKNOWN, n, None) for n in range(count)]
     reads = [
         Operation(99, "read", None, n * 5 % 6, 1000 + 2 * n, 1001 + 2 * n)
@@ -109,7 +111,7 @@ def lost_writes(count: int) -> list[Operation]:
 
 
 def container(length: int, stack: bool, seed: int = 1) -> list[Operation]:
-    """Twenty clients push and pop distinct items."""
+    """Return a history in which twenty clients push and pop distinct items."""
     rng = random.Random(seed)
     items: list[int] = []
     events: list[Event] = []
@@ -131,7 +133,7 @@ def container(length: int, stack: bool, seed: int = 1) -> list[Operation]:
 
 
 def transactions(count: int) -> list[Event]:
-    """Clean transactions of four steps on ten lists at a time, ten clients."""
+    """Return a serial history of ten clients, in transactions of four steps on ten lists."""
     rng = random.Random(1)
     lists: dict[str, tuple[int, ...]] = {}
     events: list[Event] = []
@@ -152,7 +154,7 @@ def transactions(count: int) -> list[Event]:
 
 
 def shared(kind: str, length: int, clients: int, values: int) -> list[Operation]:
-    """Return what clients did to a growing set, a counter, or a queue of few different items."""
+    """Return a history of a growing set, a counter, or a queue with few different items."""
     rng = random.Random(1)
     items: list[int] = []
     events: list[Event] = []
@@ -187,7 +189,7 @@ def _serve(kind: str, items: list[int], value: int | None) -> object:
 
 
 def timed(judge: Callable[[], object]) -> tuple[object, float]:
-    """Return the answer and the seconds it took of this process."""
+    """Call `judge`; return its result and its CPU time."""
     gc.collect()
     began = time.process_time()
     answer = judge()
@@ -195,7 +197,7 @@ def timed(judge: Callable[[], object]) -> tuple[object, float]:
 
 
 def families(quick: bool) -> Iterator[tuple[str, list[Operation], Model, float | None]]:
-    """Yield (name, history, model, bar in seconds)."""
+    """Yield (name, history, model, target in seconds)."""
     size = 10_000 if quick else 100_000
     yield (
         f"{size:,} operations, 50 clients, distinct values",
@@ -220,12 +222,12 @@ def families(quick: bool) -> Iterator[tuple[str, list[Operation], Model, float |
     yield f"stack, {size // 5:,} operations", container(size // 5, True), Stack(), None
 
 
-def recorded(folder: Path) -> None:
-    """Judge every recorded history; print what is wrong, and the sum."""
-    rows = list(csv.DictReader((folder / "verdicts.csv").open()))
+def recorded(directory: Path) -> None:
+    """Check every recorded history; print the number of correct verdicts and the total time."""
+    rows = list(csv.DictReader((directory / "verdicts.csv").open()))
     seconds, count, right = 0.0, 0, 0
     for row in rows:
-        history = read((folder / row["file"]).read_text())
+        history = read((directory / row["file"]).read_text())
         model: Model = Store() if row["file"].startswith("kv/") else Register()
         verdict, took = timed(lambda h=history, m=model: check(h, m))
         right += verdict.ok == (row["linearizable"] == "true")  # type: ignore[attr-defined]
@@ -238,20 +240,20 @@ PORCUPINE = {
     "jepsen": ("TestEtcdJepsen", Register(), 1.5),
     "kv": ("TestKv(1|10|50)Clients?(Ok|Bad)$", Store(), 0.7),
 }
-"""Folder of its test data -> (its tests of these files, the model, seconds that they took)."""
+"""For each directory of Porcupine's test data: its tests, the model, and their seconds."""
 
 
-def beside(checkout: Path) -> None:
-    """Print how long Porcupine's files take here, in times of what they take it."""
-    for folder, (tests, model, seconds) in PORCUPINE.items():
+def compare_with_porcupine(checkout: Path) -> None:
+    """Print how long Porcupine's test files take here, relative to Porcupine."""
+    for directory, (tests, model, seconds) in PORCUPINE.items():
         binary, measured = checkout / "porcupine.test", "as measured before"
         if binary.exists():
             seconds, measured = _rounds(binary, tests), "now"
-        # A file without events is read by its tests too, and is no history here.
-        files = [f for f in (checkout / "test_data" / folder).iterdir() if f.stat().st_size]
+        # Skip empty files: Porcupine's tests read them, but they are not histories.
+        files = [f for f in (checkout / "test_data" / directory).iterdir() if f.stat().st_size]
         _, took = timed(partial(_read_and_judged, files, model))
         print(
-            f"{len(files)} files of {folder}: {took:.3f} s here, {seconds:.3f} s by Porcupine "
+            f"{len(files)} files of {directory}: {took:.3f} s here, {seconds:.3f} s by Porcupine "
             f"({measured}): {took / seconds:.1f} times"
         )
 
@@ -261,7 +263,7 @@ def _read_and_judged(files: list[Path], model: Model) -> list[bool | None]:
 
 
 def _rounds(binary: Path, tests: str, rounds: int = 10) -> float:
-    """Return the seconds of the processor that one round of its tests takes."""
+    """Return the CPU time of one round of Porcupine's `tests`."""
     command = [f"./{binary.name}", "-test.run", tests, "-test.count"]
     took = []
     for count in (1, 1 + rounds):
@@ -272,33 +274,37 @@ def _rounds(binary: Path, tests: str, rounds: int = 10) -> float:
     return (took[1] - took[0]) / rounds
 
 
-def report(name: str, count: int, answer: str, seconds: float, bar: float | None) -> None:
+def report(name: str, count: int, answer: str, seconds: float, target: float | None) -> None:
     """Print one line."""
-    limit = "" if bar is None else f"  bar {bar * 1e3:,.0f} ms {'✔' if seconds < bar else '✘'}"
+    limit = (
+        ""
+        if target is None
+        else f"  target {target * 1e3:,.0f} ms {'✔' if seconds < target else '✘'}"
+    )
     rate = count / max(seconds, 1e-9)
     print(f"{name:48} {answer:12} {seconds * 1e3:10,.1f} ms {rate:12,.0f}/s{limit}", flush=True)
 
 
 def main() -> None:
-    """Run them all."""
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--histories", type=Path, default=FOLDER)
+    """Measure the recorded histories, the generated families, and then isolation."""
+    parser = argument_parser(__doc__)
+    parser.add_argument("--histories", type=Path, default=DIRECTORY)
     parser.add_argument("--quick", action="store_true", help="a tenth of the size")
     parser.add_argument("--porcupine", type=Path, help="a checkout, perhaps with porcupine.test")
     options = parser.parse_args()
     if options.porcupine is not None:
-        beside(options.porcupine)
+        compare_with_porcupine(options.porcupine)
     if (options.histories / "verdicts.csv").exists():
         recorded(options.histories)
     else:
         print(f"no recorded histories in {options.histories}")
-    for name, history, model, bar in families(options.quick):
+    for name, history, model, target in families(options.quick):
         end = time.process_time() + 60
         verdict, took = timed(
             lambda h=history, m=model, e=end: check(h, m, expired=lambda: time.process_time() > e)
         )
         answer = f"{verdict.ok} {'+'.join(verdict.engines)}"  # type: ignore[attr-defined]
-        report(name, len(history), answer, took, bar)
+        report(name, len(history), answer, took, target)
     noted = transactions(10_000 if options.quick else 100_000)
     verdict, took = timed(lambda: isolation(noted, "strict-serializable"))
     answer = f"{verdict.ok}"  # type: ignore[attr-defined]

@@ -1,17 +1,15 @@
-"""Locks taken and released a second: Comitia beside kazoo's `Lock` on ZooKeeper.
+"""Compares the rate of lock acquisitions on Comitia with that of kazoo's `Lock` on ZooKeeper.
 
     apt install zookeeper; pip install kazoo
     python benchmarks/locks.py [--rounds 5] [--clients 1] [--members 3]
 
-Each client has a lock of its own, and takes and releases it again and again.  ZooKeeper is a single
-server with Debian's settings, which syncs its log before it answers; Comitia has `--members` nodes.
-Both stand idle in turn; a figure is the median of its rounds, the ratio the median of their ratios.
+Each client acquires and releases a lock of its own in a loop.  ZooKeeper is a single server, which
+syncs its log before it answers; Comitia has `--members` nodes.  The systems take turns.  A figure
+is the median of its rounds, and the ratio is the median of the rounds' ratios.
 """
 
 from __future__ import annotations
 
-import argparse
-import sys
 import tempfile
 import threading
 import time
@@ -19,12 +17,11 @@ from contextlib import AbstractContextManager, ExitStack
 from pathlib import Path
 from statistics import median
 
-sys.path.insert(0, str(Path(__file__).parents[1] / "tests" / "support"))
-
+from harness import argument_parser
 from kazoo.client import KazooClient
-from lock_servers import ZooKeeper
 
 import comitia
+from comitia.bench.launchers import ZooKeeperLauncher
 from comitia.ops.local_cluster import LocalCluster, Ports
 
 SECONDS = 3.0
@@ -33,7 +30,7 @@ Lock = AbstractContextManager[object]
 
 
 def rate(locks: list[Lock]) -> float:
-    """Return how often a second they are taken and released, each in a thread of its own."""
+    """Return the acquisitions per second of `locks`, each used by a thread of its own."""
     for lock in locks:  # connects
         with lock:
             pass
@@ -55,18 +52,17 @@ def rate(locks: list[Lock]) -> float:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
+    parser = argument_parser(__doc__)
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--clients", type=int, default=1)
     parser.add_argument("--members", type=int, default=3)
     chosen = parser.parse_args()
-    with tempfile.TemporaryDirectory() as folder, ExitStack() as opened:
-        cluster = LocalCluster(Path(folder, "comitia"), Ports.free(chosen.members))
-        zookeeper = ZooKeeper(Path(folder))
+    with tempfile.TemporaryDirectory() as directory, ExitStack() as opened:
+        cluster = LocalCluster(Path(directory, "comitia"), Ports.free(chosen.members))
+        zookeeper = opened.enter_context(ZooKeeperLauncher(Path(directory), 1, ["-Xmx128m"]))
         opened.callback(cluster.stop)
-        opened.callback(zookeeper.stop)
         cluster.start_all()
-        zookeeper.start_all()
+        zookeeper.leader()
         list(cluster.wait_until_served())
         url = "comitia://" + ",".join(f"127.0.0.1:{at.redis}" for at in cluster.ports.values())
         locks: dict[str, list[Lock]] = {"comitia": [], "kazoo": []}

@@ -1,9 +1,9 @@
-"""Requests whose cost grows with the data, on three members: does any cost the leader its office?
+"""Checks that no request whose cost grows with the data causes an election among three members.
 
     python benchmarks/long_requests.py [KEYS] [etcd|redis ...]
 
 For each request it prints the time, how long another client of the leader had to wait meanwhile,
-and the elections.  It ends with code 1 if there was any.
+and the number of elections.  It exits with code 1 if there was any.
 """
 
 from __future__ import annotations
@@ -20,6 +20,8 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 
+from harness import argument_parser
+
 from comitia.ops.local_cluster import LocalCluster, Ports
 from comitia.system.ports import free_block
 from comitia.wire.redis.encoder import bulk_command
@@ -31,7 +33,7 @@ Trials = Iterator[tuple[str, Callable[[], object]]]
 
 
 def etcd(cluster: LocalCluster, path: str, **request: object) -> bytes:
-    """Return the end of the leader's answer, as JSON."""
+    """Call the leader's JSON gateway; return the last chunk of the response, unparsed."""
     body = json.dumps(request, default=lambda data: b64encode(data).decode()).encode()
     url, last = f"http://127.0.0.1:{cluster.door('etcd', cluster.leader())}/v3/{path}", b""
     with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(url, body) as answer:
@@ -52,12 +54,12 @@ def redis(cluster: LocalCluster, *words: bytes) -> None:
 
 
 def names(keys: int) -> Iterator[list[bytes]]:
-    """Yield the names of the keys in portions, and out of order."""
+    """Yield the names of the keys in batches, and out of order."""
     for first in range(0, keys, STEP):
         yield [b"/j/%07d" % (n * 7919 % keys) for n in range(first, min(first + STEP, keys))]
 
 
-def of_etcd(cluster: LocalCluster, keys: int) -> Trials:
+def etcd_requests(cluster: LocalCluster, keys: int) -> Trials:
     ask = partial(etcd, cluster)
 
     def fill() -> None:
@@ -91,7 +93,7 @@ def of_etcd(cluster: LocalCluster, keys: int) -> Trials:
     yield "another compaction", compact
 
 
-def of_redis(cluster: LocalCluster, keys: int) -> Trials:
+def redis_requests(cluster: LocalCluster, keys: int) -> Trials:
     for portion in names(keys):
         pairs = [name for name in portion for _ in range(2)]
         redis(cluster, b"SADD", b"set", *portion)
@@ -105,7 +107,7 @@ def of_redis(cluster: LocalCluster, keys: int) -> Trials:
         yield line, partial(redis, cluster, *line.encode().split())
 
 
-def measured(cluster: LocalCluster, what: str, request: Callable[[], object]) -> int:
+def measure(cluster: LocalCluster, what: str, request: Callable[[], object]) -> int:
     """Print the figures of one request, and return the number of elections."""
     leader, waited_s, began_s = cluster.leader(), 0.0, time.monotonic()
     before = cluster.status(leader).epoch
@@ -128,22 +130,28 @@ def measured(cluster: LocalCluster, what: str, request: Callable[[], object]) ->
     return elections
 
 
-def main(keys: str = "1000000", *services: str) -> int:
+def main() -> int:
+    parser = argument_parser(__doc__)
+    parser.add_argument("keys", type=int, nargs="?", default=1_000_000)
+    parser.add_argument("services", nargs="*", metavar="etcd|redis")
+    arguments = parser.parse_args()
     elections = 0
-    for service in services or ("etcd", "redis"):
-        with tempfile.TemporaryDirectory() as folder:
-            cluster = LocalCluster(Path(folder), Ports.free(3), SETTINGS)
+    for service in arguments.services or ("etcd", "redis"):
+        with tempfile.TemporaryDirectory() as directory:
+            cluster = LocalCluster(Path(directory), Ports.free(3), SETTINGS)
             cluster.doors = {"etcd": free_block(range(3))}
             try:
                 cluster.start_all()
                 list(cluster.wait_until_served())
                 print(f"{service:28}{'took':>9}{'others':>11}{'elections':>11}")
-                trials = {"etcd": of_etcd, "redis": of_redis}[service](cluster, int(keys))
-                elections += sum(measured(cluster, *trial) for trial in trials)
+                trials = {"etcd": etcd_requests, "redis": redis_requests}[service](
+                    cluster, arguments.keys
+                )
+                elections += sum(measure(cluster, *trial) for trial in trials)
             finally:
                 cluster.stop()
     return int(elections > 0)
 
 
 if __name__ == "__main__":
-    sys.exit(main(*sys.argv[1:]))
+    sys.exit(main())

@@ -1,17 +1,15 @@
-"""PBFT with signatures and with MACs: where the processor's time goes, and SETs through a gateway.
+"""Compares PBFT with signatures and with MACs: its CPU profile, and SETs through a gateway.
 
     python benchmarks/pbft.py [--seconds 2] [--rounds 3]
 
-First four replicas in this process, with real keys, the codec of the network and that of the disk,
-but neither: microseconds of one core for a request of so many commands, of all four together.  Then
-four processes and a gateway, loaded by `comitia bench`'s clients; the best round counts, for others
-may use the machine.
+First, four replicas run in this process, with real keys and the codecs of the network and the disk,
+but without I/O.  The table shows the CPU time that all four need for one request, by its number of
+commands.  Then the load of `comitia bench` runs against four processes and a gateway.  The best
+round counts, because other programs may be using the machine.
 """
 
 from __future__ import annotations
 
-import argparse
-import asyncio
 import tempfile
 import time
 from collections import defaultdict, deque
@@ -20,7 +18,9 @@ from functools import lru_cache
 from pathlib import Path
 from typing import Any
 
-from comitia.bench.load import RedisLoad, measure_redis
+from harness import argument_parser
+
+from comitia.bench.redis_load import RedisLoad, measure_redis
 from comitia.bft.messages import timestamp
 from comitia.kernel import Message, NodeId, Out
 from comitia.kernel.stable_state import StableCodec, Values
@@ -38,15 +38,15 @@ LOADS = [RedisLoad(name, "set", *how) for name, how in
          {"1": (1, 1), "64": (64, 1), "256": (256, 1), "64 x 16": (64, 16)}.items()]  # fmt: skip
 
 
-class Split:
-    """Seconds of each part; what is called inside another counts for itself."""
+class CpuProfile:
+    """The CPU seconds of each part of the work, excluding the parts that it calls."""
 
     def __init__(self) -> None:
         self.spent: dict[str, float] = defaultdict(float)
         self._inner = 0.0
 
     def timed(self, part: str, act: Callable[..., Any]) -> Callable[..., Any]:
-        """Return `act`, which notes how long it takes."""
+        """Wrap `act` so that its CPU time counts for `part`."""
 
         def run(*arguments: Any) -> Any:
             before, self._inner = self._inner, 0.0
@@ -61,23 +61,23 @@ class Split:
         return run
 
 
-class Timed:
-    """Keys whose use counts as crypto."""
+class TimedKeys:
+    """Wraps keys so that signing and verifying count as "crypto"."""
 
-    def __init__(self, keys: Ed25519, split: Split) -> None:
-        self.sign = split.timed("crypto", keys.sign)
-        self.verify = split.timed("crypto", keys.verify)
+    def __init__(self, keys: Ed25519, profile: CpuProfile) -> None:
+        self.sign = profile.timed("crypto", keys.sign)
+        self.verify = profile.timed("crypto", keys.verify)
         self.public_of = keys.public_of
 
-    def knowing(self, public: object) -> Timed:
-        """Return the same: members stay."""
+    def knowing(self, public: object) -> TimedKeys:
+        """Return these keys: the membership never changes here."""
         return self
 
 
-class Wire(Out):
-    """What one replica says, as bytes."""
+class EncodingOut(Out):
+    """Encodes one replica's messages, and puts them into the other replicas' inboxes."""
 
-    def __init__(self, id: NodeId, cluster: InOneProcess) -> None:
+    def __init__(self, id: NodeId, cluster: InProcessCluster) -> None:
         self.id, self.cluster = id, cluster
         self._last: tuple[Message | None, bytes] = (None, b"")
 
@@ -95,41 +95,41 @@ class Wire(Out):
         self.cluster.delivered += 1
 
     def set_timer(self, timer: str, after: tuple[int, int]) -> None:
-        """Nothing is late here."""
+        """Ignore timers: no message is late here."""
 
     def cancel_timer(self, timer: str) -> None:
         """See `set_timer`."""
 
 
-class InOneProcess:
-    """Four replicas, turn by turn."""
+class InProcessCluster:
+    """Four replicas that take turns in one thread."""
 
     def __init__(self, authenticator: str) -> None:
-        self.split = Split()
+        self.profile = CpuProfile()
         self.seeds = {id: bytes([id + 9]) * 32 for id in (-1, 1, 2, 3, 4)}
         public = {id: public_key(seed) for id, seed in self.seeds.items()}
         self.client = Ed25519.of(self.seeds[-1], public)
-        self.encode = self.split.timed("codec", PROTOCOL.codec.encode)
-        self._decode = self.split.timed("codec", PROTOCOL.codec.decode)
+        self.encode = self.profile.timed("codec", PROTOCOL.codec.encode)
+        self._decode = self.profile.timed("codec", PROTOCOL.codec.decode)
         self.delivered = 0
         self.inbox: dict[NodeId, deque[tuple[NodeId, Any]]] = {}
         self.nodes: dict[NodeId, PbftReplica] = {}
         self.disk: dict[NodeId, Values] = {}
-        # Each replica checks signatures itself: what one has seen spares no other the work.
+        # Each replica gets its own cache of verified signatures, as in separate processes.
         check = crypto._is_signed.__wrapped__
         self._checks = {id: lru_cache(1 << 14)(check) for id in (1, 2, 3, 4)}
         self._stable = StableCodec(PbftReplica)
-        self._difference = self.split.timed("disk format", self._stable.difference)
-        self._step = self.split.timed("protocol", self._steps)
+        self._difference = self.profile.timed("disk format", self._stable.difference)
+        self._step = self.profile.timed("protocol", self._steps)
         for id in (1, 2, 3, 4):
-            keys: Any = Timed(Ed25519.of(self.seeds[id], public), self.split)
+            keys: Any = TimedKeys(Ed25519.of(self.seeds[id], public), self.profile)
             node = make(id, (1, 2, 3, 4), keys, authenticator=authenticator, members_ask=False)
             self.nodes[id], self.inbox[id] = node, deque()
             self.disk[id] = self._stable.values(node)
-            node.on_start(Wire(id, self))
+            node.on_start(EncodingOut(id, self))
 
-    def ask(self, number: int, commands: int) -> None:
-        """Have one request executed by all."""
+    def execute(self, number: int, commands: int) -> None:
+        """Submit a request with `commands` SETs, and run until every replica has executed it."""
         words = [[b"SET", b"key:%012d" % n, b"xxx"] for n in range(commands)]
         operation = encode_batch(Batch(-1, 1, number, number, 1, words))
         request = ClientRequest(-1, timestamp(1, number), operation)
@@ -148,7 +148,7 @@ class InOneProcess:
         return message
 
     def _steps(self, id: NodeId, came: list[tuple[NodeId, Message]]) -> None:
-        node, wire = self.nodes[id], Wire(id, self)
+        node, wire = self.nodes[id], EncodingOut(id, self)
         crypto._is_signed = self._checks[id]
         for src, message in came:
             node.on_message(src, message, wire)
@@ -159,19 +159,19 @@ class InOneProcess:
 
 
 def in_one_process(rounds: int) -> None:
-    """Print the split."""
+    """Print each part's share of the CPU time, for each authenticator and batch size."""
     heads = "".join(f"{part:>13}" for part in PARTS)
     print(f"{'commands a request':32}{heads}{'us':>9}{'commands/s':>13}")
     for authenticator in AUTHENTICATORS:
         for commands in BATCHES:
             best: dict[str, float] | None = None
-            cluster, number = InOneProcess(authenticator), 0
+            cluster, number = InProcessCluster(authenticator), 0
             for _ in range(rounds):
-                cluster.split.spent.clear()
+                cluster.profile.spent.clear()
                 for _ in range(64):
                     number += 1
-                    cluster.ask(number, commands)
-                spent = dict(cluster.split.spent)
+                    cluster.execute(number, commands)
+                spent = dict(cluster.profile.spent)
                 if best is None or sum(spent.values()) < sum(best.values()):
                     best = spent
             assert best is not None and cluster.delivered == 4 * number
@@ -182,7 +182,7 @@ def in_one_process(rounds: int) -> None:
 
 
 def through_a_gateway(seconds: float, rounds: int) -> None:
-    """Print what clients get."""
+    """Print the SETs per second that clients reach through a gateway."""
     print(
         f"\n{'SET/s through a gateway, clients':32}{''.join(f'{each.name:>13}' for each in LOADS)}"
     )
@@ -199,7 +199,7 @@ def through_a_gateway(seconds: float, rounds: int) -> None:
                 at = cluster.addresses(())
                 rates = [
                     max(
-                        asyncio.run(measure_redis(load, at, seconds, 10_000, 3)).rate
+                        load.per_second(measure_redis(load, at, seconds, 10_000, 3))
                         for _ in range(rounds)
                     )
                     for load in LOADS
@@ -210,8 +210,8 @@ def through_a_gateway(seconds: float, rounds: int) -> None:
 
 
 if __name__ == "__main__":
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--seconds", type=float, default=2, help="of each load")
+    parser = argument_parser(__doc__)
+    parser.add_argument("--seconds", type=float, default=2, help="how long each load lasts")
     parser.add_argument("--rounds", type=int, default=3)
     arguments = parser.parse_args()
     in_one_process(arguments.rounds)

@@ -1,16 +1,17 @@
-"""How many events a second the simulator handles: three-node Raft, every invariant on, one core.
+"""Measures the simulator's events per second on one core: three-node Raft with all invariants.
 
     python benchmarks/simulator.py [SEEDS]
 
-Processor time is measured, so that other work on the machine matters little; the best of three.
+It reports the best of three runs, in CPU time, so other work on the machine matters little.
 """
 
 from __future__ import annotations
 
 import cProfile
 import pstats
-import sys
 import time
+
+from harness import argument_parser
 
 from comitia.protocols.raft import PROTOCOL
 from comitia.sim.faults.kinds import parse_faults
@@ -33,7 +34,7 @@ def measure(faults: str, seeds: int) -> None:
     )
 
 
-def dominates(seeds: int) -> None:
+def print_profile(seeds: int) -> None:
     """Print where the time goes, by layer."""
     profile = cProfile.Profile()
     settings = Settings(nodes=3)
@@ -48,8 +49,10 @@ def dominates(seeds: int) -> None:
 
 
 if __name__ == "__main__":
-    count = int(sys.argv[1]) if len(sys.argv) > 1 else 100
+    parser = argument_parser(__doc__)
+    parser.add_argument("seeds", type=int, nargs="?", default=100)
+    count = parser.parse_args().seeds
     for which in ("none", "network", "all"):
         measure(which, count)
     print("where the time goes, faults all, under the profiler:")
-    dominates(count // 2)
+    print_profile(count // 2)

@@ -1,14 +1,13 @@
-"""Does a snapshot of many keys stop the service?  Latencies with and without one under way.
+"""Measures whether a snapshot of many keys stalls clients: latencies during and between snapshots.
 
     python benchmarks/snapshot.py [--keys 1000000]
 
-Fills three nodes, then keeps a pipelined load on the leader while one more client asks for one
-SET and one GET at a time; every answer is put down to a moment with or without a snapshot.
+The script fills three nodes and keeps a pipelined load on the leader.  One more client alternates
+single SETs and GETs, and its latencies are grouped by whether a snapshot was in progress.
 """
 
 from __future__ import annotations
 
-import argparse
 import socket
 import subprocess
 import tempfile
@@ -17,28 +16,13 @@ import time
 import urllib.request
 from pathlib import Path
 
-from cluster import Peers
+from harness import ComitiaLauncher, argument_parser, fill
 
-BATCH = 500
-
-
-def command(*words: bytes) -> bytes:
-    return b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%s\r\n" % (len(w), w) for w in words)
+from comitia.wire.redis.encoder import bulk_command
 
 
-def fill(port: int, keys: int) -> None:
-    """Set so many keys, with values of 64 bytes."""
-    with socket.create_connection(("127.0.0.1", port)) as sock:
-        for first in range(0, keys, BATCH):
-            some = range(first, min(first + BATCH, keys))
-            words = [w for k in some for w in (b"key:%012d" % k, b"%064d" % k)]
-            sock.sendall(command(b"MSET", *words))
-            answer = sock.recv(100)
-            assert answer == b"+OK\r\n", answer
-
-
-class Snapshots:
-    """Knows when a node takes a snapshot, by asking it often."""
+class SnapshotMonitor:
+    """Polls a node's metrics: whether it is taking a snapshot, and how many it has taken."""
 
     def __init__(self, http: int) -> None:
         self._url, self.running, self.seen = f"http://127.0.0.1:{http}/metrics", False, 0.0
@@ -56,11 +40,13 @@ class Snapshots:
             time.sleep(0.05)
 
 
-def probe(port: int, snapshots: Snapshots, wanted: int, within_s: float) -> dict[bool, list[float]]:
-    """Return the latencies in ms, with and without a snapshot under way."""
+def probe(
+    port: int, snapshots: SnapshotMonitor, wanted: int, timeout_s: float
+) -> dict[bool, list[float]]:
+    """Return the latencies in ms, by whether a snapshot was in progress."""
     found: dict[bool, list[float]] = {False: [], True: []}
-    deadline_s, enough = time.monotonic() + within_s, snapshots.seen + wanted
-    requests = (command(b"SET", b"probe", b"x"), command(b"GET", b"probe"))
+    deadline_s, enough = time.monotonic() + timeout_s, snapshots.seen + wanted
+    requests = (bulk_command([b"SET", b"probe", b"x"]), bulk_command([b"GET", b"probe"]))
     with socket.create_connection(("127.0.0.1", port)) as sock:
         while snapshots.seen < enough and time.monotonic() < deadline_s:
             for request in requests:
@@ -73,28 +59,28 @@ def probe(port: int, snapshots: Snapshots, wanted: int, within_s: float) -> dict
 
 def main() -> None:
     """Print percentiles."""
-    parser = argparse.ArgumentParser(description=__doc__)
+    parser = argument_parser(__doc__)
     parser.add_argument("--keys", type=int, default=1_000_000)
     parser.add_argument("--snapshots", type=int, default=3)
-    parser.add_argument("--within", type=float, default=120, help="seconds")
+    parser.add_argument("--within", type=float, default=120, help="the time limit in seconds")
     parser.add_argument("--port", type=int, default=23100)
     arguments = parser.parse_args()
-    with tempfile.TemporaryDirectory(dir=".") as directory:
-        peers = Peers(Path(directory).resolve(), arguments.port)
-        try:
-            port = peers.comitia()
-            fill(port, arguments.keys)
-            load = subprocess.Popen(
-                f"redis-benchmark -p {port} -c 16 -P 16 -n 100000000 -t set -d 200 -q "
-                f"-r {arguments.keys}".split(),
-                stdout=subprocess.DEVNULL,
-                stderr=subprocess.DEVNULL,
-            )
-            snapshots = Snapshots(port + 20)
-            found = probe(port, snapshots, arguments.snapshots, arguments.within)
-            load.kill()
-        finally:
-            peers.stop()
+    with (
+        tempfile.TemporaryDirectory(dir=".") as directory,
+        ComitiaLauncher(Path(directory), first_port=arguments.port) as nodes,
+    ):
+        leader = nodes.leader()
+        port = nodes.ports[leader]
+        fill(port, arguments.keys, 64)
+        load = subprocess.Popen(
+            f"redis-benchmark -p {port} -c 16 -P 16 -n 100000000 -t set -d 200 -q "
+            f"-r {arguments.keys}".split(),
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.DEVNULL,
+        )
+        snapshots = SnapshotMonitor(nodes.http_ports[leader])
+        found = probe(port, snapshots, arguments.snapshots, arguments.within)
+        load.kill()
     for running, latencies in found.items():
         ordered = sorted(latencies) or [0.0]
         values = {

@@ -5,7 +5,7 @@
 The sites are those of the CASPaxos paper (section 3.2): West US 2, West Central US and Southeast
 Asia, with round trips of 21.8, 169 and 189.2 ms.  A client at each site reads a value and writes it
 back, one after the other, each on a key of its own; only messages between sites take time.  The
-very classes that the network runs are stepped here.  A leader sits in Southeast Asia; a client
+script steps the same classes as a real node.  A leader sits in Southeast Asia; a client
 elsewhere sends its commands there and waits for the answer.
 
 The second table counts the wide-area delays until a client knows that its transaction is committed,
@@ -16,6 +16,7 @@ coordinator and the leader of the log are at the client's site.
 
 from __future__ import annotations
 
+import argparse
 import heapq
 from collections.abc import Callable
 from typing import Any
@@ -43,7 +44,7 @@ def one_way_ms(a: NodeId, b: NodeId) -> float:
 
 
 class Site(Out):
-    """The host of one node."""
+    """Hosts one node in simulated time."""
 
     def __init__(self, world: World, node: Node) -> None:
         self.world, self.node = world, node
@@ -57,7 +58,7 @@ class Site(Out):
         return int(self.world.now_ms * 1000)
 
     def turn(self, step: Callable[[], None]) -> None:
-        """One input and the end of the turn; disks take no time here."""
+        """Run one input step and then end the turn.  Disks take no time here."""
         step()
         self.node.on_turn(self)
 
@@ -70,7 +71,7 @@ class Site(Out):
 
     def set_timer(self, timer: str, after: tuple[int, int]) -> None:
         self.timers[timer] = number = self.timers.get(timer, 0) + 1
-        # Each site draws another moment, or elections would never end.
+        # Each site gets a different delay; otherwise elections would never end.
         low, high = after
         delay_ms = low + (high - low) * self.node.id / self.world.size
         self.world.after(delay_ms, lambda: self.fire(timer, number))
@@ -83,7 +84,7 @@ class Site(Out):
         self.timers[timer] = self.timers.get(timer, 0) + 1
 
     def request(self, request: Request, name: object, then: Then) -> None:
-        """Ask the node; `then` is told when `name` is answered or delivered."""
+        """Send `request` to the node; call `then` once the token or value `name` comes back."""
         self.waiting[name] = then
         self.turn(lambda: self.node.on_request(request, self))
 
@@ -105,7 +106,7 @@ class Site(Out):
 
 
 class World:
-    """The sites and the time."""
+    """The sites, the simulated clock and the queue of future events."""
 
     def __init__(
         self,
@@ -148,7 +149,7 @@ def abd(world: World, site: NodeId, write: bool, then: Then) -> None:
 
 
 def with_leader(leader: NodeId) -> Callable[[World, NodeId, bool, Then], None]:
-    """Clients send every command to the leader's site, as the paper's etcd and MongoDB do."""
+    """Return a client that sends every command to the leader's site, as in the paper."""
 
     def ask(world: World, site: NodeId, write: bool, then: Then) -> None:
         token, away = world.token(), one_way_ms(site, leader)
@@ -167,7 +168,7 @@ def with_leader(leader: NodeId) -> Callable[[World, NodeId, bool, Then], None]:
 
 
 def measure(world: World, ask: Callable[[World, NodeId, bool, Then], None]) -> dict[NodeId, float]:
-    """Return the mean time of a read and a write at each site, in ms, once all is warm."""
+    """Return the mean time of a read and a write at each site, in ms, after a warm-up."""
     means: dict[NodeId, float] = {}
 
     def client(site: NodeId) -> None:
@@ -190,17 +191,17 @@ def measure(world: World, ask: Callable[[World, NodeId, bool, Then], None]) -> d
 
 
 def raft(id: NodeId, voters: tuple[NodeId, ...]) -> Node:
-    """A server with timeouts fit for these distances, whose reads ask a majority."""
+    """Return a Raft node with timeouts that suit these distances, and read-index reads."""
     return RAFT.make(id, voters, election_timeout_ms=1_000, heartbeat_ms=100, reads="index")
 
 
 def leaders(world: World) -> list[NodeId]:
-    """Return whom each site takes for the leader."""
+    """Return the leader that each site knows."""
     return [site.node.leader for site in world.sites.values()]  # type: ignore[attr-defined]
 
 
 def rows() -> list[tuple[str, dict[NodeId, float]]]:
-    """Measure everything."""
+    """Return each protocol's name, with the mean time at each site."""
     found = [
         ("CASPaxos", measure(World(CasPaxos), caspaxos)),
         ("ABD (read, then write: not atomic)", measure(World(Abd), abd)),
@@ -253,4 +254,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    argparse.ArgumentParser(description=__doc__).parse_args()
     main()

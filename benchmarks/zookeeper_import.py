@@ -1,4 +1,4 @@
-"""How long `comitia import` needs for a snapshot of ZooKeeper with many nodes.
+"""Measures how long `comitia import` takes for a ZooKeeper snapshot with many nodes.
 
     python benchmarks/zookeeper_import.py 1000000
 
@@ -15,6 +15,8 @@ import tempfile
 import time
 import zlib
 from pathlib import Path
+
+from harness import argument_parser
 
 from comitia.machines.zookeeper import acl as access
 from comitia.machines.zookeeper.records import string
@@ -47,18 +49,20 @@ def snapshot(count: int) -> bytes:
 
 def main(count: int) -> None:
     """Import the tree into three members on this machine, and compare it."""
-    with tempfile.TemporaryDirectory() as folder:
-        (file := Path(folder, "tree")).write_bytes(snapshot(count))
-        cluster = LocalCluster(Path(folder, "cluster"), Ports.free(3), {})
+    with tempfile.TemporaryDirectory() as directory:
+        (file := Path(directory, "tree")).write_bytes(snapshot(count))
+        cluster = LocalCluster(Path(directory, "cluster"), Ports.free(3), {})
         cluster.doors = {"zookeeper": free_block(range(3))}
         try:
             cluster.start_all()
             list(cluster.wait_until_served())
             targets = [f"--target={cluster.door('zookeeper', id)}" for id in cluster.ids]
-            for verb in ("import", "compare"):
+            for subcommand in ("import", "compare"):
                 began_s = time.monotonic()
-                subprocess.run([sys.executable, "-m", "comitia", verb, file, *targets], check=True)
-                print(f"{verb}: {time.monotonic() - began_s:.0f} s", flush=True)
+                subprocess.run(
+                    [sys.executable, "-m", "comitia", subcommand, file, *targets], check=True
+                )
+                print(f"{subcommand}: {time.monotonic() - began_s:.0f} s", flush=True)
         finally:
             cluster.stop()
     used = resource.getrusage(resource.RUSAGE_CHILDREN)
@@ -66,4 +70,6 @@ def main(count: int) -> None:
 
 
 if __name__ == "__main__":
-    main(int(sys.argv[1]))
+    parser = argument_parser(__doc__)
+    parser.add_argument("nodes", type=int)
+    main(parser.parse_args().nodes)

@@ -1,4 +1,4 @@
-"""The cost of idle ZooKeeper sessions, and the memory of a large tree, at each member.
+"""Measures each member's CPU use for idle ZooKeeper sessions, and its memory for a large tree.
 
     python benchmarks/zookeeper_scale.py [--members 3] [--sessions 10000] [--nodes 1000000]
 
@@ -8,101 +8,78 @@ ping every 10 s.  The nodes have 100 bytes of data, and lie in directories of a 
 
 from __future__ import annotations
 
-import argparse
-import re
 import resource
 import socket
-import struct
 import tempfile
 import time
 from pathlib import Path
 
-from comitia.machines.zookeeper import acl, records
+from harness import argument_parser, cpu_seconds, print_memory
+
+from comitia.clients.zookeeper import OPEN_ACL, connect_request, request_frame
+from comitia.machines.zookeeper import records
 from comitia.machines.zookeeper.records import INT, NO_MORE_STEPS, STEP, string
 from comitia.ops.local_cluster import LocalCluster, Ports
 from comitia.system.ports import free_block
 
 TIMEOUT_S = 30
-REST_S = 40
-"""In this time, a member without clients makes a snapshot and drops its log."""
-OPEN = acl.encoded([(acl.ALL, *acl.ANYONE)])
+IDLE_S = 40
+"""Within this time, an idle member takes a snapshot and truncates its log."""
 
 
-def request(operation: int, fields: bytes = b"") -> bytes:
-    return string(struct.pack(">ii", 1, operation) + fields)
-
-
-def answer(sock: socket.socket) -> bytes:
+def read_reply(sock: socket.socket) -> bytes:
     size = int.from_bytes(sock.recv(4, socket.MSG_WAITALL))
     if not size:
         raise ConnectionError("a member has disconnected a client")
     return sock.recv(size, socket.MSG_WAITALL)
 
 
-def ask_for_session(port: int, timeout_s: int) -> socket.socket:
+def connect(port: int, timeout_s: int) -> socket.socket:
     sock = socket.create_connection(("127.0.0.1", port))
-    sock.sendall(string(struct.pack(">iqiq", 0, 0, timeout_s * 1000, 0) + string(bytes(16))))
+    sock.sendall(connect_request(timeout_s * 1000))
     return sock
-
-
-def processor_s(pid: int) -> float:
-    """Return the exact processor time of a process, also that of threads that have ended."""
-    return time.clock_gettime(~pid << 3 | 2)  # the clock of `clock_getcpuclockid` on Linux
-
-
-def megabytes(pids: list[int], field: str) -> str:
-    texts = [Path(f"/proc/{pid}/status").read_text() for pid in pids]
-    return ", ".join(
-        str(int(re.findall(rf"{field}:\s+(\d+)", t)[0]) * 1024 // 10**6) for t in texts
-    )
-
-
-def show_memory(pids: list[int], moment: str) -> None:
-    print(
-        f"{moment}: {megabytes(pids, 'VmRSS')} MB (at most {megabytes(pids, 'VmHWM')})", flush=True
-    )
 
 
 def idle(ports: list[int], pids: list[int], count: int) -> None:
     clients: list[socket.socket] = []
     for first in range(0, count, 500):
         numbers = range(first, min(first + 500, count))
-        clients += [ask_for_session(ports[at % len(ports)], TIMEOUT_S) for at in numbers]
+        clients += [connect(ports[at % len(ports)], TIMEOUT_S) for at in numbers]
         for sock in clients[first:]:
-            answer(sock)
+            read_reply(sock)
     # Only the last round counts.  The first spreads the pings evenly, so that some come much sooner
     # than a client would send them; in the second, these sessions need renewals of their own.
     for again in (False, True, True):
-        began_s, before = time.monotonic(), [*map(processor_s, pids)]
+        began_s, before = time.monotonic(), [*map(cpu_seconds, pids)]
         for at, sock in enumerate(clients):
             time.sleep(max(0, began_s + TIMEOUT_S / 3 * at / count - time.monotonic()))
             if again:
-                answer(sock)
-            sock.sendall(request(records.PING))
+                read_reply(sock)
+            sock.sendall(request_frame(records.PING))
     took_s = time.monotonic() - began_s
-    shares = [(processor_s(pid) - old) / took_s for pid, old in zip(pids, before, strict=True)]
+    shares = [(cpu_seconds(pid) - old) / took_s for pid, old in zip(pids, before, strict=True)]
     print(f"{count:,} idle sessions: {', '.join(f'{each:.1%}' for each in shares)} of a core")
     for sock in clients:
-        sock.sendall(request(records.CLOSE))
+        sock.sendall(request_frame(records.CLOSE))
         sock.close()
 
 
 def large(port: int, pids: list[int], count: int) -> None:
-    sock, rest = ask_for_session(port, 600), string(b"x" * 100) + OPEN + INT.pack(0)
-    answer(sock)
+    sock, rest = connect(port, 600), string(b"x" * 100) + OPEN_ACL + INT.pack(0)
+    read_reply(sock)
     for directory in (b"/directory-%04d" % number for number in range(count // 1000)):
         paths = [directory, *(b"%b/node-%04d" % (directory, number) for number in range(999))]
         steps = (STEP.pack(records.CREATE, False, -1) + string(path) + rest for path in paths)
-        sock.sendall(request(records.MULTI, b"".join(steps) + NO_MORE_STEPS))
-        if STEP.unpack_from(answer(sock), 16)[0] != records.CREATE:
+        sock.sendall(request_frame(records.MULTI, b"".join(steps) + NO_MORE_STEPS))
+        if STEP.unpack_from(read_reply(sock), 16)[0] != records.CREATE:
             raise RuntimeError(f"{directory!r} was not created")
-    for moment, wait_s in ("just written", 0), ("at rest", REST_S):
+    for moment, wait_s in ("just written", 0), ("at rest", IDLE_S):
         time.sleep(wait_s)
-        show_memory(pids, f"{count:,} nodes, {moment}")
+        print_memory(pids, f"{count:,} nodes, {moment}")
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
+    parser = argument_parser(__doc__)
     parser.add_argument("--members", type=int, default=3)
     parser.add_argument("--sessions", type=int, default=10_000)
     parser.add_argument("--nodes", type=int, default=1_000_000)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
 import socketserver
 import threading
@@ -13,7 +12,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from comitia.bench.load import RedisLoad, measure_redis
+from comitia.bench.redis_load import RedisLoad, measure_redis
 from comitia.cli import main
 from comitia.history.formats.readers import read
 from comitia.system.addresses import Address
@@ -48,9 +47,9 @@ def test_json_has_rates_percentiles_and_errors(port: int) -> None:
 
 def test_a_server_that_is_slower_than_the_measurement_has_a_rate_all_the_same(port: int) -> None:
     load, at = RedisLoad("set 2 x 16", "set", 2, 16), Address("127.0.0.1", port)
-    measured = asyncio.run(measure_redis(load, [at], seconds=0, keys=10, size=1))
-    assert (measured.commands, len(measured.waits_us)) == (16, 1)
-    assert measured.seconds > 0
+    measured = measure_redis(load, [at], seconds=0, keys=10, size=1)
+    assert len(measured.latencies_s) == 1
+    assert load.per_second(measured) == pytest.approx(16 / measured.seconds)
 
 
 def test_a_recorded_history_holds_every_call(port: int, tmp_path: Path) -> None:

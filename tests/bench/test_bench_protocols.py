@@ -14,10 +14,11 @@ import pytest
 from click.testing import CliRunner
 
 from comitia import protocols
-from comitia.bench.comparison import LoadCosts, ProtocolResult, select_protocols
-from comitia.bench.comparison_chart import draw, table
+from comitia.bench.comparison import LoadCosts, ProtocolResult
+from comitia.bench.comparison_chart import draw
 from comitia.cli import main
-from comitia.ops.temporary_cluster import protocol_options
+from comitia.cli.support.bench_report import print_comparison
+from comitia.ops.temporary_cluster import protocol_options, select_protocols
 
 
 def bench(*options: str, code: int = 2) -> str:
@@ -44,7 +45,7 @@ FOUND = [
 def test_the_table_has_a_column_a_protocol_and_a_dash_where_nothing_was_measured(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
-    table(FOUND)
+    print_comparison(FOUND)
     shown = capsys.readouterr().out
     lines = {line[:36].strip(): line[36:].split() for line in shown.splitlines()}
     assert lines[""] == ["RAFT", "ABD", "ZAB"]

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import subprocess
 from collections.abc import Callable, Iterator
-from pathlib import Path
 
 import pytest
 import redis
@@ -12,47 +10,32 @@ from served_member import Stage
 from slowness import wait_for_port
 
 import comitia
+from comitia.bench.launchers import RedisLauncher
 from comitia.coordination import lease
 from comitia.coordination.session import Session
-from comitia.system.ports import free_ports
 
 
-class Masters:
+class Masters(RedisLauncher):
     """Independent redis-servers that keep nothing on disk."""
 
-    def __init__(self, folder: Path, count: int) -> None:
-        self._folder = folder
-        self.ports = free_ports(count)
-        self.processes = [self._started(port) for port in self.ports]
-        self.url = "redis://" + ",".join(f"127.0.0.1:{port}" for port in self.ports)
-
-    def _started(self, port: int) -> subprocess.Popen[bytes]:
-        options = f"--port {port} --bind 127.0.0.1 --appendonly no --dir {self._folder}"
-        command = ["redis-server", *options.split(), "--save", ""]
-        process = subprocess.Popen(command, stdout=subprocess.DEVNULL)
-        wait_for_port(process, port)
-        return process
+    @property
+    def url(self) -> str:
+        return "redis://" + ",".join(f"127.0.0.1:{port}" for port in self.ports)
 
     def clients(self) -> list[redis.Redis]:
         return [redis.Redis(port=port) for port in self.ports]
 
     def restart(self, index: int) -> None:
         """One master forgets everything."""
-        self.processes[index].kill()
-        self.processes[index].wait()
-        self.processes[index] = self._started(self.ports[index])
-
-    def stop(self) -> None:
-        for process in self.processes:
-            process.kill()
-            process.wait()
+        self.kill(index)
+        self.start(index)
+        wait_for_port(self.processes[index], self.ports[index])
 
 
 @pytest.fixture(scope="session")
 def all_masters(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Masters]:
-    masters = Masters(tmp_path_factory.mktemp("masters"), 3)
-    yield masters
-    masters.stop()
+    with Masters(tmp_path_factory.mktemp("masters"), 3) as masters:
+        yield masters
 
 
 @pytest.fixture

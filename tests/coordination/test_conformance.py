@@ -22,9 +22,10 @@ from urllib.request import urlopen
 
 import pytest
 from click.testing import CliRunner
-from lock_servers import JAR, KINDS, Relay, Servers
+from lock_servers import KINDS, Relay, Servers
 
 import comitia
+from comitia.bench.launchers import ZOOKEEPER_JAR
 from comitia.cli import main
 from comitia.coordination.session import Session
 from comitia.history.recorder import Recorder, appending
@@ -49,7 +50,7 @@ def servers(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[Servers]:
     make, _ = KINDS[request.param]
-    if request.param == "zookeeper" and not JAR.exists():
+    if request.param == "zookeeper" and not ZOOKEEPER_JAR.exists():
         if os.environ.get("COMITIA_REQUIRE_PEERS"):
             pytest.fail("needs ZooKeeper, which is not installed")
         pytest.skip("needs ZooKeeper, which is not installed")
@@ -118,7 +119,7 @@ def test_who_was_stopped_has_lost_the_lock_when_it_wakes(
 def test_who_is_cut_off_knows_it_before_anybody_else_has_the_lock(
     servers: Servers, connect: Connect
 ) -> None:
-    relay = Relay(servers.ports[: servers.count])
+    relay = Relay(servers.ports)
     told: list[float] = []
     block = connect(servers.at(relay.ports), TTL_S).lock(
         "cut", on_lost=lambda: told.append(time.monotonic())
@@ -172,7 +173,7 @@ def test_servers_that_are_killed_take_no_lock_from_its_holder_unnoticed(
                 servers.kill(index)
             for index in killed:
                 servers.start(index)
-            servers.wait()
+            servers.wait_until_listening()
             # Unless it is held still, or no server is ready for others yet.
             with contextlib.suppress(comitia.NotAcquired), other.lock("killed", wait=1):
                 assert held.lost
@@ -194,7 +195,7 @@ def test_a_server_without_the_others_renews_nothing(servers: Servers, connect: C
         time.sleep(0.05)
     for index in others:
         servers.start(index)
-    servers.wait()
+    servers.wait_until_listening()
     with pytest.raises(comitia.Lost):
         lock.release()
     with connect(servers.url, TTL_S).lock("alone", wait=LONG_S) as later:
@@ -308,7 +309,7 @@ def test_many_wait_and_are_served(servers: Servers, connect: Connect) -> None:
 def test_who_waits_and_is_cut_off_does_not_wait_for_ever(
     servers: Servers, connect: Connect
 ) -> None:
-    relay = Relay(servers.ports[: servers.count])
+    relay = Relay(servers.ports)
     waiting = connect(servers.at(relay.ports), TTL_S)
     ended: list[BaseException] = []
 

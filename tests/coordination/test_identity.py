@@ -11,9 +11,10 @@ from typing import Any
 
 import pytest
 from click.testing import CliRunner
-from lock_servers import JAR, Etcd, ZooKeeper
+from lock_servers import Etcd, ZooKeeper
 
 import comitia
+from comitia.bench.launchers import ZOOKEEPER_JAR
 from comitia.cli import main
 from comitia.coordination.endpoints import Server, address_of, of_one_cluster, shown_of
 from comitia.coordination.session import Session
@@ -95,8 +96,8 @@ def refusal(connect: Connect, url: str) -> str:
 class Encrypted(Etcd):
     """Knows clients by their certificates."""
 
-    def words(self, index: int) -> list[str]:
-        words, own = super().words(index), self.folder / "tls" / "n1"
+    def command(self, index: int) -> list[str]:
+        words, own = super().command(index), self.directory / "tls" / "n1"
         for option in ("--listen-client-urls", "--advertise-client-urls"):
             at = words.index(option) + 1
             words[at] = words[at].replace("http:", "https:")
@@ -131,8 +132,8 @@ NETTY = [Path(f"/usr/share/java/netty-{part}.jar") for part in ("codec", "resolv
 class Secure(ZooKeeper):
     """Knows clients by their certificates."""
 
-    def words(self, index: int) -> list[str]:
-        words, own = super().words(index), self.folder / "tls" / "n1"
+    def command(self, index: int) -> list[str]:
+        words, own = super().command(index), self.directory / "tls" / "n1"
         file = Path(words[-1])
         (own / "own.pem").write_text((own / "tls.key").read_text() + (own / "tls.crt").read_text())
         (own / "ca.pem").write_text((own / "ca.crt").read_text())
@@ -151,7 +152,9 @@ class Secure(ZooKeeper):
 
 @pytest.mark.slow
 @pytest.mark.peer("java")
-@pytest.mark.skipif(not all(jar.exists() for jar in (JAR, *NETTY)), reason="needs ZooKeeper, Netty")
+@pytest.mark.skipif(
+    not all(jar.exists() for jar in (ZOOKEEPER_JAR, *NETTY)), reason="needs ZooKeeper, Netty"
+)
 def test_zookeeper_is_reached_by_tls_with_a_certificate_of_ones_own(
     tmp_path: Path, connect: Connect
 ) -> None:
@@ -170,7 +173,7 @@ def test_zookeeper_is_reached_by_tls_with_a_certificate_of_ones_own(
 
 @pytest.mark.slow
 @pytest.mark.peer("java")
-@pytest.mark.skipif(not JAR.exists(), reason="needs ZooKeeper, which is not installed")
+@pytest.mark.skipif(not ZOOKEEPER_JAR.exists(), reason="needs ZooKeeper, which is not installed")
 def test_nobody_else_changes_the_locks_of_a_zookeeper_user(
     tmp_path: Path, connect: Connect
 ) -> None:

@@ -11,10 +11,10 @@ from typing import Any
 
 import pytest
 from etcd3gw.exceptions import ConnectionTimeoutError
-from lock_servers import JAR
 from lock_servers import Etcd as EtcdServers
 from lock_servers import ZooKeeper as ZooKeeperServers
 
+from comitia.bench.launchers import ZOOKEEPER_JAR
 from comitia.coordination.backends import etcd
 from comitia.coordination.backends.zookeeper import ZooKeeper
 from comitia.coordination.endpoints import Server
@@ -122,12 +122,11 @@ def test_an_etcd_leader_whose_disk_hangs_renews_nothing(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 @pytest.mark.peer("java")
-@pytest.mark.skipif(not JAR.exists(), reason="needs ZooKeeper, which is not installed")
+@pytest.mark.skipif(not ZOOKEEPER_JAR.exists(), reason="needs ZooKeeper, which is not installed")
 def test_a_zookeeper_leader_without_followers_renews_nothing(tmp_path: Path) -> None:
     servers = ZooKeeperServers(tmp_path, 3)
     try:
         servers.start_all()
-        servers.wait_until_served()
         leader = servers.leader()
         line = ZooKeeper([Server("127.0.0.1", servers.ports[leader])], ttl_s=6)
         line.renew()

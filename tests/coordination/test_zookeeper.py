@@ -13,10 +13,10 @@ from typing import Any
 
 import pytest
 from kazoo.handlers.threading import KazooTimeoutError, SequentialThreadingHandler
-from lock_servers import JAR
 from lock_servers import ZooKeeper as Servers
 
 import comitia
+from comitia.bench.launchers import ZOOKEEPER_JAR
 from comitia.coordination.backends import zookeeper
 from comitia.coordination.endpoints import Server
 from comitia.coordination.errors import Unreachable
@@ -162,7 +162,7 @@ def test_the_order_holds_when_the_numbers_of_entries_begin_anew(
 
 @pytest.mark.slow
 @pytest.mark.peer("java")
-@pytest.mark.skipif(not JAR.exists(), reason="needs ZooKeeper, which is not installed")
+@pytest.mark.skipif(not ZOOKEEPER_JAR.exists(), reason="needs ZooKeeper, which is not installed")
 def test_a_lock_that_nobody_uses_leaves_nothing_behind(tmp_path: Path) -> None:
     servers = Servers(tmp_path)
     try:

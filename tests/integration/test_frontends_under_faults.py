@@ -110,7 +110,7 @@ def test_the_judges_find_a_mistake(
                 audience.judge()
         for task, client in zip(asking, audience.clients, strict=True):
             assert task.cancel() or task.exception() is None
-            client.asking.disconnect()
+            client.connection.disconnect()
 
     try:
         cluster.start_all()

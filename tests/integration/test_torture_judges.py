@@ -192,8 +192,7 @@ def test_the_judges_accept_the_original_server(kind: type[Etcd], tmp_path: Path)
 
     try:
         server.start_all()
-        if isinstance(server, ZooKeeper):
-            server.wait_until_served()
+        server.leader()
         asyncio.run(audience.attend(show()))
     finally:
         server.stop()

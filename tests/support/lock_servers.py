@@ -1,114 +1,60 @@
-"""Real servers of each kind that keeps locks: processes on loopback, to be killed and lied to."""
+"""Real servers of each kind that keeps locks: processes on loopback, which tests kill and cut off."""
 
 from __future__ import annotations
 
-import contextlib
-import json
 import os
 import socket
-import subprocess
 import threading
-import time
-import urllib.request
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any
 
 import redis
 
+from comitia.bench.launchers import EtcdLauncher, RedisLauncher, ZooKeeperLauncher
 from comitia.ops.local_cluster import LocalCluster, Ports
-from comitia.system.ports import free_block, free_ports
+from comitia.system.ports import free_block
 from comitia.torture.faults import wrong_wall_clock
 
 HOUR_MS = 3_600_000
 
 
-def answers(port: int) -> bool:
-    try:
-        socket.create_connection(("127.0.0.1", port), timeout=1).close()
-    except OSError:
-        return False
-    return True
-
-
 class Servers:
-    """Processes of one kind.
+    """Servers of one kind, with the methods of a `ServerLauncher` and a clock that tests can set.
 
-    `clock` sets what the first of them takes the time for, as in "+1h", and with it every program
-    that is started in `environment`.
+    `clock` sets the wall clock, as in "+1h", of every program that is started in `environment`.
+    Of the servers, only Comitia's first node is: libfaketime does not work with the others.
     """
 
     scheme = ""
-    jumps = True
-    """Can such a process be lied to about the time?"""
     fair = True
-
-    def __init__(self, folder: Path, count: int = 3) -> None:
-        self.folder, self.count = folder, count
-        self.ports = free_ports(3 * count)
-        self.processes: dict[int, subprocess.Popen[bytes]] = {}
-        self.clock("+0")
+    directory: Path
+    ports: list[int]
 
     def clock(self, shows: str) -> None:
-        (self.folder / "clock").write_text(shows)
+        (self.directory / "clock").write_text(shows)
 
     @property
     def environment(self) -> dict[str, str]:
         return os.environ | {
             **wrong_wall_clock(),
-            "FAKETIME_TIMESTAMP_FILE": str(self.folder / "clock"),
+            "FAKETIME_TIMESTAMP_FILE": str(self.directory / "clock"),
             "FAKETIME_NO_CACHE": "1",
         }
 
     @property
     def url(self) -> str:
-        return self.at(self.ports[: self.count])
+        return self.at(self.ports)
 
     def at(self, where: list[int]) -> str:
         return f"{self.scheme}://" + ",".join(f"127.0.0.1:{port}" for port in where)
-
-    def words(self, index: int) -> list[str]:
-        """Return the command that runs one of them."""
-        raise NotImplementedError
-
-    def start(self, index: int) -> None:
-        with (self.folder / f"log{index}").open("ab") as log:
-            self.processes[index] = subprocess.Popen(
-                self.words(index),
-                env=self.environment if index == 0 and self.jumps else None,
-                stdout=log,
-                stderr=log,
-            )
-
-    def start_all(self) -> None:
-        for index in range(self.count):
-            self.start(index)
-        self.wait()
-
-    def wait(self) -> None:
-        deadline_s = time.monotonic() + 90
-        while not all(answers(port) for port in self.ports[: self.count]):
-            assert time.monotonic() < deadline_s, (self.folder / "log0").read_text()[-2000:]
-            time.sleep(0.05)
-
-    def leader(self) -> int:
-        """Return which of them leads, if one does."""
-        return 0
-
-    def kill(self, index: int) -> None:
-        self.processes[index].kill()
-        self.processes[index].wait()
-
-    def stop(self) -> None:
-        for index in self.processes:
-            self.kill(index)
 
 
 class Comitia(Servers):
     scheme = "comitia"
 
     def __init__(self, folder: Path) -> None:
-        super().__init__(folder)
+        self.directory, self.count = folder, 3
+        self.clock("+0")
         self.cluster = LocalCluster(folder / "data", Ports.free(3))
         self.ports = [at.redis for at in self.cluster.ports.values()]
 
@@ -124,7 +70,12 @@ class Comitia(Servers):
             os.environ.clear()
             os.environ |= before
 
-    def wait(self) -> None:
+    def start_all(self) -> None:
+        for index in range(self.count):
+            self.start(index)
+        self.wait_until_listening()
+
+    def wait_until_listening(self) -> None:
         list(self.cluster.wait_until_served())
 
     def leader(self) -> int:
@@ -161,12 +112,15 @@ class ZooKeeperDoor(Comitia):
         self.ports = [self.cluster.door("zookeeper", id) for id in self.cluster.ids]
 
 
-class Redis(Servers):
+class Redis(Servers, RedisLauncher):
     """With `appendfsync always`, as Redlock needs it."""
 
     scheme, fair = "redis", False
-    jumps = False  # its allocator and libfaketime wait for each other
     _ahead_ms = 0
+
+    def __init__(self, folder: Path, count: int = 3) -> None:
+        super().__init__(folder, count, self.SYNC_EVERY_WRITE)
+        self.clock("+0")
 
     def clock(self, shows: str) -> None:
         """Do to the keys of the first master what a jump of its clock does to them."""
@@ -180,101 +134,29 @@ class Redis(Servers):
                 if (left_ms := master.pttl(key)) >= 0:
                     master.pexpire(key, left_ms - jump_ms)
 
-    def words(self, index: int) -> list[str]:
-        folder = self.folder / f"redis{index}"
-        folder.mkdir(exist_ok=True)
-        options = "--bind 127.0.0.1 --appendonly yes --appendfsync always"
-        return ["redis-server", "--port", str(self.ports[index]), "--dir", str(folder),
-                *options.split(), "--save", ""]  # fmt: skip
+
+class Etcd(Servers, EtcdLauncher):
+    scheme = "etcd"
+
+    def __init__(self, folder: Path, count: int = 3) -> None:
+        super().__init__(folder, count, ("--heartbeat-interval=200", "--election-timeout=2000"))
+        self.clock("+0")
 
 
-class Etcd(Servers):
-    scheme, jumps = "etcd", False  # Go asks the kernel itself: only its client is lied to
+class ZooKeeper(Servers, ZooKeeperLauncher):
+    """One server unless a test needs more, because each JVM is expensive."""
 
-    def words(self, index: int) -> list[str]:
-        n = self.count
-        client = [f"http://127.0.0.1:{port}" for port in self.ports[:n]]
-        peer = [f"http://127.0.0.1:{port}" for port in self.ports[n : 2 * n]]
-        return [
-            "etcd", "--name", f"e{index}", "--data-dir", str(self.folder / f"etcd{index}"),
-            "--listen-client-urls", client[index], "--advertise-client-urls", client[index],
-            "--listen-peer-urls", peer[index], "--initial-advertise-peer-urls", peer[index],
-            "--initial-cluster", ",".join(f"e{i}={at}" for i, at in enumerate(peer)),
-            "--heartbeat-interval", "200", "--election-timeout", "2000",
-        ]  # fmt: skip
-
-    def leader(self) -> int:
-        """Return which of them leads, once all know it."""
-        while True:
-            with contextlib.suppress(OSError):
-                told = [self.status(port) for port in self.ports[: self.count]]
-                numbers = [each["header"]["member_id"] for each in told]
-                if len({each.get("leader", "0") for each in told}) == 1 and "leader" in told[0]:
-                    return numbers.index(told[0]["leader"])
-            time.sleep(0.1)
-
-    def status(self, port: int) -> dict[str, Any]:
-        url = f"http://127.0.0.1:{port}/v3/maintenance/status"
-        with urllib.request.urlopen(url, b"{}", timeout=5) as answer:
-            found: dict[str, Any] = json.load(answer)
-            return found
-
-
-class ZooKeeper(Servers):
-    """One server unless a test needs more: three Java machines are many."""
-
-    scheme, jumps = "zookeeper", False  # Java does not get far with libfaketime: as with etcd
+    scheme = "zookeeper"
 
     def __init__(self, folder: Path, count: int = 1) -> None:
-        super().__init__(folder, count)
-
-    def words(self, index: int) -> list[str]:
-        data, n = self.folder / f"zookeeper{index}", self.count
-        data.mkdir(exist_ok=True)
-        (data / "myid").write_text(str(index + 1))
         settings = {
             "tickTime": 200, "minSessionTimeout": 400, "maxSessionTimeout": 60_000,
-            "initLimit": 100, "syncLimit": 50, "4lw.commands.whitelist": "srvr",
-            "dataDir": data, "clientPort": self.ports[index],
-            "clientPortAddress": "127.0.0.1", "admin.enableServer": "false",
+            "initLimit": 100, "syncLimit": 50,
         }  # fmt: skip
-        if n > 1:
-            for at in range(n):
-                peer, vote = self.ports[n + at], self.ports[2 * n + at]
-                settings[f"server.{at + 1}"] = f"127.0.0.1:{peer}:{vote}"
-        file = self.folder / f"zoo{index}.cfg"
-        file.write_text("".join(f"{name}={value}\n" for name, value in settings.items()))
-        main = "org.apache.zookeeper.server.quorum.QuorumPeerMain"
-        brief = "-Dznode.container.checkIntervalMs=500"
-        return ["java", "-Xmx128m", brief, "-cp", str(JAR), main, str(file)]
+        options = ("-Xmx128m", "-Dznode.container.checkIntervalMs=500")
+        super().__init__(folder, count, options, settings)
+        self.clock("+0")
 
-    def wait_until_served(self) -> None:
-        """A server accepts connections before it serves, and may never answer those."""
-        deadline_s = time.monotonic() + 120
-        for port in self.ports[: self.count]:
-            while True:
-                with (
-                    contextlib.suppress(OSError),
-                    socket.create_connection(("127.0.0.1", port), timeout=2) as asking,
-                ):
-                    asking.sendall(b"srvr")
-                    if b"Mode: " in b"".join(iter(lambda: asking.recv(4096), b"")):
-                        break
-                assert time.monotonic() < deadline_s, (self.folder / "log0").read_text()[-2000:]
-                time.sleep(0.2)
-
-    def leader(self) -> int:
-        """Return which of them leads, once one does."""
-        while True:
-            for index, port in enumerate(self.ports[: self.count]):
-                with socket.create_connection(("127.0.0.1", port), timeout=5) as asking:
-                    asking.sendall(b"srvr")
-                    if b"Mode: leader" in b"".join(iter(lambda: asking.recv(4096), b"")):
-                        return index
-            time.sleep(0.1)
-
-
-JAR = Path("/usr/share/java/zookeeper.jar")
 
 KINDS: dict[str, tuple[Callable[[Path], Servers], str]] = {
     "comitia": (Comitia, "python3"),

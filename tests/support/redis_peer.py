@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 import socket
-import subprocess
 from collections.abc import Callable, Iterator
 
 import pytest
-from slowness import wait_for_port
 
-from comitia.system.ports import free_ports
+from comitia.bench.launchers import RedisLauncher
 
 
 class Peer:
@@ -45,16 +43,8 @@ class Peer:
 @pytest.fixture(scope="session")
 def redis_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[int]:
     """The port of a redis-server that keeps nothing on disk."""
-    folder = tmp_path_factory.mktemp("redis")
-    (port,) = free_ports(1)
-    options = f"--port {port} --bind 127.0.0.1 --appendonly no --dir {folder}"
-    command = ["redis-server", *options.split(), "--save", ""]
-    with subprocess.Popen(command, stdout=subprocess.DEVNULL) as server:
-        try:
-            wait_for_port(server, port)
-            yield port
-        finally:
-            server.terminate()
+    with RedisLauncher(tmp_path_factory.mktemp("redis"), 1) as server:
+        yield server.ports[0]
 
 
 @pytest.fixture

@@ -1,4 +1,4 @@
-"""`comitia bench --protocol`: each protocol in turn on fresh nodes of this machine."""
+"""Compares consensus protocols on fresh local clusters: throughput, costs and failover time."""
 
 from __future__ import annotations
 
@@ -9,18 +9,12 @@ import urllib.request
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-import click
 import msgspec
 
-from comitia import protocols
-from comitia.bench.load import RedisLoad, measure_redis
 from comitia.bench.outage import outage_ms
-from comitia.cli.support.progress import progress_bar
-from comitia.node.config import ConfigError
+from comitia.bench.redis_load import RedisLoad, measure_redis
 from comitia.ops.local_cluster import LocalCluster, NodeFailed
-from comitia.ops.temporary_cluster import protocol_options, temporary_cluster
-from comitia.system.event_loop import run
-from comitia.system.signals import stopping_like_ctrl_c
+from comitia.ops.temporary_cluster import temporary_cluster
 
 LOADS = (
     RedisLoad("1", "set", 1, 1),
@@ -33,11 +27,12 @@ COST_METRICS = {
     "bytes": "comitia_link_sent_bytes_total",
     "syncs": "comitia_wal_sync_duration_seconds_count",
 }
+"""The metric behind each cost field of `LoadCosts`."""
 CATCH_UP_TIMEOUT_S = 60.0
 
 
 class LoadCosts(msgspec.Struct, kw_only=True):
-    """The results of one load; the last three are totals of all nodes, per operation."""
+    """The results of one load.  `messages`, `bytes` and `syncs` are per command, of all nodes."""
 
     clients: int
     pipeline: int
@@ -55,104 +50,66 @@ class ProtocolResult(msgspec.Struct, kw_only=True):
 
     protocol: str
     led: bool = True
+    """Whether the protocol has a leader."""
     loads: dict[str, LoadCosts] = {}
     leader_lost_ms: list[float] = []
-    """For each time the leader was killed: the longest time in which no client was served."""
+    """The length of the outage after each kill of the leader."""
     other_lost_ms: list[float] = []
-    """The same for each time another member was killed."""
+    """The length of the outage after each kill of another member."""
     failure: str | None = None
-    """The reason why the other results are missing."""
+    """Why the measurement ended early, if it did."""
 
 
 class ComparisonSettings(msgspec.Struct, kw_only=True, frozen=True):
-    """The settings of a measurement."""
+    """The settings that all protocols of a comparison share."""
 
     seconds: float
     keys: int
     size: int
     """The size of a value, in bytes."""
     kills: int
-    where: Path
-    """The nodes' data are in a directory below this one."""
+    directory: Path
+    """The parent of the nodes' temporary data directories."""
     options: str = ""
-    """Options of the protocols."""
+    """The protocol options, as NAME=VALUE,..."""
 
     @property
     def steps(self) -> int:
-        """Return the largest number of steps for one protocol."""
+        """The number of progress steps for one protocol; a leaderless one has fewer."""
         return 1 + len(LOADS) + 2 * self.kills
 
 
-def compare_all(wanted: str, settings: ComparisonSettings, plot: Path | None, output: str) -> int:
-    """Measure the `wanted` protocols and show them; return the exit code.
-
-    Raises UsageError, ClickException.
-    """
-    from comitia.bench.comparison_chart import check_plot, draw, table
-
-    names = select_protocols(wanted, settings.options)
-    if plot is not None:
-        check_plot(plot)
-    with stopping_like_ctrl_c(), progress_bar(len(names) * settings.steps) as bar:
-        found = [measure_protocol(name, settings, bar.advance) for name in names]
-    if plot is not None:
-        draw(found, plot)
-    if output == "json":
-        click.echo(msgspec.json.encode(found))
-    else:
-        table(found)
-    return 1 if any(each.failure for each in found) else 0
-
-
-def select_protocols(wanted: str, options: str = "") -> tuple[str, ...]:
-    """Return the `wanted` protocols that accept these `options`.  Raises UsageError."""
-    from comitia.frontends.registry import servable_protocols
-
-    names = servable_protocols()
-    listed = names if wanted == "all" else tuple(dict.fromkeys(wanted.split(",")))
-    for name in listed:
-        if name not in names:
-            raise click.UsageError(f"{name!r} serves no clients; those that do: {', '.join(names)}")
+def measure_protocol(
+    protocol: str, settings: ComparisonSettings, on_step: Callable[[str], None]
+) -> ProtocolResult:
+    """Measure `protocol` on a fresh cluster; `on_step` gets a description of each step."""
+    result = ProtocolResult(protocol=protocol)
+    with tempfile.TemporaryDirectory(prefix="comitia-bench-", dir=settings.directory) as directory:
+        overrides = {"log-level": "warning", "options": settings.options}
+        cluster = temporary_cluster(Path(directory), protocol, overrides)
         try:
-            protocol_options(protocols.load(name), options)
-        except ConfigError as error:
-            raise click.UsageError(str(error)) from error
-    return listed
-
-
-Tell = Callable[[str], None]
-"""Called with the current activity, once per step."""
-
-
-def measure_protocol(protocol: str, settings: ComparisonSettings, tell: Tell) -> ProtocolResult:
-    """Measure `protocol` on fresh nodes."""
-    found = ProtocolResult(protocol=protocol)
-    with tempfile.TemporaryDirectory(prefix="comitia-bench-", dir=settings.where) as directory:
-        select_protocols = {"log-level": "warning", "options": settings.options}
-        cluster = temporary_cluster(Path(directory), protocol, select_protocols)
-        try:
-            tell(f"{protocol}: starting {len(cluster.ids)} nodes")
+            on_step(f"{protocol}: starting {len(cluster.ids)} nodes")
             cluster.start_all()
             if cluster.gateway is not None:
                 cluster.gateway.start()
                 cluster.gateway.wait_until_served()
             for status in cluster.wait_until_served():
-                found.led = status.led
+                result.led = status.led
             for load in LOADS:
-                tell(f"{protocol}: SET, {load.name} clients")
-                found.loads[load.name] = _measure_load(cluster, load, settings)
-            for lost, kind in _victims(found.led, settings.kills):
-                tell(f"{protocol}: kill -9 of {kind}")
-                asyncio.run(_measure_outage(cluster, lost, found))
+                on_step(f"{protocol}: SET, {load.name} clients")
+                result.loads[load.name] = _measure_load(cluster, load, settings)
+            for kill_leader, kind in _victims(result.led, settings.kills):
+                on_step(f"{protocol}: kill -9 of {kind}")
+                asyncio.run(_measure_outage(cluster, kill_leader, result))
         except (NodeFailed, OSError, TimeoutError) as error:
-            found.failure = _crash_report(cluster) or str(error) or "no answer in time"
+            result.failure = _crash_report(cluster) or str(error) or "no answer in time"
         finally:
             cluster.stop()
-    return found
+    return result
 
 
 def _crash_report(cluster: LocalCluster) -> str | None:
-    """Return the end of the log of a node that ended by itself, or None."""
+    """Return the end of the log of a node that has exited by itself, or None."""
     for id, process in cluster.processes.items():
         if (code := process.poll()) is not None:
             return f"n{id} ended with code {code}; the end of its log:\n{cluster.tail(id)}"
@@ -166,22 +123,25 @@ def _measure_load(
     leader = cluster.leader()
     targets = cluster.addresses(cluster.ids if leader is None else [leader])
     before = _counters(cluster)
-    measured = run(measure_redis(load, targets, settings.seconds, settings.keys, settings.size))
+    measured = measure_redis(load, targets, settings.seconds, settings.keys, settings.size)
     spent = {name: count - before[name] for name, count in _counters(cluster).items()}
     p50_ms, p99_ms = measured.percentiles(50, 99)
     return LoadCosts(
         clients=load.clients,
         pipeline=load.pipeline,
-        per_second=measured.rate,
+        per_second=load.per_second(measured),
         p50_ms=p50_ms,
         p99_ms=p99_ms,
-        errors=measured.errors,
-        **{name: count / max(1, measured.answered) for name, count in spent.items()},
+        errors=dict(measured.errors),
+        **{
+            name: count / max(1, measured.all_round_trips * load.pipeline)
+            for name, count in spent.items()
+        },
     )
 
 
 def _counters(cluster: LocalCluster) -> dict[str, float]:
-    """Return the sums of the COUNTED values over all nodes."""
+    """Return each of the `COST_METRICS`, summed over all nodes."""
     sums = dict.fromkeys(COST_METRICS, 0.0)
     for id in cluster.processes:
         with urllib.request.urlopen(f"http://{cluster.http(id)}/metrics", timeout=10) as answer:
@@ -193,7 +153,7 @@ def _counters(cluster: LocalCluster) -> dict[str, float]:
 
 
 def _victims(led: bool, kills: int) -> Iterator[tuple[bool, str]]:
-    """Yield for each kill whether the leader is to die, and the name of the victim."""
+    """Yield, for each kill, whether the victim is the leader, and a description of it."""
     if led:
         yield from [(True, "the leader")] * kills
         yield from [(False, "a follower")] * kills
@@ -201,12 +161,16 @@ def _victims(led: bool, kills: int) -> Iterator[tuple[bool, str]]:
         yield from [(False, "a member")] * kills
 
 
-async def _measure_outage(cluster: LocalCluster, lost: bool, found: ProtocolResult) -> None:
-    """Kill the leader or another member under load, note the outage, and start the victim again."""
+async def _measure_outage(cluster: LocalCluster, kill_leader: bool, result: ProtocolResult) -> None:
+    """Kill the leader or another member under load, record the outage, and restart the victim."""
     leader = cluster.leader()
-    victim = leader if lost and leader is not None else next(i for i in cluster.ids if i != leader)
+    victim = (
+        leader
+        if kill_leader and leader is not None
+        else next(i for i in cluster.ids if i != leader)
+    )
     others = cluster.addresses([id for id in cluster.ids if id != victim])
-    times_ms = found.leader_lost_ms if lost else found.other_lost_ms
+    times_ms = result.leader_lost_ms if kill_leader else result.other_lost_ms
     times_ms.append(await outage_ms(others, lambda: cluster.kill(victim)))
     cluster.start(victim)
     deadline_s = time.monotonic() + CATCH_UP_TIMEOUT_S
@@ -217,7 +181,7 @@ async def _measure_outage(cluster: LocalCluster, lost: bool, found: ProtocolResu
 
 
 def _caught_up(cluster: LocalCluster, id: int) -> bool:
-    """Return whether node `id` has caught up with the others, and they can send to it."""
+    """Return whether node `id` has caught up with the others, and all links are up again."""
     statuses = [status for each in cluster.ids if (status := cluster.status(each)) is not None]
     own = next((status for status in statuses if status.node == id), None)
     return (

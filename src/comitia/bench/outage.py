@@ -1,93 +1,120 @@
-"""Measures how long clients are not served after a node was killed: `comitia bench --protocol`."""
+"""Measures outages: the longest time in which no client is served while a node fails."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
 import time
-from collections.abc import Callable, Sequence
+from collections import Counter
+from collections.abc import AsyncIterator, Callable, Iterable, Sequence
+from itertools import cycle, pairwise
 
 import hiredis
 
 from comitia.clients.redis import RedisConnection
 from comitia.system.addresses import Address
 
-CLIENTS = 4
-"""The number of clients at each surviving node."""
+PROBES_PER_NODE = 4
 BEFORE_S, AFTER_S = 0.5, 1.5
-WITHIN_S = 30.0
-PAUSE_S = 0.002
-"""The pause between a refusal and the next attempt."""
+"""The load runs for at least this long before and after a node is killed."""
+TIMEOUT_S = 30.0
+RETRY_DELAY_S = 0.002
+
+
+class OutageProbe:
+    """A Redis client that sends one command after the other, and records when it is served.
+
+    After an error or a timeout it moves on to the next of its addresses.
+    """
+
+    def __init__(
+        self,
+        addresses: Sequence[Address],
+        commands: Iterable[Sequence[bytes]],
+        timeout_s: float = TIMEOUT_S,
+    ) -> None:
+        """The probe sends `commands` in turn, and waits up to `timeout_s` for each reply."""
+        self._addresses, self._commands, self._timeout_s = addresses, cycle(commands), timeout_s
+        self._index = 0
+        self.served_s: list[float] = []
+        """The time of each successful reply."""
+        self.sent = 0
+        self.errors: Counter[str] = Counter()
+        """The number of failures, by error code or exception class."""
+
+    def fail_back(self) -> None:
+        """Return to the first address for the next command."""
+        self._index = 0
+
+    async def run(self) -> None:
+        """Send commands until the task is cancelled."""
+        while True:
+            try:
+                await self._use(self._index)
+            except OSError as error:
+                await self._fail_over(type(error).__name__)
+
+    async def _use(self, index: int) -> None:
+        """Send commands to the address at `index` for as long as it is the current one."""
+        connection = await RedisConnection.open(self._addresses[index], self._timeout_s)
+        with contextlib.closing(connection):
+            while self._index == index:
+                self.sent += 1
+                [reply] = await connection.execute(next(self._commands))
+                if isinstance(reply, hiredis.ReplyError):
+                    await self._fail_over(str(reply).split(" ")[0])
+                else:
+                    self.served_s.append(time.monotonic())
+
+    async def _fail_over(self, error: str) -> None:
+        self.errors[error] += 1
+        self._index = (self._index + 1) % len(self._addresses)
+        await asyncio.sleep(RETRY_DELAY_S)
+
+
+@contextlib.asynccontextmanager
+async def probing(probes: Sequence[OutageProbe]) -> AsyncIterator[None]:
+    """Run `probes` for the duration of the block."""
+    tasks = [asyncio.create_task(probe.run()) for probe in probes]
+    try:
+        yield
+    finally:
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+
+
+def longest_outage_ms(probes: Sequence[OutageProbe], since_s: float, until_s: float) -> float:
+    """Return the longest time between `since_s` and `until_s` in which no probe was served."""
+    served_s = sorted(at for probe in probes for at in probe.served_s if since_s < at < until_s)
+    return 1000 * max(later - earlier for earlier, later in pairwise([since_s, *served_s, until_s]))
 
 
 async def outage_ms(targets: Sequence[Address], kill: Callable[[], None]) -> float:
-    """Return the longest time after `kill` in which no client at `targets` was served.
+    """Call `kill` under a load of SETs at `targets`; return the longest outage that follows.
 
-    Each client sets one key after the other, and tries again after a refusal.  Raises TimeoutError
-    when no client is served any more.
+    Raises TimeoutError if no client is served for `TIMEOUT_S`.
     """
-    watch = _Watch()
-    clients = [
-        asyncio.create_task(watch.client(at, number)) for at in targets for number in range(CLIENTS)
+    probes = [
+        OutageProbe([at], [[b"SET", b"outage:%d:%d" % (at.port, number), b"x"]])
+        for at in targets
+        for number in range(PROBES_PER_NODE)
     ]
-    try:
-        await watch.served()
+    async with probing(probes):
+        await _next_reply(probes)
         await asyncio.sleep(BEFORE_S)
         kill()
-        watch.begin()
-        deadline_s = time.monotonic() + WITHIN_S
+        killed_s = time.monotonic()
         await asyncio.sleep(AFTER_S)
-        while watch.last_s < deadline_s - WITHIN_S + AFTER_S / 2:
-            if time.monotonic() > deadline_s:
-                raise TimeoutError(f"nobody was served for {WITHIN_S:.0f} s after a node died")
-            await asyncio.sleep(0.05)
-        await watch.served()
-        return 1000 * watch.longest_s
-    finally:
-        for client in clients:
-            client.cancel()
-        await asyncio.gather(*clients, return_exceptions=True)
+        return longest_outage_ms(probes, killed_s, await _next_reply(probes))
 
 
-class _Watch:
-    """The times at which clients were served."""
-
-    def __init__(self) -> None:
-        self.last_s = self.longest_s = 0.0
-        self._served = asyncio.Event()
-
-    def begin(self) -> None:
-        """Start the measurement: the last answer before a node died counts as one at its death."""
-        self.last_s, self.longest_s = time.monotonic(), 0.0
-
-    async def served(self) -> None:
-        """Wait until a client is served."""
-        self._served.clear()
-        async with asyncio.timeout(WITHIN_S):
-            await self._served.wait()
-
-    def _note(self) -> None:
-        now_s = time.monotonic()
-        self.longest_s = max(self.longest_s, now_s - self.last_s)
-        self.last_s = now_s
-        self._served.set()
-
-    async def client(self, at: Address, number: int) -> None:
-        """Set keys at `at` until cancelled."""
-        command = [b"SET", b"outage:%d:%d" % (at.port, number), b"x"]
-        while True:
-            with contextlib.suppress(OSError):
-                client = await RedisConnection.open(at, WITHIN_S)
-                try:
-                    await self._keep_asking(client, command)
-                finally:
-                    client.close()
-            await asyncio.sleep(PAUSE_S)
-
-    async def _keep_asking(self, client: RedisConnection, command: Sequence[bytes]) -> None:
-        while True:
-            [reply] = await client.execute(command)
-            if isinstance(reply, hiredis.ReplyError):
-                await asyncio.sleep(PAUSE_S)
-            else:
-                self._note()
+async def _next_reply(probes: Sequence[OutageProbe]) -> float:
+    """Wait until any probe is served again; return the time of its latest reply."""
+    since_s = time.monotonic()
+    while time.monotonic() < since_s + TIMEOUT_S:
+        await asyncio.sleep(0.02)
+        latest_s = max((probe.served_s[-1] for probe in probes if probe.served_s), default=0.0)
+        if latest_s > since_s:
+            return latest_s
+    raise TimeoutError(f"no client was served for {TIMEOUT_S:.0f} s")

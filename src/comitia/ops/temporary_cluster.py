@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from comitia import protocols
-from comitia.frontends.registry import min_cluster_size
+from comitia.frontends.registry import min_cluster_size, servable_protocols
 from comitia.kernel import Protocol
 from comitia.node.config import Config, ConfigError, pairs
 from comitia.ops.local_cluster import LocalCluster, LocalGateway, Ports
@@ -46,3 +46,17 @@ def temporary_cluster(
     if protocol.lies is not None:
         LocalGateway(cluster, spare.redis)
     return cluster
+
+
+def select_protocols(wanted: str, options: str = "") -> tuple[str, ...]:
+    """Return the protocols in `wanted`, which is a comma-separated list or "all".
+
+    Raises ConfigError if one of them serves no clients, or does not accept `options`.
+    """
+    names = servable_protocols()
+    listed = names if wanted == "all" else tuple(dict.fromkeys(wanted.split(",")))
+    for name in listed:
+        if name not in names:
+            raise ConfigError(f"{name!r} serves no clients; those that do: {', '.join(names)}")
+        protocol_options(protocols.load(name), options)
+    return listed

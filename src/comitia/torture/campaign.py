@@ -105,12 +105,12 @@ class TortureWorkload:
         elif plan.door == "etcd":
             etcd.add_clients(cast, targets, self.gate, self._ledgers)
         else:
-            asking = partial(RedisClient, targets)
-            cast.add(6, RegisterClient, asking)
+            connection = partial(RedisClient, targets)
+            cast.add(6, RegisterClient, connection)
             if plan.protocol != "abd":  # a protocol that only reads and writes
-                cast.add(3, CounterClient, asking)
-                cast.add(4, RedisLockClient, asking, RedisLockHolders())
-            cast.add(2, LargeValueClient, asking)
+                cast.add(3, CounterClient, connection)
+                cast.add(4, RedisLockClient, connection, RedisLockHolders())
+            cast.add(2, LargeValueClient, connection)
         self.clients = cast.clients
 
     async def attend(self, show: Awaitable[None]) -> None:
@@ -126,7 +126,7 @@ class TortureWorkload:
             await _final_checks(self.clients, self.findings, self._plan.slack * RECOVERY_TIMEOUT_S)
         finally:
             for client in self.clients:
-                client.asking.disconnect()
+                client.connection.disconnect()
 
     def judge(self) -> None:
         """Check whether every client was served correctly, and write the histories down."""
@@ -180,8 +180,8 @@ async def torture(plan: TorturePlan, tell: Callable[[str], None]) -> TortureRepo
     audience, guest = TortureWorkload(plan, targets), ProgramRunner(plan.program, targets)
     findings = audience.findings
     gate = None if plan.door == "redis" or plan.program else audience.gate
-    random = Random(f"{plan.seed} faults")
-    faults = FaultInjector(cluster, relay, random, plan.slack, gate, at_leader=plan.at_leader)
+    rng = Random(f"{plan.seed} faults")
+    faults = FaultInjector(cluster, relay, rng, plan.slack, gate, at_leader=plan.at_leader)
     try:
         cluster.start_all()
         if cluster.gateway is not None:

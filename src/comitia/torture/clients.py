@@ -79,8 +79,8 @@ class WorkloadClient(Generic[C]):
     pause_s = 0.05
     """The client waits up to this long between two commands."""
 
-    def __init__(self, asking: C, findings: WorkloadResults, number: int, random: Random) -> None:
-        self.asking, self.findings, self.number, self.random = asking, findings, number, random
+    def __init__(self, connection: C, findings: WorkloadResults, number: int, rng: Random) -> None:
+        self.connection, self.findings, self.number, self.rng = connection, findings, number, rng
         self.over: Callable[[], bool] = lambda: False
 
     async def run(self, over: Callable[[], bool]) -> None:
@@ -97,7 +97,7 @@ class WorkloadClient(Generic[C]):
                 self.findings.wrong.append(str(error))
             except IndeterminateOutcome:
                 self.findings.unknown += 1
-            await asyncio.sleep(self.random.random() * self.pause_s)
+            await asyncio.sleep(self.rng.random() * self.pause_s)
 
     async def step(self) -> None:
         """Send one command."""
@@ -124,8 +124,8 @@ class ClientPool:
         """Add `count` clients of one kind, which gets `more` after the usual arguments."""
         for _ in range(count):
             number = len(self.clients) + 1
-            random = Random(f"{self._seed} client {number}")
-            client = kind(connect(random), self._findings, number, random, *more)
+            rng = Random(f"{self._seed} client {number}")
+            client = kind(connect(rng), self._findings, number, rng, *more)
             client.pause_s = self._pause_s
             self.clients.append(client)
 
@@ -137,19 +137,19 @@ class RegisterClient(WorkloadClient[KeyValueAPI]):
 
     async def step(self) -> None:
         generation = int(time.monotonic() / GENERATION_S)
-        key = f"register:{generation}:{self.random.randrange(KEYS)}"
-        await self.operate(key, self.random.random() < 0.4)
+        key = f"register:{generation}:{self.rng.randrange(KEYS)}"
+        await self.operate(key, self.rng.random() < 0.4)
 
     async def operate(self, key: str, write: bool) -> None:
         """Read or write `key`, and record the result."""
         self.process = self.process or self.findings.process()
-        value = f"{self.process}-{self.random.getrandbits(40)}" if write else None
+        value = f"{self.process}-{self.rng.getrandbits(40)}" if write else None
         f, note = "write" if write else "read", self.findings.recorder.note
         note("invoke", self.process, f, value, key)
         try:
             if value:
-                await self.asking.write(key.encode(), value.encode())
-            shown = value or await self.asking.read(key.encode())
+                await self.connection.write(key.encode(), value.encode())
+            shown = value or await self.connection.read(key.encode())
         except RequestRefused:
             note("fail", self.process, f, value, key)
             raise
@@ -167,7 +167,7 @@ class CounterClient(WorkloadClient[CounterAPI]):
 
     async def step(self) -> None:
         try:
-            value = await self.asking.increment(self.key)
+            value = await self.connection.increment(self.key)
         except IndeterminateOutcome:
             self.unknown += 1
             raise
@@ -190,7 +190,7 @@ class CounterClient(WorkloadClient[CounterAPI]):
             )
 
     async def settle(self) -> None:
-        self.judge(await self.asking.count(self.key), self.last)
+        self.judge(await self.connection.count(self.key), self.last)
 
 
 class RedisLockHolders:
@@ -206,20 +206,22 @@ class RedisLockClient(WorkloadClient[RedisClient]):
 
     def __init__(
         self,
-        asking: RedisClient,
+        connection: RedisClient,
         findings: WorkloadResults,
         number: int,
-        random: Random,
+        rng: Random,
         locks: RedisLockHolders,
     ) -> None:
-        super().__init__(asking, findings, number, random)
+        super().__init__(connection, findings, number, rng)
         self.locks = locks
 
     async def step(self) -> None:
-        lock, me = self.random.randrange(3), f"{self.number}-{self.random.getrandbits(40)}"
+        lock, me = self.rng.randrange(3), f"{self.number}-{self.rng.getrandbits(40)}"
         asked_s = time.monotonic()
         key = b"lock:%d" % lock
-        taken = await self.asking.execute(b"SET", key, me.encode(), b"NX", b"PX", b"%d" % LOCK_MS)
+        taken = await self.connection.execute(
+            b"SET", key, me.encode(), b"NX", b"PX", b"%d" % LOCK_MS
+        )
         answered_s = time.monotonic()
         if taken is None:
             return
@@ -235,7 +237,7 @@ class RedisLockClient(WorkloadClient[RedisClient]):
         """Check that every lock ends, and not much later than it should."""
         await asyncio.sleep(LOCK_MS / 1000 + 1)
         for lock in self.locks.held:
-            if (holder := await self.asking.execute(b"GET", b"lock:%d" % lock)) is not None:
+            if (holder := await self.connection.execute(b"GET", b"lock:%d" % lock)) is not None:
                 self.findings.wrong.append(f"lock:{lock} is still held by {holder}")
 
 
@@ -243,17 +245,17 @@ class LargeValueClient(WorkloadClient[KeyValueAPI]):
     """Large values, so that nodes compact their logs and send snapshots."""
 
     def __init__(
-        self, asking: KeyValueAPI, findings: WorkloadResults, number: int, random: Random
+        self, connection: KeyValueAPI, findings: WorkloadResults, number: int, rng: Random
     ) -> None:
-        super().__init__(asking, findings, number, random)
+        super().__init__(connection, findings, number, rng)
         self.may_be: dict[int, set[int]] = {}
 
     async def step(self) -> None:
-        key, value = self.random.randrange(BULK_KEYS), self.random.getrandbits(62)
+        key, value = self.rng.randrange(BULK_KEYS), self.rng.getrandbits(62)
         may_be = self.may_be.setdefault(key, {0})
         may_be.add(value)
         try:
-            await self.asking.write(self.name(key), self.value(value))
+            await self.connection.write(self.name(key), self.value(value))
         except RequestRefused:
             may_be.discard(value)
             raise
@@ -269,7 +271,7 @@ class LargeValueClient(WorkloadClient[KeyValueAPI]):
 
     async def settle(self) -> None:
         for key, may_be in self.may_be.items():
-            found = await self.asking.read(self.name(key))
+            found = await self.connection.read(self.name(key))
             number = 0 if found is None else int(str(found)[:20])
             whole = found is None or str(found).encode() == self.value(number)
             if number not in may_be or not whole:

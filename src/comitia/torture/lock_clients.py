@@ -52,60 +52,60 @@ class LockContender(WorkloadClient[LockSessionAPI]):
 
     def __init__(
         self,
-        asking: LockSessionAPI,
+        connection: LockSessionAPI,
         findings: WorkloadResults,
         number: int,
-        random: Random,
+        rng: Random,
         name: str,
     ) -> None:
-        super().__init__(asking, findings, number, random)
+        super().__init__(connection, findings, number, rng)
         self.name = name
 
     async def step(self) -> None:
-        owner = f"{self.number}-{self.random.getrandbits(40)}"
+        owner = f"{self.number}-{self.rng.getrandbits(40)}"
         try:
-            token = await self.asking.win(self.name, owner)
+            token = await self.connection.win(self.name, owner)
             tenure = HoldInterval(
-                self.name, owner, token, time.monotonic(), self.asking.valid_until_s
+                self.name, owner, token, time.monotonic(), self.connection.valid_until_s
             )
             self.findings.tenures.append(tenure)
             await self._hold(tenure)
-            if self.random.random() < CRASH_PROBABILITY[self.name]:
-                self.asking.abandon()
+            if self.rng.random() < CRASH_PROBABILITY[self.name]:
+                self.connection.abandon()
             else:
                 tenure.until_s = min(tenure.until_s, time.monotonic())
-                await self.asking.resign()
+                await self.connection.resign()
         except (RequestRefused, IndeterminateOutcome):
-            self.asking.abandon()
+            self.connection.abandon()
             raise
 
     async def _hold(self, tenure: HoldInterval) -> None:
         """Keep the session alive through faults, and note how long it is certain to last."""
-        end_s = time.monotonic() + self.random.random() * MAX_HOLD_S[self.name]
+        end_s = time.monotonic() + self.rng.random() * MAX_HOLD_S[self.name]
         while time.monotonic() < end_s and not self.over():
             await asyncio.sleep(min(TTL_S / 10, end_s - time.monotonic()))
             try:
-                await self.asking.renew()
+                await self.connection.renew()
             except (SessionExpiredError, UnexpectedReply):
                 raise
             except (RequestRefused, IndeterminateOutcome):
                 continue
             finally:
-                tenure.until_s = self.asking.valid_until_s
+                tenure.until_s = self.connection.valid_until_s
 
 
 class LockObserver(WorkloadClient[LockSessionAPI]):
     """Asks who holds the lock and who leads, as the followers of a leader do."""
 
     async def step(self) -> None:
-        name, asked_s = self.random.choice((LOCK, ELECTION)), time.monotonic()
-        if (holder := await self.asking.first(name)) is not None:
+        name, asked_s = self.rng.choice((LOCK, ELECTION)), time.monotonic()
+        if (holder := await self.connection.first(name)) is not None:
             self.findings.tenures.append(HoldInterval(name, *holder, time.monotonic(), asked_s))
 
     async def settle(self) -> None:
         """Check that the sessions of vanished contenders end."""
         for name in (LOCK, ELECTION):
-            if (holder := await self.asking.first(name)) is not None:
+            if (holder := await self.connection.first(name)) is not None:
                 raise IndeterminateOutcome(
                     f"{name} is still held by {holder[0]}, which has vanished"
                 )

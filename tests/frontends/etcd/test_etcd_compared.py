@@ -7,14 +7,13 @@ from __future__ import annotations
 
 import os
 import random
-import subprocess
 from base64 import b64encode
 
 import pytest
 from etcd_requests import KEYS, Requests
-from etcd_stage import Client, Failed, post, until
+from etcd_stage import Client, Failed, post
 
-from comitia.system.ports import free_ports
+from comitia.bench.launchers import EtcdLauncher
 from comitia.wire.etcd.messages import METHODS
 
 pytestmark = [pytest.mark.slow, pytest.mark.peer("etcd")]
@@ -24,25 +23,8 @@ REQUESTS = int(os.environ.get("COMITIA_ETCD_REQUESTS", "1000"))
 @pytest.fixture
 def real(tmp_path):
     """The port of a new etcd."""
-    port, peer_port = free_ports(2)
-    url, peer = f"http://127.0.0.1:{port}", f"http://127.0.0.1:{peer_port}"
-    words = f"""--listen-client-urls {url} --advertise-client-urls {url} --listen-peer-urls {peer}
-        --initial-advertise-peer-urls {peer} --initial-cluster default={peer} --bcrypt-cost 4"""
-    with (tmp_path / "etcd.log").open("wb") as log:
-        process = subprocess.Popen(["etcd", *words.split()], cwd=tmp_path, stdout=log, stderr=log)
-
-    def serves():
-        try:
-            return post(port, "/v3/kv/range", {"key": "YQ=="})[0] == 200
-        except (OSError, ValueError):
-            return False
-
-    try:
-        until(serves, "etcd")
-        yield port
-    finally:
-        process.kill()
-        process.wait()
+    with EtcdLauncher(tmp_path, 1, ["--bcrypt-cost=4"]) as server:
+        yield server.ports[server.leader()]
 
 
 @pytest.fixture

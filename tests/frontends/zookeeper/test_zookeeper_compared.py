@@ -8,9 +8,7 @@ from __future__ import annotations
 import os
 import random
 import struct
-import subprocess
 from collections.abc import Iterator
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -29,45 +27,24 @@ from zookeeper_raw import (
     fields,
     put,
     remove_watches,
-    said,
     stat_in,
-    until,
 )
 
-from comitia.system.ports import free_ports
+from comitia.bench.launchers import ZOOKEEPER_JAR, ZooKeeperLauncher
 
 pytestmark = [pytest.mark.slow, pytest.mark.peer("java")]
-JAR = Path("/usr/share/java/zookeeper.jar")
 SEEDS = int(os.environ.get("COMITIA_SEEDS", "5"))
-
-
-def serves(port: int) -> bool:
-    try:
-        return b"Mode" in said(port, b"srvr", patience_s=2)
-    except OSError:
-        return False
 
 
 @pytest.fixture(scope="module")
 def real(tmp_path_factory: pytest.TempPathFactory) -> Iterator[int]:
-    if not JAR.exists():
+    if not ZOOKEEPER_JAR.exists():
         end = pytest.fail if os.environ.get("COMITIA_REQUIRE_PEERS") else pytest.skip
         end("needs ZooKeeper, which is not installed")
-    folder, (port,) = tmp_path_factory.mktemp("zookeeper"), free_ports(1)
-    settings = f"dataDir={folder} clientPort={port} clientPortAddress=127.0.0.1 tickTime=30000"
-    (folder / "zoo.cfg").write_text("\n".join([*settings.split(), "admin.enableServer=false"]))
-    options = ["-Xmx128m", "-XX:TieredStopAtLevel=1", "-Dzookeeper.forceSync=no", "-cp", JAR]
-    main = "org.apache.zookeeper.server.ZooKeeperServerMain"
-    with (folder / "log").open("w") as log:
-        server = subprocess.Popen(
-            ["java", *options, main, folder / "zoo.cfg"], stdout=log, stderr=log
-        )
-    try:
-        until(lambda: serves(port))
-        yield port
-    finally:
-        server.kill()
-        server.wait()
+    options = ["-Xmx128m", "-XX:TieredStopAtLevel=1", "-Dzookeeper.forceSync=no"]
+    directory = tmp_path_factory.mktemp("zookeeper")
+    with ZooKeeperLauncher(directory, 1, options, {"tickTime": 30_000}) as server:
+        yield server.ports[server.leader()]
 
 
 class Side:

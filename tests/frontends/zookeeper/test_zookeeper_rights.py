@@ -41,6 +41,7 @@ from zookeeper_raw import (
 )
 
 from comitia import extension
+from comitia.bench.launchers import ZOOKEEPER_JAR
 from comitia.frontends.zookeeper.local_requests import LOCAL
 from comitia.machines.zookeeper.acl import ADMIN, ALL, CREATE, DELETE, READ, WRITE, digest_of
 from comitia.machines.zookeeper.bulk_import import LIMIT, LOAD, VERIFY, Znode
@@ -413,7 +414,7 @@ public class Creator {
 def test_javas_client_logs_in_with_its_jaas_file(
     guarded: Guarded, tmp_path: Path, password: str, said: str
 ) -> None:
-    if not (jar := Path("/usr/share/java/zookeeper.jar")).exists():
+    if not (jar := ZOOKEEPER_JAR).exists():
         pytest.skip("needs ZooKeeper's client for Java")
     guarded.acl("SETUSER solr on >größe +@zookeeper")
     (tmp_path / "Creator.java").write_text(JAVA)

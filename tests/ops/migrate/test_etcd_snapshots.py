@@ -88,9 +88,9 @@ def test_keys_move_in_and_back_with_their_revisions_and_leases(saved, node, move
 
     move("export", tmp_path / "back.db", "--source", port)
     server = Etcd(tmp_path, 1)
-    peer = f"http://127.0.0.1:{server.ports[1]}"
+    peer = server.peer_urls[0]
     etcdctl(
-        "snapshot", "restore", tmp_path / "back.db", "--data-dir", tmp_path / "etcd0",
+        "snapshot", "restore", tmp_path / "back.db", "--data-dir", server.data_directory(0),
         "--name=e0", f"--initial-cluster=e0={peer}", f"--initial-advertise-peer-urls={peer}",
     )  # fmt: skip
     try:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import re
-import subprocess
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -16,6 +15,7 @@ import pytest
 import redis
 from click.testing import CliRunner, Result
 
+from comitia.bench.launchers import RedisLauncher
 from comitia.cli import main
 from comitia.clients.redis import RedisConnection
 from comitia.machines.cluster_state import LEVEL
@@ -322,22 +322,8 @@ def test_a_folder_of_append_only_files_is_read_by_its_manifest(
 @contextmanager
 def server(folder: Path, *options: str) -> Iterator[redis.Redis]:
     """A redis-server that keeps its data in `folder`."""
-    (port,) = free_ports(1)
-    command = ["redis-server", "--port", str(port), "--bind", "127.0.0.1", "--dir", str(folder)]
-    with subprocess.Popen([*command, *options], stdout=subprocess.DEVNULL) as process:
-        try:
-            client = redis.Redis(port=port, socket_timeout=60)
-            until(lambda: answers(client))
-            yield client
-        finally:
-            process.terminate()
-
-
-def answers(client: redis.Redis) -> bool:
-    try:
-        return bool(client.ping())
-    except redis.ConnectionError:
-        return False
+    with RedisLauncher(folder, 1, ["--dir", str(folder), *options]) as launched:
+        yield redis.Redis(port=launched.ports[launched.leader()], socket_timeout=60)
 
 
 def until(done: Callable[[], bool]) -> None:

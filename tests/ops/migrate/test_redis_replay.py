@@ -3,15 +3,14 @@
 from __future__ import annotations
 
 import shlex
-import subprocess
 from contextlib import closing, suppress
 from pathlib import Path
 from random import Random
 
 import pytest
 import redis
-from slowness import wait
 
+from comitia.bench.launchers import RedisLauncher
 from comitia.machines.redis import Redis
 from comitia.machines.redis.rdb.reader import RdbEntry, RdbLibrary
 from comitia.machines.redis.rdb.values import UnsupportedValue
@@ -19,7 +18,6 @@ from comitia.machines.reply import Failure
 from comitia.ops.migrate.redis.aof_replay import AofReplay
 from comitia.ops.migrate.redis.comparison import _of_value
 from comitia.ops.migrate.redis.files import RedisFiles
-from comitia.system.ports import free_ports
 
 NOW_MS = 1_800_000_000_000
 LEFT_OUT = "left out"
@@ -132,29 +130,24 @@ XACKDEL x{k} g{j} {policy} IDS 2 {old} {older}; XADD i{k} IDMP p {n} * a 1; EXPI
 @pytest.mark.slow
 @pytest.mark.peer("redis-server")
 def test_the_append_only_file_of_a_real_server_leads_to_its_saved_file(tmp_path: Path) -> None:
-    (port,), random = free_ports(1), Random(1)
+    random = Random(1)
     forms = WORKLOAD.strip().replace("\n", ";").split(";")
-    words = ["redis-server", "--port", str(port), "--bind", "127.0.0.1", "--appendonly", "yes"]
-    with subprocess.Popen(words, cwd=tmp_path, stdout=subprocess.DEVNULL) as server:
-        try:
-            client = redis.Redis(port=port, socket_timeout=60, protocol=2)
-            client.response_callbacks.clear()
-            wait(lambda: answers(client), "redis-server")
-            ids = [0, 0, 0]
-            for _ in range(6000):
-                form, k = random.choice(forms), random.randrange(3)
-                ids[k] += "{id}" in form
-                old, older = (max(ids[k] - random.randrange(8), 1) for _ in range(2))
-                command = form.format(
-                    k=k, j=random.randrange(3), n=random.randrange(5), m=random.randrange(5),
-                    id=ids[k], old=old, older=older,
-                    policy=random.choice(["KEEPREF", "DELREF", "ACKED"]),
-                )  # fmt: skip
-                with suppress(redis.ResponseError):
-                    client.execute_command(*shlex.split(command))
-            client.save()
-        finally:
-            server.terminate()
+    with RedisLauncher(tmp_path, 1, ["--dir", str(tmp_path), "--appendonly", "yes"]) as server:
+        client = redis.Redis(port=server.ports[server.leader()], socket_timeout=60, protocol=2)
+        client.response_callbacks.clear()
+        ids = [0, 0, 0]
+        for _ in range(6000):
+            form, k = random.choice(forms), random.randrange(3)
+            ids[k] += "{id}" in form
+            old, older = (max(ids[k] - random.randrange(8), 1) for _ in range(2))
+            command = form.format(
+                k=k, j=random.randrange(3), n=random.randrange(5), m=random.randrange(5),
+                id=ids[k], old=old, older=older,
+                policy=random.choice(["KEEPREF", "DELREF", "ACKED"]),
+            )  # fmt: skip
+            with suppress(redis.ResponseError):
+                client.execute_command(*shlex.split(command))
+        client.save()
     with closing(RedisFiles(tmp_path / "appendonlydir")) as log:
         logged = contents(log.items())
     with closing(RedisFiles(tmp_path / "dump.rdb")) as dump:

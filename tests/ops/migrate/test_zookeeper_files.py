@@ -97,7 +97,7 @@ def run_server(folder: Path, compression: str, count: int) -> Left:
         patch.setenv("JAVA_TOOL_OPTIONS", " ".join(f"-Dzookeeper.{each}" for each in options))
         stack.callback(server.stop)
         server.start_all()
-        server.wait_until_served()
+        server.leader()
         client = stack.enter_context(connected(server.ports[0]))
         client.create("/work")
         client.create("/é", random.randbytes(100_000) + bytes(100_000))

@@ -29,7 +29,7 @@ def original(tmp_path_factory: pytest.TempPathFactory) -> Iterator[int]:
     server = ZooKeeper(tmp_path_factory.mktemp("zookeeper"))
     try:
         server.start_all()
-        server.wait_until_served()
+        server.leader()
         yield server.ports[0]
     finally:
         server.stop()

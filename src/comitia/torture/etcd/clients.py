@@ -169,20 +169,20 @@ class HistoryClient(WorkloadClient[EtcdClient]):
 
     def __init__(
         self,
-        asking: EtcdClient,
+        connection: EtcdClient,
         findings: WorkloadResults,
         number: int,
-        random: Random,
+        rng: Random,
         ledgers: Histories,
     ) -> None:
-        super().__init__(asking, findings, number, random)
+        super().__init__(connection, findings, number, rng)
         self._ledgers = ledgers
 
     async def open_ledger(self) -> None:
         """Turn to the ledger of the present epoch, with which each step begins."""
-        epoch = self.asking.gate.epoch
+        epoch = self.connection.gate.epoch
         if epoch not in self._ledgers:
-            now = revision(await self.asking.call("kv/range", key=b"ledger"))
+            now = revision(await self.connection.call("kv/range", key=b"ledger"))
             self._ledgers.setdefault(epoch, EtcdHistory(f"ledger/{epoch}/", now, seen=now))
         self.ledger = self._ledgers[epoch]
         prefix = self.ledger.prefix.encode()
@@ -191,13 +191,13 @@ class HistoryClient(WorkloadClient[EtcdClient]):
 
     def earlier(self) -> int:
         """Return a recent revision."""
-        return max(self.ledger.first, self.ledger.seen - self.random.randrange(MAX_REVISIONS_BACK))
+        return max(self.ledger.first, self.ledger.seen - self.rng.randrange(MAX_REVISIONS_BACK))
 
     async def read(self, at: int = 0) -> RecordedRead:
         """Read all keys, and note the answer."""
         read = RecordedRead(at=at, asked_s=time.monotonic())
         try:
-            answer = await self.asking.call("kv/range", **self.all, revision=at)
+            answer = await self.connection.call("kv/range", **self.all, revision=at)
             read.revision = revision(answer)
             read.found = {text(found, "key"): entry(found) for found in answer.get("kvs", ())}
         except EtcdErrorReply as error:
@@ -213,18 +213,18 @@ class TransactionClient(HistoryClient):
 
     async def step(self) -> None:
         await self.open_ledger()
-        guard = self.random.choice(self.keys)
+        guard = self.rng.choice(self.keys)
         old = ((await self.read()).found or {}).get(guard)
-        await asyncio.sleep(self.random.random() * self.pause_s)
-        keys = self.random.sample(self.keys, self.random.randint(1, 4))
-        puts = self.random.randint(1, len(keys))
+        await asyncio.sleep(self.rng.random() * self.pause_s)
+        keys = self.rng.sample(self.keys, self.rng.randint(1, 4))
+        puts = self.rng.randint(1, len(keys))
         await self.transact(guard, old.modified if old else 0, keys[:puts], keys[puts:])
 
     async def transact(
         self, guard: str, expected: int, puts: list[str], deletes: list[str]
     ) -> None:
         """Send a transaction, and note its outcome."""
-        value = f"{self.number}-{self.random.getrandbits(60)}"
+        value = f"{self.number}-{self.rng.getrandbits(60)}"
         each = RecordedTransaction(guard, expected, value, puts, deletes, asked_s=time.monotonic())
         self.ledger.transactions.append(each)
         compare = {"key": guard.encode(), "target": "MOD", "mod_revision": expected}
@@ -233,7 +233,7 @@ class TransactionClient(HistoryClient):
             *({"request_delete_range": {"key": key.encode()}} for key in deletes),
         ]
         try:
-            answer = await self.asking.call("kv/txn", compare=[compare], success=steps)
+            answer = await self.connection.call("kv/txn", compare=[compare], success=steps)
         except RequestRefused:
             each.succeeded = False
             raise
@@ -246,13 +246,13 @@ class CompactionClient(HistoryClient):
 
     async def step(self) -> None:
         await self.open_ledger()
-        if self.random.random() < 0.98:
+        if self.rng.random() < 0.98:
             await self.read(self.earlier())
             return
         each = RecordedCompaction(at=self.earlier(), asked_s=time.monotonic())
         self.ledger.compactions.append(each)
         try:
-            await self.asking.call("kv/compaction", revision=each.at)
+            await self.connection.call("kv/compaction", revision=each.at)
             each.answered_s = time.monotonic()
         except EtcdErrorReply as error:
             if COMPACTED not in str(error):
@@ -264,9 +264,9 @@ class WatchClient(HistoryClient):
 
     async def step(self) -> None:
         await self.open_ledger()
-        start = 1 + (self.earlier() if self.random.random() < 0.3 else self.ledger.seen)
+        start = 1 + (self.earlier() if self.rng.random() < 0.3 else self.ledger.seen)
         with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(self.random.uniform(0.5, 5)):
+            async with asyncio.timeout(self.rng.uniform(0.5, 5)):
                 await self.watch(start)
 
     async def watch(self, start: int, until: int | None = None) -> None:
@@ -274,7 +274,7 @@ class WatchClient(HistoryClient):
         watch = RecordedWatch(start)
         self.ledger.watches.append(watch)
         request = {**self.all, "start_revision": start, "progress_notify": True}
-        answers = self.asking.stream("watch", WAIT_TIMEOUT_S, create_request=request)
+        answers = self.connection.stream("watch", WAIT_TIMEOUT_S, create_request=request)
         async with contextlib.aclosing(answers):
             async for answer in answers:
                 if answer.get("compact_revision"):
@@ -321,14 +321,14 @@ def add_clients(
 ) -> None:
     """Add the clients of this front door to `cast`."""
 
-    def gateway(random: Random) -> EtcdClient:
-        return EtcdClient(targets, random, gate)
+    def gateway(rng: Random) -> EtcdClient:
+        return EtcdClient(targets, rng, gate)
 
-    def leasing(random: Random) -> EtcdLockSession:
-        return EtcdLockSession(gateway(random), gateway(random))
+    def leasing(rng: Random) -> EtcdLockSession:
+        return EtcdLockSession(gateway(rng), gateway(rng))
 
-    cast.add(3, RegisterClient, lambda random: EtcdKeys(gateway(random)))
-    cast.add(1, LargeValueClient, lambda random: EtcdKeys(gateway(random)))
+    cast.add(3, RegisterClient, lambda rng: EtcdKeys(gateway(rng)))
+    cast.add(1, LargeValueClient, lambda rng: EtcdKeys(gateway(rng)))
     for count, clerk in (
         (3, TransactionClient),
         (1, CompactionClient),

@@ -161,11 +161,11 @@ def add_clients(
 ) -> None:
     """Add the clients of this front door to `cast`."""
 
-    def nodes(random: Random) -> ZooKeeperKeys:
-        return ZooKeeperKeys(ZooKeeperClient(targets, LONG_TIMEOUT_S, random, gate))
+    def nodes(rng: Random) -> ZooKeeperKeys:
+        return ZooKeeperKeys(ZooKeeperClient(targets, LONG_TIMEOUT_S, rng, gate))
 
-    def queueing(random: Random) -> ZooKeeperLockSession:
-        return ZooKeeperLockSession(ZooKeeperClient(targets, TTL_S, random, gate))
+    def queueing(rng: Random) -> ZooKeeperLockSession:
+        return ZooKeeperLockSession(ZooKeeperClient(targets, TTL_S, rng, gate))
 
     cast.add(4, RegisterClient, nodes)
     cast.add(3, CounterClient, nodes)

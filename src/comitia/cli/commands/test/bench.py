@@ -1,11 +1,12 @@
-"""`comitia bench`: the standard load, with percentiles."""
+"""`comitia bench`: measures throughput and latency, records a history, or compares protocols."""
 
 from __future__ import annotations
 
 import sys
-from collections.abc import Coroutine
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING
 
 import click
 from click.core import ParameterSource
@@ -14,10 +15,8 @@ from comitia.cli.support.node_options import address, credential_options, output
 from comitia.system.event_loop import run
 
 if TYPE_CHECKING:
-    from comitia.bench.load import LoadResult
+    from comitia.bench.comparison import ComparisonSettings
     from comitia.system.addresses import Address
-
-T = TypeVar("T")
 
 
 @click.command(epilog="Example: comitia bench --against 127.0.0.1:6379")
@@ -29,7 +28,7 @@ T = TypeVar("T")
     show_default=True,
     type=address,
     metavar="HOST:PORT",
-    help="A Redis port of the cluster.  May be given often: --record uses all, else the first.",
+    help="A Redis port of the cluster.  Repeatable: --record uses all, otherwise the first.",
 )
 @click.option(
     "--against", multiple=True, type=address, metavar="HOST:PORT", help="Another server to compare."
@@ -39,14 +38,14 @@ T = TypeVar("T")
     default=64,
     show_default=True,
     type=click.IntRange(1),
-    help="Connections, all busy.",
+    help="The number of concurrent connections.",
 )
 @click.option(
     "--pipeline",
     default=16,
     show_default=True,
     type=click.IntRange(1),
-    help="Commands that a client sends at once, in the loads that pipeline.",
+    help="How many commands a client sends at once in the pipelined loads.",
 )
 @click.option(
     "--seconds",
@@ -63,42 +62,49 @@ T = TypeVar("T")
     help="How many different keys are used.",
 )
 @click.option(
-    "--size", default=3, show_default=True, type=click.IntRange(0), help="Bytes of a value."
+    "--size",
+    default=3,
+    show_default=True,
+    type=click.IntRange(0),
+    help="The size of a value in bytes.",
 )
 @click.option(
     "--record",
     type=click.Path(path_type=Path, dir_okay=False),
     metavar="FILE",
-    help="Instead, write down what clients of few keys ask and see, for `comitia history verify`.",
+    help="Instead, record a history of reads and writes, for `comitia history verify`.",
 )
 @click.option(
     "--protocol",
     "wanted",
     metavar="all|NAME,...",
-    help="Instead, start fresh nodes of each of these on this machine, and compare them.",
+    help="Instead, start a local cluster of each of these protocols, and compare them.",
 )
 @click.option(
     "--kills",
     default=3,
     show_default=True,
     type=click.IntRange(0),
-    help="With --protocol: how often the leader, and another, is killed to see for how long "
-    "nobody is served.",
+    help="With --protocol: how often to kill the leader, and another member, to measure the "
+    "outage.",
 )
 @click.option(
-    "--options", default="", metavar="NAME=VALUE,...", help="With --protocol: its options."
+    "--options",
+    default="",
+    metavar="NAME=VALUE,...",
+    help="With --protocol: the protocol's options.",
 )
 @click.option(
     "--plot",
     type=click.Path(path_type=Path, dir_okay=False),
     metavar="FILE",
-    help="With --protocol: also draw it, as .svg, .png or .pdf.",
+    help="With --protocol: also save a chart, as .svg, .png or .pdf.",
 )
 @click.option(
     "--data",
     type=click.Path(path_type=Path, file_okay=False, exists=True, writable=True),
     default=".",
-    help="With --protocol: the folder, and so the disk, on which the nodes keep their data.",
+    help="With --protocol: the directory, and thus the disk, in which the nodes keep their data.",
 )
 @credential_options
 @output_option
@@ -129,38 +135,73 @@ def command(
     at the leader or, in a protocol without one, at every member. docs/benchmarks.md says how to
     read the table.
     """
-    from comitia.bench.load import measure_redis, standard_loads
     from comitia.system.addresses import Address
 
     check_together(context, wanted is not None)
     if wanted is not None:
-        from comitia.bench.comparison import ComparisonSettings, compare_all
+        from comitia.bench.comparison import ComparisonSettings
 
         settings = ComparisonSettings(
-            seconds=seconds, keys=keys, size=size, kills=kills, where=data, options=options
+            seconds=seconds, keys=keys, size=size, kills=kills, directory=data, options=options
         )
-        sys.exit(compare_all(wanted, settings, plot, output))
+        _compare(wanted, settings, plot, output)
+        return
     ours = [Address.parse(target) for target in targets]
     if record is not None:
         _record(ours, clients, seconds, keys, record)
         return
 
-    async def main() -> list[LoadResult]:
-        found = []
-        for load in standard_loads(clients, pipeline):
-            for target in (ours[0], *map(Address.parse, against)):
-                found.append(await measure_redis(load, [target], seconds, keys, size))
-        return found
+    from comitia.bench.redis_load import measure_redis, standard_loads
+    from comitia.cli.support.bench_report import print_loads, print_loads_as_json
 
-    measured = _measured(main())
+    with _needing_a_cluster():
+        runs = [
+            (load, target, measure_redis(load, [target], seconds, keys, size))
+            for load in standard_loads(clients, pipeline)
+            for target in (ours[0], *map(Address.parse, against))
+        ]
     if output == "json":
-        _json(measured)
+        print_loads_as_json(runs)
     else:
-        _table(measured, compared=bool(against))
+        print_loads(runs, with_ratios=bool(against))
+
+
+def _compare(wanted: str, settings: ComparisonSettings, plot: Path | None, output: str) -> None:
+    """Measure the `wanted` protocols and print the results; exit with 1 if any of them failed."""
+    import msgspec
+
+    from comitia.bench.comparison import measure_protocol
+    from comitia.bench.comparison_chart import FORMATS, ChartError, check_plot, draw
+    from comitia.cli.support.bench_report import print_comparison
+    from comitia.cli.support.progress import progress_bar
+    from comitia.node.config import ConfigError
+    from comitia.ops.temporary_cluster import select_protocols
+    from comitia.system.signals import stopping_like_ctrl_c
+
+    try:
+        names = select_protocols(wanted, settings.options)
+    except ConfigError as error:
+        raise click.UsageError(str(error)) from error
+    if plot is not None and plot.suffix.lower() not in FORMATS:
+        raise click.UsageError(f"--plot {plot}: want an ending of {', '.join(FORMATS)}")
+    try:
+        if plot is not None:
+            check_plot(plot)
+        with stopping_like_ctrl_c(), progress_bar(len(names) * settings.steps) as bar:
+            results = [measure_protocol(name, settings, bar.advance) for name in names]
+        if plot is not None:
+            draw(results, plot)
+    except ChartError as error:
+        raise click.ClickException(f"--plot: {error}") from error
+    if output == "json":
+        click.echo(msgspec.json.encode(results))
+    else:
+        print_comparison(results)
+    sys.exit(1 if any(result.failure for result in results) else 0)
 
 
 def check_together(context: click.Context, protocols: bool) -> None:
-    """Raise UsageError for an option that has no meaning with the others."""
+    """Raise UsageError for an option that needs --protocol, or that conflicts with it."""
     of_servers, of_protocols = (
         ("targets", "against", "record", "clients", "pipeline"),
         ("kills", "options", "plot", "data"),
@@ -173,9 +214,11 @@ def check_together(context: click.Context, protocols: bool) -> None:
             raise click.UsageError(f"{parameter.opts[0]} {beside} --protocol")
 
 
-def _measured(main: Coroutine[Any, Any, T]) -> T:
+@contextmanager
+def _needing_a_cluster() -> Iterator[None]:
+    """Turn a network error into a message that says how to start a cluster."""
     try:
-        return run(main)
+        yield
     except (OSError, TimeoutError) as error:
         reason = str(error) or "no answer in time"
         raise click.ClickException(f"{reason}; start a cluster with: comitia up") from error
@@ -191,10 +234,11 @@ def _record(targets: list[Address], clients: int, seconds: float, keys: int, fil
 
     recorder = Recorder(time.monotonic_ns)
     keys = min(keys, 16)
-    create_history_file(file)  # first: reject a file that cannot be written before the work
+    create_history_file(file)  # fail now, not after the run, if the file cannot be written
     try:
         with file.open("w") as written:
-            _measured(record(targets, clients, seconds, keys, recorder))
+            with _needing_a_cluster():
+                run(record(targets, clients, seconds, keys, recorder))
             written.writelines(f"{line}\n" for line in to_json_lines(recorder.events))
     except OSError as error:
         raise click.ClickException(f"{file}: {error.strerror}") from error
@@ -202,47 +246,3 @@ def _record(targets: list[Address], clients: int, seconds: float, keys: int, fil
     unknown = sum(event.type == "info" for event in recorder.events)
     click.echo(f"{calls} calls on {keys} keys, {unknown} with unknown outcome, in {file}")
     click.echo(f"  judge them: comitia history verify {file} --model register")
-
-
-PERCENTS = (50, 99, 100)
-
-
-def _json(measured: list[LoadResult]) -> None:
-    import msgspec
-
-    rows = [
-        {
-            "load": each.load.name,
-            "target": each.target,
-            "per_second": round(each.rate, 1),
-            "ms": dict(zip(map(str, PERCENTS), each.percentiles(*PERCENTS), strict=True)),
-            "errors": each.errors,
-        }
-        for each in measured
-    ]
-    click.echo(msgspec.json.encode(rows))
-
-
-def _table(measured: list[LoadResult], compared: bool) -> None:
-    from rich.console import Console
-    from rich.table import Table
-
-    table = Table(box=None, pad_edge=False)
-    table.add_column("LOAD", no_wrap=True)
-    table.add_column("TARGET", no_wrap=True)
-    for title in ("OP/S", "P50 ms", "P99 ms", "MAX ms"):
-        table.add_column(title, justify="right", no_wrap=True)
-    if compared:
-        table.add_column("OURS IS", justify="right", no_wrap=True)
-    table.add_column("ERRORS")
-    ours = measured[0]
-    for each in measured:
-        if each.load != ours.load or each is measured[0]:
-            ours = each
-        row = [each.load.name, each.target, f"{each.rate:,.0f}"]
-        row += [f"{wait:.2f}" for wait in each.percentiles(*PERCENTS)]
-        if compared:
-            row.append("" if each is ours or not each.rate else f"{ours.rate / each.rate:.2f}x")
-        row.append(", ".join(f"{count} {code}" for code, count in sorted(each.errors.items())))
-        table.add_row(*row)
-    Console(highlight=False).print(table)

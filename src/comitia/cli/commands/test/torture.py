@@ -96,8 +96,9 @@ def command(
     """
     import msgspec
 
-    from comitia.bench.comparison import select_protocols
+    from comitia.node.config import ConfigError
     from comitia.ops.local_cluster import NodeFailed
+    from comitia.ops.temporary_cluster import select_protocols
     from comitia.system.event_loop import run
     from comitia.system.signals import stopping_like_ctrl_c
     from comitia.torture.campaign import TorturePlan, TortureReport, torture
@@ -106,9 +107,13 @@ def command(
     check_faults(names, door)
     if program and "restore" in names:
         raise click.UsageError("restore would lose what the program writes after the backup")
+    try:
+        protocols = select_protocols(protocol, options)
+    except ConfigError as error:
+        raise click.UsageError(str(error)) from error
     seed = SystemRandom().randrange(1 << 31) if seed is None else seed
     reports: list[TortureReport] = []
-    for name in with_door(select_protocols(protocol, options), door, protocol == "all"):
+    for name in with_door(protocols, door, protocol == "all"):
         where = Path(tempfile.mkdtemp(prefix=f"comitia-torture-{name}-", dir=_made(data)))
         plan = TorturePlan(
             protocol=name,
