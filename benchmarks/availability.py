@@ -32,7 +32,7 @@ from harness import argument_parser
 from comitia import protocols
 from comitia.bench.outage import OutageProbe, longest_outage_ms, probing
 from comitia.clients.redis import RedisConnection
-from comitia.node.admin.status import Status
+from comitia.node.admin.status import NodeStatus
 from comitia.ops.local_cluster import LocalCluster, Ports
 from comitia.torture.partition_proxy import PartitionProxy
 
@@ -45,7 +45,7 @@ LEADERLESS_MS, WITH_LEADER_MS = 100.0, 1000.0
 NodeAction = Callable[[int], object]
 
 
-def has_recovered(status: Status, applied: int) -> bool:
+def has_recovered(status: NodeStatus, applied: int) -> bool:
     """Return whether a node has reached slot `applied`, its leader and its peers."""
     return (
         status.applied >= applied
@@ -128,11 +128,11 @@ class Trial:
         print(f"  {fault:8}", ", ".join(f"{name} {ms:.0f} ms" for ms, name in outages), flush=True)
         return max(ms for ms, _ in outages)
 
-    async def _statuses(self) -> list[Status]:
+    async def _statuses(self) -> list[NodeStatus]:
         statuses = [await asyncio.to_thread(self.cluster.status, id) for id in IDS]
         return [status for status in statuses if status is not None]
 
-    async def _wait_until_recovered(self) -> list[Status]:
+    async def _wait_until_recovered(self) -> list[NodeStatus]:
         """Wait until all nodes are up, connected and caught up; return their statuses."""
         deadline_s = time.monotonic() + START_TIMEOUT_S
         applied = max((status.applied for status in await self._statuses()), default=0)

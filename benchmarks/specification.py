@@ -9,6 +9,7 @@ Seconds are those of the processor, and in the last row those of the clock.
 
 from __future__ import annotations
 
+import argparse
 import subprocess
 import sys
 import time
@@ -46,10 +47,11 @@ def main(path: str) -> None:
 
 
 if __name__ == "__main__":
-    match sys.argv[1:]:
-        case [path]:
-            main(path)
-        case [path, row]:
-            measure(path, row)
-        case _:
-            sys.exit(__doc__)
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("path", help="the file TwoPhase.tla")
+    parser.add_argument("row", nargs="?", help=argparse.SUPPRESS)
+    arguments = parser.parse_args()
+    if arguments.row is None:
+        main(arguments.path)
+    else:
+        measure(arguments.path, arguments.row)

@@ -67,7 +67,7 @@ def test_a_door_comes_through_each_fault(door: str, fault: str, tmp_path: Path) 
 @pytest.mark.parametrize(
     ("words", "said"),
     [
-        ("--door etcd --protocol abd", "abd has no front door for etcd"),
+        ("--door etcd --protocol abd", "abd has no front end for etcd"),
         ("--faults restore", "restore needs --door"),
     ],
 )
@@ -99,16 +99,16 @@ def test_the_judges_find_a_mistake(
     plan = TorturePlan(
         protocol="raft", door=door, nodes=1, seconds=0, seed=1, faults=(), data=tmp_path
     )
-    audience = TortureWorkload(plan, lambda: [Address("127.0.0.1", cluster.doors[door])])
+    workload = TortureWorkload(plan, lambda: [Address("127.0.0.1", cluster.doors[door])])
 
     async def until_found() -> None:
-        asking = [asyncio.create_task(client.run(lambda: False)) for client in audience.clients]
+        asking = [asyncio.create_task(client.run(lambda: False)) for client in workload.clients]
         async with asyncio.timeout(200):
-            while not any(finding in line for line in audience.findings.wrong):
+            while not any(finding in line for line in workload.results.violations):
                 for _ in range(20):
                     await asyncio.sleep(0.05)
-                audience.judge()
-        for task, client in zip(asking, audience.clients, strict=True):
+                workload.check_histories()
+        for task, client in zip(asking, workload.clients, strict=True):
             assert task.cancel() or task.exception() is None
             client.connection.disconnect()
 

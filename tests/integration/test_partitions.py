@@ -33,9 +33,9 @@ class Links:
 
     def cut(self, src: int, dst: int) -> None:
         """Nothing that `src` says reaches `dst` any more."""
-        self._do(self._relay.cut_way, src, dst)
+        self._do(self._relay.cut_direction, src, dst)
 
-    def mend(self) -> None:
+    def heal(self) -> None:
         """Every link works again, and what was held back arrives."""
         self._do(self._relay.mend)
 
@@ -90,7 +90,7 @@ def test_two_nodes_in_touch_serve_linearizably_whatever_links_are_cut(
         for ways in CUTS:
             cut(cluster, links, ways)
             clients.more()
-            links.mend()
+            links.heal()
         cluster.settle()
     verdict = clients.verdict()
     assert verdict, str(verdict)

@@ -46,9 +46,9 @@ class Scripted(RedisClient):
 
 def after(kind: type[WorkloadClient], *replies: object) -> WorkloadResults:
     """Return what a client has found when it was answered so."""
-    findings = WorkloadResults()
+    results = WorkloadResults()
     asking = Scripted(*replies)
-    client = kind(asking, findings, 1, Random(1))
+    client = kind(asking, results, 1, Random(1))
 
     async def scene() -> None:
         while len(asking.replies) > 1:
@@ -56,10 +56,10 @@ def after(kind: type[WorkloadClient], *replies: object) -> WorkloadResults:
                 await client.step()
             except (RequestRefused, IndeterminateOutcome):
                 continue
-        await client.settle()
+        await client.final_check()
 
     asyncio.run(scene())
-    return findings
+    return results
 
 
 @pytest.mark.parametrize(
@@ -79,7 +79,7 @@ def after(kind: type[WorkloadClient], *replies: object) -> WorkloadResults:
 def test_a_counter_knows_what_is_lost_or_counted_twice(
     replies: tuple[object, ...], wrong: bool
 ) -> None:
-    assert bool(after(CounterClient, *replies).wrong) is wrong
+    assert bool(after(CounterClient, *replies).violations) is wrong
 
 
 def test_large_values_are_whole_and_the_last_ones(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -93,9 +93,9 @@ def test_large_values_are_whole_and_the_last_ones(monkeypatch: pytest.MonkeyPatc
     def read(place: int, cut: int = 0) -> Callable[[tuple[bytes, ...]], str]:
         return lambda _: written[place][cut:].decode()
 
-    assert not after(LargeValueClient, write, write, read(-1)).wrong
-    assert after(LargeValueClient, write, write, read(-2)).wrong
-    assert after(LargeValueClient, write, write, read(-1, 20)).wrong
+    assert not after(LargeValueClient, write, write, read(-1)).violations
+    assert after(LargeValueClient, write, write, read(-2)).violations
+    assert after(LargeValueClient, write, write, read(-1, 20)).violations
 
 
 def test_a_lock_of_two_holders_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -103,16 +103,16 @@ def test_a_lock_of_two_holders_is_noticed(monkeypatch: pytest.MonkeyPatch) -> No
         def randrange(self, *_: int) -> int:  # type: ignore[override]
             return 0
 
-    findings, locks = WorkloadResults(), RedisLockHolders()
-    first = RedisLockClient(Scripted("OK"), findings, 1, One(1), locks)
-    second = RedisLockClient(Scripted(None, "OK"), findings, 2, One(2), locks)
+    results, locks = WorkloadResults(), RedisLockHolders()
+    first = RedisLockClient(Scripted("OK"), results, 1, One(1), locks)
+    second = RedisLockClient(Scripted(None, "OK"), results, 2, One(2), locks)
 
     async def scene() -> None:
         await first.step()
         await second.step()
-        assert not findings.wrong
+        assert not results.violations
         await second.step()
-        assert "given to" in findings.wrong[0]
+        assert "given to" in results.violations[0]
 
     asyncio.run(scene())
 
@@ -123,22 +123,22 @@ def test_a_lock_may_end_as_early_as_cluster_time_may_gain(
 ) -> None:
     now_s = 100.0
     monkeypatch.setattr("comitia.torture.clients.time.monotonic", lambda: now_s)
-    findings, locks = WorkloadResults(), RedisLockHolders()
+    results, locks = WorkloadResults(), RedisLockHolders()
 
     async def scene() -> None:
         nonlocal now_s
         for number in (1, 2):
-            client = RedisLockClient(Scripted("OK"), findings, number, Random(1), locks)
+            client = RedisLockClient(Scripted("OK"), results, number, Random(1), locks)
             await client.step()
             now_s += (3000 - early_ms) / 1000
 
     asyncio.run(scene())
-    assert bool(findings.wrong) is wrong
+    assert bool(results.violations) is wrong
 
 
 def test_a_stale_read_is_in_the_history() -> None:
-    findings = after(RegisterClient, *[lambda args: "OK" if args[0] == b"SET" else "old"] * 40)
-    assert not check(operations(findings.recorder.events), Register())
+    results = after(RegisterClient, *[lambda args: "OK" if args[0] == b"SET" else "old"] * 40)
+    assert not check(operations(results.recorder.events), Register())
 
 
 def test_a_fault_that_nobody_knows_is_refused() -> None:

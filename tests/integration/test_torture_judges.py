@@ -90,9 +90,9 @@ def right_ledger() -> EtcdHistory:
 
 
 def change(part: str, place: int, **fields: object) -> Callable[[EtcdHistory], None]:
-    def apply(ledger: EtcdHistory) -> None:
+    def apply(history: EtcdHistory) -> None:
         for name, value in fields.items():
-            setattr(getattr(ledger, part)[place], name, value)
+            setattr(getattr(history, part)[place], name, value)
 
     return apply
 
@@ -100,9 +100,9 @@ def change(part: str, place: int, **fields: object) -> Callable[[EtcdHistory], N
 def tell(*revisions: int) -> Callable[[EtcdHistory], None]:
     """Let a further watch from revision 1 be told these revisions."""
 
-    def apply(ledger: EtcdHistory) -> None:
-        told = dict(ledger.watches[0].told)
-        ledger.watches.append(
+    def apply(history: EtcdHistory) -> None:
+        told = dict(history.watches[0].told)
+        history.watches.append(
             RecordedWatch(1, [(revision, told[revision]) for revision in revisions])
         )
 
@@ -138,21 +138,21 @@ def test_the_judge_accepts_a_right_ledger() -> None:
     ],
 )
 def test_the_judge_refuses_a_wrong_ledger(spoil: Callable[[EtcdHistory], None], wrong: str) -> None:
-    ledger = right_ledger()
-    spoil(ledger)
-    assert wrong in "\n".join(find_violations(ledger))
+    history = right_ledger()
+    spoil(history)
+    assert wrong in "\n".join(find_violations(history))
 
 
 def test_a_restore_excuses_only_what_no_watch_could_see_any_more() -> None:
-    ledger = right_ledger()
-    ledger.seen, ledger.restored_s = 7, 20
-    ledger.transactions.append(
+    history = right_ledger()
+    history.seen, history.restored_s = 7, 20
+    history.transactions.append(
         RecordedTransaction("x", 5, "last", ["x"], [], True, asked_s=14, answered_s=15, revision=8)
     )
-    ledger.watches.append(RecordedWatch(8, [], 21))
-    assert list(find_violations(ledger)) == []
-    ledger.seen, ledger.restored_s = 8, 22
-    assert len(list(find_violations(ledger))) == 2
+    history.watches.append(RecordedWatch(8, [], 21))
+    assert list(find_violations(history)) == []
+    history.seen, history.restored_s = 8, 22
+    assert len(list(find_violations(history))) == 2
 
 
 def test_a_client_sees_nothing_that_happens_behind_the_curtain() -> None:
@@ -183,18 +183,18 @@ def test_the_judges_accept_the_original_server(kind: type[Etcd], tmp_path: Path)
     plan = TorturePlan(
         protocol="", door=kind.scheme, nodes=1, seconds=0, seed=1, faults=(), data=tmp_path
     )
-    audience = TortureWorkload(plan, lambda: [Address("127.0.0.1", server.ports[0])])
+    workload = TortureWorkload(plan, lambda: [Address("127.0.0.1", server.ports[0])])
 
     async def show() -> None:
-        while len({(each.name, each.token) for each in audience.findings.tenures}) < 40:
-            assert not audience.findings.wrong
+        while len({(each.name, each.token) for each in workload.results.holds}) < 40:
+            assert not workload.results.violations
             await asyncio.sleep(0.1)
 
     try:
         server.start_all()
         server.leader()
-        asyncio.run(audience.attend(show()))
+        asyncio.run(workload.run_during(show()))
     finally:
         server.stop()
-    audience.judge()
-    assert audience.findings.wrong == []
+    workload.check_histories()
+    assert workload.results.violations == []

@@ -155,7 +155,7 @@ def test_a_leader_that_stops_in_the_middle_of_a_value_is_replaced(tmp_path: Path
         await eventually(
             lambda: {host.view.leader for host in others} in [{host.id} for host in others]
         )
-        relay.mend()
+        relay.heal()
 
     on_slow_lines(tmp_path, scene)
 

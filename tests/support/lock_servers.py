@@ -1,4 +1,4 @@
-"""Real servers of each kind that keeps locks: processes on loopback, which tests kill and cut off."""
+"""Real servers of each kind that keeps locks, on loopback, for tests to kill and cut off."""
 
 from __future__ import annotations
 

@@ -1,6 +1,7 @@
-"""A real cluster under every fault, and clients that detect lost writes: `comitia torture`.
+"""Tests a real cluster under injected faults, in the manner of Jepsen: `comitia torture`.
 
-`faults` breaks things, `clients` ask and judge, `campaign` runs both and examines the result.  The
-folders `zookeeper` and `etcd` hold the clients of those front doors.  They share no code with the
-doors, so a misreading of a protocol cannot cancel out, and they also run against the originals.
+`faults` injects the faults, `clients` has the workloads with their checks, and `campaign` runs both
+and reports.  The packages `zookeeper` and `etcd` have the workloads for those front ends.  They
+share no code with the front ends, so a misreading of a protocol cannot cancel out, and they also
+run against the original servers.
 """

@@ -1,4 +1,4 @@
-"""One cluster with its faults and its clients, for a limited time, followed by an examination."""
+"""One torture run: start a cluster, inject faults under a workload, and check the results."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ from comitia.torture.zookeeper import clients as zookeeper
 CHECK_TIMEOUT_S = 120.0
 CONVERGENCE_TIMEOUT_S = 60.0
 MAX_VIOLATIONS = 10
-"""A judge names at most this many wrong answers: one fault often causes hundreds."""
+"""Each history check reports at most this many violations: one bug often causes hundreds."""
 
 
 class TorturePlan(msgspec.Struct, kw_only=True, frozen=True):
@@ -56,20 +56,20 @@ class TorturePlan(msgspec.Struct, kw_only=True, frozen=True):
     seconds: float
     seed: int
     faults: tuple[str, ...]
-    """The names of the faults; all possible ones, if none is given."""
+    """The names of the faults to inject; if empty, all that are possible."""
     data: Path
     door: str = "redis"
-    """The front door that the clients use."""
+    """The front end that the clients use."""
     pause_ms: int = 50
     """Clients wait up to this long between two commands."""
     options: str = ""
-    """Options of the protocol."""
+    """The protocol's options, as NAME=VALUE,..."""
     slack: float = 1.0
-    """How many times as long as on a quiet machine every step may take."""
+    """The factor by which all timeouts are extended, for a busy machine."""
     at_leader: bool = False
-    """Every fault of one member hits the leader; otherwise half of them do so on purpose."""
+    """Whether every single-node fault hits the leader; otherwise at least half of them do."""
     program: tuple[str, ...] = ()
-    """A program that is the cluster's only client, if there is one."""
+    """The command line of a user's program that replaces the built-in clients, if any."""
 
 
 class TortureReport(msgspec.Struct, kw_only=True):
@@ -84,75 +84,78 @@ class TortureReport(msgspec.Struct, kw_only=True):
     refused: int
     unknown: int
     holders: int
-    """The number of times that a lock or an election of ZooKeeper or etcd was won."""
+    """How often a lock or an election was won, at the ZooKeeper or etcd front end."""
     exit_codes: list[int]
-    """How each run of the plan's program has ended."""
+    """The exit code of each run of the user's program."""
     wrong: list[str]
+    """A description of each violation; empty if the cluster passed."""
     data: str
 
 
 class TortureWorkload:
-    """The clients of one front door, and the judges of what they have heard."""
+    """The clients for one front end, and the checks of the histories that they record."""
 
     def __init__(self, plan: TorturePlan, targets: Callable[[], Sequence[Address]]) -> None:
-        """The front door listens at `targets`."""
+        """`targets` returns the addresses of the front end."""
         self._plan = plan
-        self.findings, self.gate = WorkloadResults(), RequestGate()
-        self._ledgers: etcd.Histories = {}
-        cast = ClientPool(plan.seed, plan.pause_ms / 1000, self.findings)
+        self.results, self.gate = WorkloadResults(), RequestGate()
+        self._histories: etcd.Histories = {}
+        pool = ClientPool(plan.seed, plan.pause_ms / 1000, self.results)
         if plan.door == "zookeeper":
-            zookeeper.add_clients(cast, targets, self.gate)
+            zookeeper.add_clients(pool, targets, self.gate)
         elif plan.door == "etcd":
-            etcd.add_clients(cast, targets, self.gate, self._ledgers)
+            etcd.add_clients(pool, targets, self.gate, self._histories)
         else:
             connection = partial(RedisClient, targets)
-            cast.add(6, RegisterClient, connection)
+            pool.add(6, RegisterClient, connection)
             if plan.protocol != "abd":  # a protocol that only reads and writes
-                cast.add(3, CounterClient, connection)
-                cast.add(4, RedisLockClient, connection, RedisLockHolders())
-            cast.add(2, LargeValueClient, connection)
-        self.clients = cast.clients
+                pool.add(3, CounterClient, connection)
+                pool.add(4, RedisLockClient, connection, RedisLockHolders())
+            pool.add(2, LargeValueClient, connection)
+        self.clients = pool.clients
 
-    async def attend(self, show: Awaitable[None]) -> None:
-        """Let the clients ask until `show` is over, and then look at what is left."""
+    async def run_during(self, scenario: Awaitable[None]) -> None:
+        """Run the clients until `scenario` completes, and then run their final checks."""
         ending = asyncio.Event()
-        asked = [asyncio.create_task(client.run(ending.is_set)) for client in self.clients]
+        running = [asyncio.create_task(client.run(ending.is_set)) for client in self.clients]
         try:
             try:
-                await show
+                await scenario
             finally:
                 ending.set()
-                await asyncio.gather(*asked)
-            await _final_checks(self.clients, self.findings, self._plan.slack * RECOVERY_TIMEOUT_S)
+                await asyncio.gather(*running)
+            await _final_checks(self.clients, self.results, self._plan.slack * RECOVERY_TIMEOUT_S)
         finally:
             for client in self.clients:
                 client.connection.disconnect()
 
-    def judge(self) -> None:
-        """Check whether every client was served correctly, and write the histories down."""
-        data, findings = self._plan.data, self.findings
-        events = findings.recorder.events
+    def check_histories(self) -> None:
+        """Save the histories in the plan's directory, and add their violations to `results`."""
+        data, results = self._plan.data, self.results
+        events = results.recorder.events
         (data / "history.jsonl").write_text("".join(f"{e}\n" for e in to_json_lines(events)))
         end_s = time.monotonic() + CHECK_TIMEOUT_S
         verdict = check(operations(events), Register(), expired=lambda: time.monotonic() > end_s)
         if not verdict:
-            findings.wrong.append(str(verdict))
-        if findings.tenures:
-            (data / "tenures.json").write_bytes(msgspec.json.encode(findings.tenures))
-            findings.wrong += islice(lock_history.find_violations(findings.tenures), MAX_VIOLATIONS)
-        for epoch, each in self._ledgers.items():
+            results.violations.append(str(verdict))
+        if results.holds:
+            (data / "tenures.json").write_bytes(msgspec.json.encode(results.holds))
+            results.violations += islice(
+                lock_history.find_violations(results.holds), MAX_VIOLATIONS
+            )
+        for epoch, each in self._histories.items():
             each.restored_s = [*self.gate.closed_s, inf][epoch]
             (data / f"ledger-{epoch}.json").write_bytes(msgspec.json.encode(each))
-            findings.wrong += islice(history_check.find_violations(each), MAX_VIOLATIONS)
+            results.violations += islice(history_check.find_violations(each), MAX_VIOLATIONS)
 
 
-async def torture(plan: TorturePlan, tell: Callable[[str], None]) -> TortureReport:
-    """Run `plan`; failures that it finds are in the report.  Raises NodeFailed, OSError."""
+async def torture(plan: TorturePlan, on_progress: Callable[[str], None]) -> TortureReport:
+    """Run `plan`, and report the violations that it finds.  Raises NodeFailed, OSError."""
     cluster = temporary_cluster(plan.data, plan.protocol, {"options": plan.options}, plan.nodes)
-    relay = PartitionProxy({id: ports.peer for id, ports in cluster.ports.items()})
-    await relay.start()
-    if cluster.gateway is None:  # otherwise nodes speak TLS, and a relay cannot tell who dials
-        cluster.relayed = dict(relay.ports)
+    proxy = PartitionProxy({id: ports.peer for id, ports in cluster.ports.items()})
+    await proxy.start()
+    if cluster.gateway is None:  # otherwise nodes speak TLS, and the proxy cannot see who connects
+        cluster.relayed = dict(proxy.ports)
     if plan.door != "redis":
         cluster.settings["redis"] = OFF
         cluster.doors[plan.door] = free_block(range(len(cluster.ids)))
@@ -163,85 +166,86 @@ async def torture(plan: TorturePlan, tell: Callable[[str], None]) -> TortureRepo
             return cluster.addresses(cluster.ids)
         return [Address("127.0.0.1", cluster.door(plan.door, id)) for id in cluster.ids]
 
-    async def show() -> None:
+    async def scenario() -> None:
         deadline_s = time.monotonic() + plan.slack * RECOVERY_TIMEOUT_S
-        while plan.door != "redis" and not findings.tenures:  # the first fault meets a holder
+        while plan.door != "redis" and not results.holds:  # let the first fault hit a lock holder
             if time.monotonic() > deadline_s:
                 raise RecoveryTimeout("no client gets a lock, although there was no fault")
             await asyncio.sleep(0.1)
         until_s = time.monotonic() + plan.seconds
-        await break_until(lambda: time.monotonic() > until_s)
+        await inject_until(lambda: time.monotonic() > until_s)
 
-    async def break_until(over: Callable[[], bool]) -> None:
+    async def inject_until(finished: Callable[[], bool]) -> None:
         names = [name for name in faults.possible if name in (plan.faults or FAULTS)]
-        await faults.run(names, over)
-        tell(f"{plan.protocol}: all faults are over; looking at what is left")
+        await faults.run(names, finished)
+        on_progress(f"{plan.protocol}: all faults are over; checking the final state")
 
-    audience, guest = TortureWorkload(plan, targets), ProgramRunner(plan.program, targets)
-    findings = audience.findings
-    gate = None if plan.door == "redis" or plan.program else audience.gate
+    workload, runner = TortureWorkload(plan, targets), ProgramRunner(plan.program, targets)
+    results = workload.results
+    gate = None if plan.door == "redis" or plan.program else workload.gate
     rng = Random(f"{plan.seed} faults")
-    faults = FaultInjector(cluster, relay, rng, plan.slack, gate, at_leader=plan.at_leader)
+    faults = FaultInjector(cluster, proxy, rng, plan.slack, gate, at_leader=plan.at_leader)
     try:
         cluster.start_all()
         if cluster.gateway is not None:
             await asyncio.to_thread(cluster.gateway.start)
-        await faults.whole("its start")
-        served = plan.program[0] if plan.program else f"{len(audience.clients)} clients"
-        tell(f"{plan.protocol}: {len(cluster.ids)} nodes serve {served}")
+        await faults.wait_until_healthy("its start")
+        served = plan.program[0] if plan.program else f"{len(workload.clients)} clients"
+        on_progress(f"{plan.protocol}: {len(cluster.ids)} nodes serve {served}")
         if plan.program:
             await asyncio.to_thread(list, cluster.wait_until_served())
-            await guest.attend(plan.seconds, break_until)
-            findings.wrong += [f"{served} ended with code {c}" for c in guest.exit_codes if c]
+            await runner.run_during(plan.seconds, inject_until)
+            results.violations += [f"{served} ended with code {c}" for c in runner.exit_codes if c]
         else:
-            await audience.attend(show())
-        await _check_convergence(cluster, findings, plan.slack * CONVERGENCE_TIMEOUT_S)
+            await workload.run_during(scenario())
+        await _check_convergence(cluster, results, plan.slack * CONVERGENCE_TIMEOUT_S)
     except RecoveryTimeout as error:
-        findings.wrong.append(str(error))
+        results.violations.append(str(error))
     finally:
         await asyncio.to_thread(cluster.stop)
-        await relay.close()
-    await asyncio.to_thread(audience.judge)
-    (plan.data / "faults").write_text("\n".join(faults.notes) + "\n")
+        await proxy.close()
+    await asyncio.to_thread(workload.check_histories)
+    (plan.data / "faults").write_text("\n".join(faults.log) + "\n")
     return TortureReport(
         protocol=plan.protocol,
         door=plan.door,
         seed=plan.seed,
         seconds=round(time.monotonic() - began_s, 1),
         faults=faults.counts,
-        answered=findings.answered,
-        refused=findings.refused,
-        unknown=findings.unknown,
-        holders=len({(each.name, each.token) for each in findings.tenures}),
-        exit_codes=guest.exit_codes,
-        wrong=[*faults.wrong, *findings.wrong],
+        answered=results.answered,
+        refused=results.refused,
+        unknown=results.unknown,
+        holders=len({(each.name, each.token) for each in results.holds}),
+        exit_codes=runner.exit_codes,
+        wrong=[*faults.violations, *results.violations],
         data=str(plan.data),
     )
 
 
 async def _final_checks(
-    clients: Sequence[WorkloadClient[Any]], findings: WorkloadResults, within_s: float
+    clients: Sequence[WorkloadClient[Any]], results: WorkloadResults, timeout_s: float
 ) -> None:
+    """Run each client's final check, and retry it for up to `timeout_s` after errors."""
     for client in clients:
-        deadline_s = time.monotonic() + within_s
+        deadline_s = time.monotonic() + timeout_s
         while True:
             try:
-                await client.settle()
+                await client.final_check()
                 break
             except (RequestRefused, IndeterminateOutcome) as error:
                 if isinstance(error, UnexpectedReply) or time.monotonic() > deadline_s:
-                    findings.wrong.append(f"after all faults: {error}")
+                    results.violations.append(f"after all faults: {error}")
                     break
                 await asyncio.sleep(0.2)
 
 
 async def _check_convergence(
-    cluster: LocalCluster, findings: WorkloadResults, within_s: float
+    cluster: LocalCluster, results: WorkloadResults, timeout_s: float
 ) -> None:
-    """Check that members that have applied the same log hold the same data."""
+    """Check that all members reach the same applied index, and have the same data there."""
     if not any((status := cluster.status(id)) and status.led for id in cluster.ids):
         return
-    deadline_s = time.monotonic() + within_s
+    deadline_s = time.monotonic() + timeout_s
     while time.monotonic() < deadline_s:
         found = {}
         for id in cluster.ids:
@@ -249,7 +253,7 @@ async def _check_convergence(
             found[id] = (answer["applied"], answer["digest"])
         if len({slot for slot, _ in found.values()}) == 1:
             if len(set(found.values())) > 1:
-                findings.wrong.append(f"replicas that have applied the same differ: {found}")
+                results.violations.append(f"replicas differ at the same applied index: {found}")
             return
         await asyncio.sleep(0.5)
-    findings.wrong.append(f"members do not come to have applied the same: {found}")
+    results.violations.append(f"the members do not reach the same applied index: {found}")

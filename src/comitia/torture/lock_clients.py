@@ -1,4 +1,4 @@
-"""Clients that queue for locks and stand in elections, at any front door that has sessions."""
+"""Workload clients for locks and leader elections, at the ZooKeeper and etcd front ends."""
 
 from __future__ import annotations
 
@@ -20,69 +20,69 @@ TTL_S = 4
 """The time to live of a contender's session."""
 LOCK, ELECTION = "lock", "election"
 MAX_HOLD_S = {LOCK: 0.3, ELECTION: 8.0}
-"""A holder stays up to this long; a leader stays long enough to meet the next fault."""
+"""The longest time that a holder stays; a leader stays long enough to meet the next fault."""
 CRASH_PROBABILITY = {LOCK: 0.04, ELECTION: 0.3}
-"""The share of holders that fall silent instead of giving their place up."""
+"""The probability that a holder simulates a crash instead of releasing its lock."""
 
 
 class LockSessionAPI(ConnectionAPI, Protocol):
-    """A session with one place in a queue.  Its requests raise Refused and Unknown."""
+    """A session that waits for, or holds, one lock at a time.  Requests raise RequestError."""
 
     valid_until_s: float
-    """The cluster has promised that the session lasts until this time."""
+    """The cluster guarantees that the session lasts until this time."""
 
-    async def win(self, name: str, owner: str) -> int:
-        """Join the queue, in a new session if there is none; return the token, once first."""
+    async def acquire(self, name: str, owner: str) -> int:
+        """Open a session if necessary, wait for the lock `name`, and return its fencing token."""
 
     async def renew(self) -> None:
-        """Extend the session.  Raises Ended."""
+        """Extend the session.  Raises SessionExpiredError."""
 
-    async def resign(self) -> None:
-        """Leave the queue."""
+    async def release(self) -> None:
+        """Release the lock."""
 
     def abandon(self) -> None:
-        """Forget the session without telling the cluster, like a program that crashes."""
+        """Forget the session without notifying the cluster, like a program that crashes."""
 
-    async def first(self, name: str) -> tuple[str, int] | None:
-        """Return the owner and the token of the holder, if there is one."""
+    async def holder(self, name: str) -> tuple[str, int] | None:
+        """Return the owner and the fencing token of the lock `name`, or None if it is free."""
 
 
 class LockContender(WorkloadClient[LockSessionAPI]):
-    """Wins `name`, holds it for a while, and then resigns or vanishes."""
+    """Acquires the lock `name`, holds it for a while, and then releases it or "crashes"."""
 
     def __init__(
         self,
         connection: LockSessionAPI,
-        findings: WorkloadResults,
+        results: WorkloadResults,
         number: int,
         rng: Random,
         name: str,
     ) -> None:
-        super().__init__(connection, findings, number, rng)
+        super().__init__(connection, results, number, rng)
         self.name = name
 
     async def step(self) -> None:
         owner = f"{self.number}-{self.rng.getrandbits(40)}"
         try:
-            token = await self.connection.win(self.name, owner)
-            tenure = HoldInterval(
+            token = await self.connection.acquire(self.name, owner)
+            hold = HoldInterval(
                 self.name, owner, token, time.monotonic(), self.connection.valid_until_s
             )
-            self.findings.tenures.append(tenure)
-            await self._hold(tenure)
+            self.results.holds.append(hold)
+            await self._hold(hold)
             if self.rng.random() < CRASH_PROBABILITY[self.name]:
                 self.connection.abandon()
             else:
-                tenure.until_s = min(tenure.until_s, time.monotonic())
-                await self.connection.resign()
+                hold.until_s = min(hold.until_s, time.monotonic())
+                await self.connection.release()
         except (RequestRefused, IndeterminateOutcome):
             self.connection.abandon()
             raise
 
-    async def _hold(self, tenure: HoldInterval) -> None:
-        """Keep the session alive through faults, and note how long it is certain to last."""
+    async def _hold(self, hold: HoldInterval) -> None:
+        """Keep renewing the session, and record in `hold` how long it is guaranteed to last."""
         end_s = time.monotonic() + self.rng.random() * MAX_HOLD_S[self.name]
-        while time.monotonic() < end_s and not self.over():
+        while time.monotonic() < end_s and not self.finished():
             await asyncio.sleep(min(TTL_S / 10, end_s - time.monotonic()))
             try:
                 await self.connection.renew()
@@ -91,21 +91,21 @@ class LockContender(WorkloadClient[LockSessionAPI]):
             except (RequestRefused, IndeterminateOutcome):
                 continue
             finally:
-                tenure.until_s = self.connection.valid_until_s
+                hold.until_s = self.connection.valid_until_s
 
 
 class LockObserver(WorkloadClient[LockSessionAPI]):
-    """Asks who holds the lock and who leads, as the followers of a leader do."""
+    """Looks up the current lock holder or leader, and records it in the lock history."""
 
     async def step(self) -> None:
-        name, asked_s = self.rng.choice((LOCK, ELECTION)), time.monotonic()
-        if (holder := await self.connection.first(name)) is not None:
-            self.findings.tenures.append(HoldInterval(name, *holder, time.monotonic(), asked_s))
+        name, sent_s = self.rng.choice((LOCK, ELECTION)), time.monotonic()
+        if (holder := await self.connection.holder(name)) is not None:
+            self.results.holds.append(HoldInterval(name, *holder, time.monotonic(), sent_s))
 
-    async def settle(self) -> None:
-        """Check that the sessions of vanished contenders end."""
+    async def final_check(self) -> None:
+        """Check that no lock is held any more: the sessions of crashed holders must expire."""
         for name in (LOCK, ELECTION):
-            if (holder := await self.connection.first(name)) is not None:
+            if (holder := await self.connection.holder(name)) is not None:
                 raise IndeterminateOutcome(
                     f"{name} is still held by {holder[0]}, which has vanished"
                 )

@@ -1,7 +1,7 @@
-"""The history of locks and elections, and the one rule that it must keep.
+"""Checks mutual exclusion and fencing tokens in a history of locks and elections.
 
-Each holder has a token.  A holder with a higher token begins only after every holder with a lower
-one has ended.  This rule excludes two holders at a time, and tokens that go back.
+The invariant: a holder with a higher token begins only after every holder with a lower token has
+ended.  That rules out both two holders at a time and tokens that decrease.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ import msgspec
 
 
 class HoldInterval(msgspec.Struct):
-    """One client's knowledge of a holder, which may be the client itself."""
+    """What one client knows about when an owner held a lock; it may be the owner itself."""
 
     name: str
     owner: str
@@ -25,19 +25,19 @@ class HoldInterval(msgspec.Struct):
     """The owner had not lost the lock before this time."""
 
 
-def find_violations(tenures: Iterable[HoldInterval]) -> Iterator[str]:
-    """Yield a sentence for each breach of the rule."""
-    ordered = sorted(tenures, key=lambda tenure: (tenure.name, tenure.token))
-    for name, of_lock in groupby(ordered, lambda tenure: tenure.name):
+def find_violations(holds: Iterable[HoldInterval]) -> Iterator[str]:
+    """Yield a message for each violation of the invariant."""
+    ordered = sorted(holds, key=lambda hold: (hold.name, hold.token))
+    for name, of_lock in groupby(ordered, lambda hold: hold.name):
         last: HoldInterval | None = None  # of all lower tokens, the one that was held longest
-        for token, group in groupby(of_lock, lambda tenure: tenure.token):
+        for token, group in groupby(of_lock, lambda hold: hold.token):
             same = list(group)
-            if len(owners := sorted({tenure.owner for tenure in same} - {""})) > 1:
+            if len(owners := sorted({hold.owner for hold in same} - {""})) > 1:
                 yield f"{name}: {' and '.join(owners)} both had token {token}"
-            first = min(same, key=lambda tenure: tenure.since_s)
+            first = min(same, key=lambda hold: hold.since_s)
             if last is not None and first.since_s < last.until_s:
                 yield (
                     f"{name}: {first.owner} had token {token} {last.until_s - first.since_s:.3f} s "
                     f"before the time of {last.owner} with token {last.token} was over"
                 )
-            last = max([*same, last] if last else same, key=lambda tenure: tenure.until_s)
+            last = max([*same, last] if last else same, key=lambda hold: hold.until_s)

@@ -1,7 +1,7 @@
-"""A relay in front of every node's peer port, which can cut links without harming processes.
+"""A TCP proxy between the nodes that simulates network partitions.
 
-Nodes dial each other through it.  The greeting says which node dials which; while a direction is
-cut, the relay holds all its bytes back, as TCP does on a broken path, and forwards them later.
+The handshake reveals which node a connection comes from.  While a direction is cut, the proxy holds
+its bytes back, as TCP does on a broken path, and forwards them when the partition heals.
 """
 
 from __future__ import annotations
@@ -13,32 +13,33 @@ from comitia.node.transport import frames, handshake
 
 
 class PartitionProxy:
-    """One listening port per node; the relay passes connections on to the node's own port."""
+    """Listens on one port for each node, and forwards connections to that node's peer port."""
 
     def __init__(self, peers: dict[int, int]) -> None:
-        """`peers`: the port of each node, on 127.0.0.1."""
+        """`peers` maps each node to its peer port on 127.0.0.1."""
         self.peers = peers
         self.ports: dict[int, int] = {}
+        """The proxy's port for each node, which the other nodes must connect to."""
         self.numbers: dict[int, int] = {}
-        """The relay's number of a node, by the number that the node gives itself, if different."""
+        """Maps the node ID of a replacement member to the key of its predecessor in `peers`."""
         self._cut: set[tuple[int, int]] = set()
         self._changed = asyncio.Event()
         self._servers: dict[int, asyncio.Server] = {}
         self._tasks: set[asyncio.Task[None]] = set()
 
     async def start(self) -> None:
-        """Listen; `ports` says where."""
+        """Start listening, and fill in `ports`."""
         for node, port in self.peers.items():
             await self.move(node, port)
 
     async def move(self, node: int, port: int) -> int:
-        """`node` listens at `port` from this moment; return the new port for the other nodes."""
+        """Forward to `port` for `node` from now on; return the proxy's new port for that node."""
         self.peers[node] = port
         if (server := self._servers.get(node)) is not None:
             server.close()
 
         async def accept(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-            await self._carry(node, reader, writer)
+            await self._forward(node, reader, writer)
 
         sock = socket.create_server(("127.0.0.1", 0))
         self._servers[node] = await asyncio.start_server(accept, sock=sock)
@@ -48,14 +49,14 @@ class PartitionProxy:
     def cut(self, node: int) -> None:
         """Cut all traffic to and from `node`."""
         for other in self.peers:
-            self.cut_way(node, other)
-            self.cut_way(other, node)
+            self.cut_direction(node, other)
+            self.cut_direction(other, node)
 
-    def cut_way(self, src: int, dst: int) -> None:
+    def cut_direction(self, src: int, dst: int) -> None:
         """Cut the direction from `src` to `dst`; the other direction continues."""
         self._cut.add((src, dst))
 
-    def mend(self) -> None:
+    def heal(self) -> None:
         """Restore every link."""
         self._cut.clear()
         changed, self._changed = self._changed, asyncio.Event()
@@ -69,7 +70,7 @@ class PartitionProxy:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
 
-    async def _carry(
+    async def _forward(
         self, node: int, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
     ) -> None:
         task = asyncio.current_task()
@@ -87,29 +88,29 @@ class PartitionProxy:
                 for _, payload in hello.feed(data):
                     number = handshake.decode(payload).identity.node
                     known = known or self.numbers.get(number, number)
-            await self._passable((known, node))
+            await self._wait_until_open((known, node))
             back, onward = await asyncio.open_connection("127.0.0.1", self.peers[node])
             onward.write(seen)
             await asyncio.gather(
                 self._pump(reader, onward, (known, node)), self._pump(back, writer, (node, known))
             )
         except (asyncio.CancelledError, OSError, frames.FrameError, handshake.HandshakeError):
-            return  # closed; or one end is gone or is no node, and the other end learns of it below
+            return  # the proxy was closed, or one end is gone or not a node: abort both ends
         finally:
             self._tasks.discard(task)
             for end in (writer, onward):
                 if end is not None:
                     end.transport.abort()
 
-    async def _passable(self, way: tuple[int, int]) -> None:
-        while way in self._cut:
+    async def _wait_until_open(self, direction: tuple[int, int]) -> None:
+        while direction in self._cut:
             await self._changed.wait()
 
     async def _pump(
-        self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, way: tuple[int, int]
+        self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, direction: tuple[int, int]
     ) -> None:
         while data := await reader.read(1 << 16):
-            await self._passable(way)
+            await self._wait_until_open(direction)
             if writer.is_closing():
                 break
             writer.write(data)

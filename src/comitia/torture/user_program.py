@@ -1,4 +1,4 @@
-"""A program of the user as the client of a tortured cluster; its exit code is the verdict."""
+"""Runs a user's program as the only client of a cluster under faults; it must exit with 0."""
 
 from __future__ import annotations
 
@@ -11,27 +11,33 @@ import time
 from collections.abc import Awaitable, Callable, Sequence
 from itertools import count
 
+from comitia.clients.streams import Targets
 from comitia.system.addresses import Address
-
-Targets = Callable[[], Sequence[Address]]
 
 
 class ProgramRunner:
-    """Runs a program again and again, until the time is over or it has failed."""
+    """Runs a program repeatedly, until the time is over or the program fails."""
 
     def __init__(self, words: Sequence[str], targets: Targets) -> None:
-        """In `words`, `{addresses}` and `{balancer}` stand for the front door at `targets`."""
+        """`words` is the command line.
+
+        In it, `{addresses}` stands for all `targets`, and `{balancer}` for a load balancer in front
+        of them.
+        """
         self._words, self._targets = words, targets
         self.exit_codes: list[int] = []
 
-    async def attend(
-        self, seconds: float, break_until: Callable[[Callable[[], bool]], Awaitable[None]]
+    async def run_during(
+        self, seconds: float, inject_until: Callable[[Callable[[], bool]], Awaitable[None]]
     ) -> None:
-        """Let faults happen for as long as the program runs.  Raises OSError if it cannot start."""
+        """Repeat the program for `seconds`, while `inject_until` injects faults.
+
+        Raises OSError if the program cannot start.
+        """
         balancer = LoadBalancer(self._targets)
         running = asyncio.create_task(self._repeat(seconds, await balancer.start()))
         try:
-            await break_until(running.done)
+            await inject_until(running.done)
             await running
         finally:
             running.cancel()
@@ -50,7 +56,10 @@ class ProgramRunner:
 
 
 async def _run(words: Sequence[str]) -> int:
-    """Run a program, and end its process group with it; standard output is the report's."""
+    """Run a program, kill its process group afterwards, and return its exit code.
+
+    Its standard output goes to standard error, so that it does not mix with the report.
+    """
     process = await asyncio.create_subprocess_exec(
         *words, stdin=asyncio.subprocess.DEVNULL, stdout=sys.__stderr__, start_new_session=True
     )
@@ -63,14 +72,14 @@ async def _run(words: Sequence[str]) -> int:
 
 
 class LoadBalancer:
-    """One address for all members: each connection goes to the next member that accepts it."""
+    """A round-robin TCP proxy: each connection goes to the next member that accepts it."""
 
     def __init__(self, targets: Targets) -> None:
         self._targets, self._turns = targets, count()
         self._tasks: set[asyncio.Task[None]] = set()
 
     async def start(self) -> Address:
-        """Listen; return where."""
+        """Start listening on a free port, and return the address."""
         self._server = await asyncio.start_server(self._accept, "127.0.0.1", 0)
         return Address(*self._server.sockets[0].getsockname())
 
@@ -82,11 +91,11 @@ class LoadBalancer:
         await asyncio.gather(*self._tasks, return_exceptions=True)
 
     def _accept(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        task = asyncio.create_task(self._carry(reader, writer))
+        task = asyncio.create_task(self._forward(reader, writer))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
-    async def _carry(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def _forward(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         targets = self._targets()
         first = next(self._turns) % len(targets)
         with contextlib.closing(writer):
@@ -101,7 +110,7 @@ class LoadBalancer:
 
 
 async def _pump(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    """Pass bytes on, and then their end: whoever sends no more may still await an answer."""
+    """Forward bytes, then half-close: a side that has finished sending may still await a reply."""
     try:
         while data := await reader.read(1 << 16):
             writer.write(data)

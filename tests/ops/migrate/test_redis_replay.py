@@ -154,9 +154,3 @@ def test_the_append_only_file_of_a_real_server_leads_to_its_saved_file(tmp_path:
         saved = contents(dump.items())
     assert not log.failed and len(saved) > 15 and logged.keys() == saved.keys()
     assert [key for key in saved if logged[key] != saved[key]] == []
-
-
-def answers(client: redis.Redis) -> bool:
-    with suppress(redis.ConnectionError):
-        return bool(client.ping())
-    return False

@@ -1,1 +1,1 @@
-"""Clients of the etcd front door: `gateway` speaks JSON, `clients` ask, `ledger` judges."""
+"""The etcd workload: `clients` record a history, and `history_check` verifies it."""

@@ -1,4 +1,4 @@
-"""The clients of the etcd front door; the ledger keeps their answers for its judge."""
+"""The etcd workload: keys, locks, and a recorded history of transactions, reads and watches."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import time
 from base64 import b64decode
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from itertools import groupby
 from random import Random
 from typing import Any
@@ -20,7 +20,7 @@ from comitia.clients.errors import (
 )
 from comitia.clients.etcd import EtcdClient, EtcdErrorReply
 from comitia.clients.request_gate import RequestGate
-from comitia.system.addresses import Address
+from comitia.clients.streams import Targets
 from comitia.torture.clients import (
     ClientPool,
     LargeValueClient,
@@ -43,16 +43,16 @@ COMPACTED = "required revision has been compacted"
 MAX_REVISIONS_BACK = 300
 """Reads, watches and compactions go back by up to this many revisions."""
 WAIT_TIMEOUT_S = 30.0
-"""A contender waits this long for its turn."""
+"""How long a client waits for a lock, or for the next response of a watch."""
 
 
 def text(message: Any, field: str) -> str:
-    """Return a field of bytes.  JSON leaves out every field that is empty or zero."""
+    """Decode a base64 field of `message`.  etcd's JSON omits fields that are empty or zero."""
     return b64decode(message.get(field, "")).decode(errors="replace")
 
 
-def entry(found: Any) -> KeyVersion:
-    """Return the entry in a KeyValue."""
+def key_version(found: Any) -> KeyVersion:
+    """Convert a KeyValue message to a `KeyVersion`."""
     numbers = (int(found.get(name, 0)) for name in ("create_revision", "mod_revision", "version"))
     return KeyVersion(text(found, "value"), *numbers)
 
@@ -63,30 +63,31 @@ def revision(answer: Any) -> int:
 
 
 class EtcdKeys:
-    """Single keys."""
+    """Implements `KeyValueAPI` with etcd's Range and Put."""
 
-    def __init__(self, gateway: EtcdClient) -> None:
-        self._gateway, self.disconnect = gateway, gateway.disconnect
+    def __init__(self, client: EtcdClient) -> None:
+        self._client, self.disconnect = client, client.disconnect
 
     async def read(self, key: bytes) -> object:
-        found = (await self._gateway.call("kv/range", key=key)).get("kvs")
+        found = (await self._client.call("kv/range", key=key)).get("kvs")
         return text(found[0], "value") if found else None
 
     async def write(self, key: bytes, value: bytes) -> None:
-        await self._gateway.call("kv/put", key=key, value=value)
+        await self._client.call("kv/put", key=key, value=value)
 
 
 class EtcdLockSession:
-    """A lease with its place in the queue of etcd's Lock or Election service."""
+    """Implements `LockSessionAPI` with a lease and etcd's Lock or Election service."""
 
     def __init__(self, renewing: EtcdClient, queueing: EtcdClient) -> None:
+        """One client renews the lease while the other waits for the lock."""
         self._renewing, self._queueing = renewing, queueing
         self._lease, self.valid_until_s, self._epoch = "", 0.0, 0
 
     def abandon(self) -> None:
         self._lease = ""
 
-    async def win(self, name: str, owner: str) -> int:
+    async def acquire(self, name: str, owner: str) -> int:
         with contextlib.suppress(SessionExpiredError):
             if self._lease:
                 await self.renew()
@@ -97,13 +98,13 @@ class EtcdLockSession:
         waiting = asyncio.create_task(self._wait(name, owner))
         try:
             while not (await asyncio.wait([waiting], timeout=TTL_S / 4))[0]:
-                await self._renew_or_not()
+                await self._try_to_renew()
             return waiting.result()
         finally:
             waiting.cancel()
             await asyncio.gather(waiting, return_exceptions=True)
 
-    async def _renew_or_not(self) -> None:
+    async def _try_to_renew(self) -> None:
         try:
             await self.renew()
         except (SessionExpiredError, UnexpectedReply):
@@ -112,48 +113,48 @@ class EtcdLockSession:
             return  # the next renewal may still be in time
 
     async def _wait(self, name: str, owner: str) -> int:
-        """Return the token: the revision that created this contender's key."""
+        """Wait for the lock; return its token, the revision that created this contender's key."""
         call, place = self._queueing.call, {"name": name.encode(), "lease": self._lease}
         try:
             if name == ELECTION:
                 won = await call("election/campaign", WAIT_TIMEOUT_S, **place, value=owner.encode())
-                self._leaving = "election/resign", {"leader": won["leader"]}
+                self._release_call = "election/resign", {"leader": won["leader"]}
                 return int(won["leader"]["rev"])
             key = (await call("lock/lock", WAIT_TIMEOUT_S, **place))["key"]
-            self._leaving = "lock/unlock", {"key": key}
+            self._release_call = "lock/unlock", {"key": key}
             # A lock's key has no value; observers learn the owner from the one it gets here.
             before = await call(
                 "kv/put", key=key, value=owner.encode(), ignore_lease=True, prev_kv=True
             )
-            return entry(before["prev_kv"]).created
+            return key_version(before["prev_kv"]).created
         except EtcdErrorReply as error:
             if "not found" in str(error) or "expired" in str(error):
-                raise self._ended() from error
+                raise self._expired() from error
             raise
 
     async def renew(self) -> None:
         asked_s = time.monotonic()
         answer = await self._renewing.call("lease/keepalive", TTL_S / 2, ID=self._lease)
         if int(answer.get("TTL", 0)) <= 0:
-            error = self._ended()
+            error = self._expired()
             self.abandon()
             raise error
         self.valid_until_s = asked_s + TTL_S
 
-    def _ended(self) -> IndeterminateOutcome:
-        """Return the error for a lease that is over.  A restored cluster renews no old lease."""
+    def _expired(self) -> IndeterminateOutcome:
+        """Return the error for an expired lease.  After a restore, early expiry is no violation."""
         restored = self._epoch != self._renewing.gate.epoch
         return expiry_error(f"lease {self._lease}", 0 if restored else self.valid_until_s)
 
-    async def resign(self) -> None:
-        path, request = self._leaving
+    async def release(self) -> None:
+        path, request = self._release_call
         await self._queueing.call(path, **request)
 
-    async def first(self, name: str) -> tuple[str, int] | None:
+    async def holder(self, name: str) -> tuple[str, int] | None:
         oldest = {"sort_target": "CREATE", "sort_order": "ASCEND", "limit": 1}
         queue = {"key": f"{name}/".encode(), "range_end": f"{name}0".encode()}
         found = (await self._queueing.call("kv/range", **queue, **oldest)).get("kvs")
-        return (text(found[0], "value"), entry(found[0]).created) if found else None
+        return (text(found[0], "value"), key_version(found[0]).created) if found else None
 
     def disconnect(self) -> None:
         self._renewing.disconnect()
@@ -161,50 +162,50 @@ class EtcdLockSession:
 
 
 Histories = dict[int, EtcdHistory]
-"""One ledger for each epoch of the curtain, because a restored cluster has no history."""
+"""One history for each epoch of the `RequestGate`, because a restore discards old revisions."""
 
 
 class HistoryClient(WorkloadClient[EtcdClient]):
-    """A client that works on the keys of the ledger."""
+    """The base class of the clients that share a few keys and record their calls on them."""
 
     def __init__(
         self,
         connection: EtcdClient,
-        findings: WorkloadResults,
+        results: WorkloadResults,
         number: int,
         rng: Random,
-        ledgers: Histories,
+        histories: Histories,
     ) -> None:
-        super().__init__(connection, findings, number, rng)
-        self._ledgers = ledgers
+        super().__init__(connection, results, number, rng)
+        self._histories = histories
 
-    async def open_ledger(self) -> None:
-        """Turn to the ledger of the present epoch, with which each step begins."""
+    async def select_history(self) -> None:
+        """Switch to the history and the keys of the current epoch.  Each step calls this first."""
         epoch = self.connection.gate.epoch
-        if epoch not in self._ledgers:
+        if epoch not in self._histories:
             now = revision(await self.connection.call("kv/range", key=b"ledger"))
-            self._ledgers.setdefault(epoch, EtcdHistory(f"ledger/{epoch}/", now, seen=now))
-        self.ledger = self._ledgers[epoch]
-        prefix = self.ledger.prefix.encode()
-        self.keys = [f"{self.ledger.prefix}{number}" for number in range(KEYS)]
+            self._histories.setdefault(epoch, EtcdHistory(f"ledger/{epoch}/", now, seen=now))
+        self.history = self._histories[epoch]
+        prefix = self.history.prefix.encode()
+        self.keys = [f"{self.history.prefix}{number}" for number in range(KEYS)]
         self.all = {"key": prefix, "range_end": prefix + b"~"}
 
-    def earlier(self) -> int:
-        """Return a recent revision."""
-        return max(self.ledger.first, self.ledger.seen - self.rng.randrange(MAX_REVISIONS_BACK))
+    def recent_revision(self) -> int:
+        """Return a random revision shortly before the latest one that a watch has seen."""
+        return max(self.history.first, self.history.seen - self.rng.randrange(MAX_REVISIONS_BACK))
 
     async def read(self, at: int = 0) -> RecordedRead:
-        """Read all keys, and note the answer."""
+        """Read all keys at the revision `at`, or now if it is 0, and record the result."""
         read = RecordedRead(at=at, asked_s=time.monotonic())
         try:
             answer = await self.connection.call("kv/range", **self.all, revision=at)
             read.revision = revision(answer)
-            read.found = {text(found, "key"): entry(found) for found in answer.get("kvs", ())}
+            read.found = {text(found, "key"): key_version(found) for found in answer.get("kvs", ())}
         except EtcdErrorReply as error:
             if COMPACTED not in str(error):
                 raise
         read.answered_s = time.monotonic()
-        self.ledger.reads.append(read)
+        self.history.reads.append(read)
         return read
 
 
@@ -212,7 +213,7 @@ class TransactionClient(HistoryClient):
     """Reads, then changes several keys if one of them is unchanged, as Kubernetes does."""
 
     async def step(self) -> None:
-        await self.open_ledger()
+        await self.select_history()
         guard = self.rng.choice(self.keys)
         old = ((await self.read()).found or {}).get(guard)
         await asyncio.sleep(self.rng.random() * self.pause_s)
@@ -223,10 +224,10 @@ class TransactionClient(HistoryClient):
     async def transact(
         self, guard: str, expected: int, puts: list[str], deletes: list[str]
     ) -> None:
-        """Send a transaction, and note its outcome."""
+        """Put and delete keys if `guard` has the revision `expected`, and record the outcome."""
         value = f"{self.number}-{self.rng.getrandbits(60)}"
         each = RecordedTransaction(guard, expected, value, puts, deletes, asked_s=time.monotonic())
-        self.ledger.transactions.append(each)
+        self.history.transactions.append(each)
         compare = {"key": guard.encode(), "target": "MOD", "mod_revision": expected}
         steps = [
             *({"request_put": {"key": key.encode(), "value": value.encode()}} for key in puts),
@@ -242,15 +243,15 @@ class TransactionClient(HistoryClient):
 
 
 class CompactionClient(HistoryClient):
-    """Reads old revisions, and compacts the history now and then."""
+    """Reads old revisions, and occasionally compacts the history."""
 
     async def step(self) -> None:
-        await self.open_ledger()
+        await self.select_history()
         if self.rng.random() < 0.98:
-            await self.read(self.earlier())
+            await self.read(self.recent_revision())
             return
-        each = RecordedCompaction(at=self.earlier(), asked_s=time.monotonic())
-        self.ledger.compactions.append(each)
+        each = RecordedCompaction(at=self.recent_revision(), asked_s=time.monotonic())
+        self.history.compactions.append(each)
         try:
             await self.connection.call("kv/compaction", revision=each.at)
             each.answered_s = time.monotonic()
@@ -260,19 +261,19 @@ class CompactionClient(HistoryClient):
 
 
 class WatchClient(HistoryClient):
-    """Watches the keys for a few seconds, at any server; at times it begins in the past."""
+    """Watches the keys for a few seconds at a time, sometimes from a past revision."""
 
     async def step(self) -> None:
-        await self.open_ledger()
-        start = 1 + (self.earlier() if self.rng.random() < 0.3 else self.ledger.seen)
+        await self.select_history()
+        start = 1 + (self.recent_revision() if self.rng.random() < 0.3 else self.history.seen)
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(self.rng.uniform(0.5, 5)):
                 await self.watch(start)
 
     async def watch(self, start: int, until: int | None = None) -> None:
-        """Note the events from the revision `start` on."""
+        """Record the events from the revision `start` on, up to `until` if it is given."""
         watch = RecordedWatch(start)
-        self.ledger.watches.append(watch)
+        self.history.watches.append(watch)
         request = {**self.all, "start_revision": start, "progress_notify": True}
         answers = self.connection.stream("watch", WAIT_TIMEOUT_S, create_request=request)
         async with contextlib.aclosing(answers):
@@ -285,57 +286,60 @@ class WatchClient(HistoryClient):
                         f"a watch was cancelled: {answer.get('cancel_reason')}"
                     )
                 events = answer.get("events", ())
-                for at, together in groupby(events, lambda event: entry(event["kv"]).modified):
+                for at, together in groupby(
+                    events, lambda event: key_version(event["kv"]).modified
+                ):
                     watch.told.append((at, dict(map(_change, together))))
                 if not events and not answer.get("created"):
                     watch.told.append((revision(answer), {}))
-                self.ledger.seen = max(self.ledger.seen, watch.reached)
+                self.history.seen = max(self.history.seen, watch.reached)
                 if until is not None and watch.reached >= until:
                     return
 
 
 class FinalWatchClient(TransactionClient, WatchClient):
-    """After all faults, writes a last revision and watches until it comes."""
+    """After all faults, writes one last revision and watches up to it, to complete the history."""
 
-    async def run(self, over: Callable[[], bool]) -> None:
+    async def run(self, finished: Callable[[], bool]) -> None:
         return
 
-    async def settle(self) -> None:
-        await self.open_ledger()
+    async def final_check(self) -> None:
+        await self.select_history()
         await self.transact("never written", 0, self.keys[:1], [])
-        last = self.ledger.transactions[-1].revision
-        await self.watch(self.ledger.seen + 1, last)
-        if self.ledger.seen < last:
+        last = self.history.transactions[-1].revision
+        await self.watch(self.history.seen + 1, last)
+        if self.history.seen < last:
             raise IndeterminateOutcome(f"no watch is told revision {last}")
 
 
 def _change(event: Any) -> tuple[str, KeyVersion | None]:
-    return text(event["kv"], "key"), None if event.get("type") == "DELETE" else entry(event["kv"])
+    key = text(event["kv"], "key")
+    return key, None if event.get("type") == "DELETE" else key_version(event["kv"])
 
 
 def add_clients(
-    cast: ClientPool,
-    targets: Callable[[], Sequence[Address]],
+    pool: ClientPool,
+    targets: Targets,
     gate: RequestGate,
-    ledgers: Histories,
+    histories: Histories,
 ) -> None:
-    """Add the clients of this front door to `cast`."""
+    """Add the clients of the etcd workload to `pool`."""
 
     def gateway(rng: Random) -> EtcdClient:
         return EtcdClient(targets, rng, gate)
 
-    def leasing(rng: Random) -> EtcdLockSession:
+    def lock_session(rng: Random) -> EtcdLockSession:
         return EtcdLockSession(gateway(rng), gateway(rng))
 
-    cast.add(3, RegisterClient, lambda rng: EtcdKeys(gateway(rng)))
-    cast.add(1, LargeValueClient, lambda rng: EtcdKeys(gateway(rng)))
-    for count, clerk in (
+    pool.add(3, RegisterClient, lambda rng: EtcdKeys(gateway(rng)))
+    pool.add(1, LargeValueClient, lambda rng: EtcdKeys(gateway(rng)))
+    for count, client_type in (
         (3, TransactionClient),
         (1, CompactionClient),
         (3, WatchClient),
         (1, FinalWatchClient),
     ):
-        cast.add(count, clerk, gateway, ledgers)
+        pool.add(count, client_type, gateway, histories)
     for name in (LOCK, ELECTION):
-        cast.add(3, LockContender, leasing, name)
-    cast.add(1, LockObserver, leasing)
+        pool.add(3, LockContender, lock_session, name)
+    pool.add(1, LockObserver, lock_session)

@@ -1,7 +1,8 @@
-"""The history of transactions, reads, watches and compactions on a few keys, and its judge.
+"""Checks a history of etcd transactions, reads, watches and compactions on a few keys.
 
-Revisions put all changes into one order, so the judge needs no search.  It takes the order from
-what the watches were told, replays it, and compares every other answer with the replayed state.
+Revisions put all changes into one order, so the check needs no search.  It takes the order from the
+events that the watches received, replays it, and compares every other response with the replayed
+state.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ import msgspec
 
 
 class KeyVersion(NamedTuple):
-    """The state of one key."""
+    """A key's value, create revision, mod revision and version."""
 
     value: str
     created: int
@@ -30,7 +31,7 @@ Events = dict[str, KeyVersion | None]
 
 
 class RecordedCall(msgspec.Struct, kw_only=True):
-    """A request, with the times around it."""
+    """A request, with the times at which it was sent and answered."""
 
     asked_s: float
     answered_s: float = inf
@@ -40,7 +41,7 @@ class RecordedCall(msgspec.Struct, kw_only=True):
 
 
 class RecordedTransaction(RecordedCall):
-    """If the key `guard` was last modified at `expected`, put `value` and delete keys."""
+    """A transaction: if `guard` has the mod revision `expected`, put `value` and delete keys."""
 
     guard: str
     expected: int
@@ -49,7 +50,8 @@ class RecordedTransaction(RecordedCall):
     puts: list[str]
     deletes: list[str]
     succeeded: bool | None = None
-    """False also if the cluster has refused it; then it has no revision."""
+    """None if the outcome is unknown.  False also if the request was refused; `revision` is then 0.
+    """
 
 
 class RecordedRead(RecordedCall):
@@ -61,7 +63,7 @@ class RecordedRead(RecordedCall):
 
 
 class RecordedCompaction(RecordedCall):
-    """A request to forget the history before the revision `at`."""
+    """A request to discard the revisions before `at`."""
 
     at: int
 
@@ -71,43 +73,43 @@ class RecordedWatch(msgspec.Struct):
 
     start: int
     told: list[tuple[int, Events]] = []
-    """Revisions with their events; one without events is a report of progress."""
+    """The revisions received, with their events; one without events is a progress notification."""
     compacted_s: float = inf
-    """The time at which the cluster said that the next revision is compacted."""
+    """When the server reported that the next revision is compacted, if it did."""
 
     @property
     def reached(self) -> int:
-        """The watch must have been told everything up to this revision."""
+        """The revision up to which the watch must have received every event."""
         return max([self.start - 1, *(revision for revision, _ in self.told)])
 
 
 class EtcdHistory(msgspec.Struct):
-    """Everything that the clients have asked and heard about the keys that begin with `prefix`."""
+    """All recorded calls on the keys that begin with `prefix`."""
 
     prefix: str = ""
     first: int = 1
-    """A revision at which there were no such keys yet."""
+    """A revision at which none of these keys existed yet."""
     restored_s: float = inf
-    """From this time on a backup was restored, which compacts the history that nobody has seen."""
+    """When a backup and restore began, if ever.  It compacts revisions that no watch has seen."""
     transactions: list[RecordedTransaction] = []
     reads: list[RecordedRead] = []
     compactions: list[RecordedCompaction] = []
     watches: list[RecordedWatch] = []
     seen: int = 0
-    """Watches have been told everything up to this revision, so it may be compacted."""
+    """Watches have received all events up to this revision, so clients may compact up to it."""
 
 
-def find_violations(ledger: EtcdHistory) -> Iterator[str]:
-    """Yield a sentence for each wrong answer."""
-    return _HistoryChecker(ledger).findings()
+def find_violations(history: EtcdHistory) -> Iterator[str]:
+    """Yield a message for each response that a correct etcd could not have given."""
+    return _HistoryChecker(history).violations()
 
 
 class _HistoryChecker:
-    def __init__(self, ledger: EtcdHistory) -> None:
-        self._ledger = ledger
-        self._horizon = ledger.seen if ledger.restored_s < inf else inf
-        """The log is complete up to this revision."""
-        told = {revision: events for w in ledger.watches for revision, events in w.told if events}
+    def __init__(self, history: EtcdHistory) -> None:
+        self._history = history
+        self._horizon = history.seen if history.restored_s < inf else inf
+        """The watches' events are complete up to this revision."""
+        told = {revision: events for w in history.watches for revision, events in w.told if events}
         self._log = dict(sorted(told.items()))
         self._revisions = list(self._log)
         self._states: list[State] = [{}]
@@ -118,16 +120,16 @@ class _HistoryChecker:
     def _state(self, revision: int) -> State:
         return self._states[bisect_right(self._revisions, revision)]
 
-    def findings(self) -> Iterator[str]:
-        for watch in self._ledger.watches:
-            yield from self._watch(watch)
-        yield from self._transactions()
-        for read in self._ledger.reads:
-            yield from self._read(read)
-        yield from self._real_time()
+    def violations(self) -> Iterator[str]:
+        for watch in self._history.watches:
+            yield from self._check_watch(watch)
+        yield from self._check_transactions()
+        for read in self._history.reads:
+            yield from self._check_read(read)
+        yield from self._check_real_time()
 
-    def _watch(self, watch: RecordedWatch) -> Iterator[str]:
-        """A watch is told each revision once, whole, in order, and before any progress past it."""
+    def _check_watch(self, watch: RecordedWatch) -> Iterator[str]:
+        """A watch must get each revision once, complete, in order, and before later progress."""
         name, reached = f"a watch from revision {watch.start}", watch.start - 1
         for revision, events in watch.told:
             following = bisect_right(self._revisions, reached)
@@ -144,9 +146,9 @@ class _HistoryChecker:
         if watch.compacted_s < inf and not self._may_be_compacted(reached + 1, watch.compacted_s):
             yield f"{name} was told that {reached + 1} is compacted, which nobody asked for"
 
-    def _transactions(self) -> Iterator[str]:
-        """Each revision is exactly one transaction, whose guard held; none is lost."""
-        waiting = {each.value: each for each in self._ledger.transactions}
+    def _check_transactions(self) -> Iterator[str]:
+        """Each revision must be exactly one transaction whose guard held, and none may be lost."""
+        waiting = {each.value: each for each in self._history.transactions}
         for revision, events in self._log.items():
             value = next((entry.value for entry in events.values() if entry), "")
             each = waiting.pop(value, None)
@@ -181,25 +183,25 @@ class _HistoryChecker:
             events[key] = KeyVersion(transaction.value, old.created, revision, old.version + 1)
         return events
 
-    def _read(self, read: RecordedRead) -> Iterator[str]:
-        """A read shows the state at its revision, unless that revision is compacted."""
+    def _check_read(self, read: RecordedRead) -> Iterator[str]:
+        """A read must return the state at its revision, unless that revision is compacted."""
         at = read.at or read.revision
         if read.found is None:
             if not (read.at and self._may_be_compacted(at, read.answered_s)):
                 yield f"a read was told that revision {at} is compacted, which nobody asked for"
         elif at <= self._horizon and read.found != self._state(at):
             yield f"a read at revision {at} found {read.found} instead of {self._state(at)}"
-        elif any(c.at > at and c.answered_s < read.asked_s for c in self._ledger.compactions):
+        elif any(c.at > at and c.answered_s < read.asked_s for c in self._history.compactions):
             yield f"a read at revision {at} was answered after that revision was compacted"
 
     def _may_be_compacted(self, revision: int, now_s: float) -> bool:
-        asked = any(c.at > revision and c.asked_s < now_s for c in self._ledger.compactions)
-        return asked or now_s > self._ledger.restored_s
+        asked = any(c.at > revision and c.asked_s < now_s for c in self._history.compactions)
+        return asked or now_s > self._history.restored_s
 
-    def _real_time(self) -> Iterator[str]:
-        """No call gets a lower revision than one that was answered before it began."""
+    def _check_real_time(self) -> Iterator[str]:
+        """No call may get a lower revision than a call that was answered before it began."""
         calls = [
-            call for call in (*self._ledger.transactions, *self._ledger.reads) if call.revision
+            call for call in (*self._history.transactions, *self._history.reads) if call.revision
         ]
         calls.sort(key=lambda call: call.answered_s)
         times = [call.answered_s for call in calls]

@@ -1,1 +1,1 @@
-"""Clients of the ZooKeeper front door: `session` speaks the protocol, `clients` ask and judge."""
+"""The ZooKeeper workload: registers, counters, locks and elections."""

@@ -1,10 +1,10 @@
-"""The clients of the ZooKeeper front door, which each know what must be true."""
+"""Implements the workloads' keys, counters and locks with ZooKeeper's nodes and sessions."""
 
 from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable
 from random import Random
 from typing import TypeVar
 
@@ -15,23 +15,23 @@ from comitia.clients.errors import (
     UnexpectedReply,
 )
 from comitia.clients.request_gate import RequestGate
+from comitia.clients.streams import Targets
 from comitia.clients.zookeeper import CHILDREN, EPHEMERAL, SEQUENTIAL, ZooKeeperClient
-from comitia.system.addresses import Address
 from comitia.torture.clients import ClientPool, CounterClient, LargeValueClient, RegisterClient
 from comitia.torture.lock_clients import ELECTION, LOCK, TTL_S, LockContender, LockObserver
 
 T = TypeVar("T")
 
 LONG_TIMEOUT_S = 30
-"""The timeout of sessions that own no nodes."""
+"""The timeout of sessions that own no ephemeral nodes."""
 ATTEMPTS = 200
-"""A client repeats a request this often before it gives its session up."""
+"""A client tries a request this often before it abandons its session."""
 DIGITS = 10
 """The name of a sequential node ends with this many digits."""
 
 
 async def with_retries(request: Callable[[], Awaitable[T]]) -> T:
-    """Repeat a request after lost connections, while the session lasts, as client libraries do."""
+    """Retry a request after connection losses while the session lasts, as client libraries do."""
     for _ in range(ATTEMPTS):
         try:
             return await request()
@@ -43,14 +43,14 @@ async def with_retries(request: Callable[[], Awaitable[T]]) -> T:
 
 
 class ZooKeeperKeys:
-    """Keys as nodes below the root, and counters as the numbers of sequential children."""
+    """Stores a key as a child of the root, and a counter as a node's number of children."""
 
     def __init__(self, session: ZooKeeperClient) -> None:
         self._session = session
         self._parents: set[bytes] = set()
 
     async def read(self, key: bytes) -> object:
-        """Read without `sync`: the front door promises that this is linearizable."""
+        """Read without `sync`, because Comitia's front end makes every read linearizable."""
         data = await self._session.get_data(b"/" + key)
         return None if data is None else data.decode(errors="replace")
 
@@ -60,7 +60,7 @@ class ZooKeeperKeys:
             continue  # another client has created the node in between
 
     async def increment(self, key: bytes) -> int:
-        """Create one sequential child; after a lost connection, the outcome is unknown."""
+        """Create a sequential child.  After a connection loss, the outcome is indeterminate."""
         path, session = b"/" + key, self._session
         if path not in self._parents:
             try:
@@ -84,13 +84,13 @@ class ZooKeeperKeys:
 
 
 class ZooKeeperLockSession:
-    """ZooKeeper's recipe for locks and elections: the lowest ephemeral sequential node holds."""
+    """ZooKeeper's lock recipe: the owner of the lowest ephemeral sequential node holds the lock."""
 
     def __init__(self, session: ZooKeeperClient) -> None:
         self._session, self._node = session, b""
         self.valid_until_s = 0.0
 
-    async def win(self, name: str, owner: str) -> int:
+    async def acquire(self, name: str, owner: str) -> int:
         session, parent = self._session, b"/" + name.encode()
         await with_retries(lambda: session.create(parent))
         own = await with_retries(lambda: self._join(parent, owner.encode() + b"-"))
@@ -98,15 +98,17 @@ class ZooKeeperLockSession:
         while True:
             queue = await with_retries(lambda: self._queue(parent))
             if own not in queue:
-                await with_retries(session.ping)  # raises Ended, if that is the reason
+                await with_retries(
+                    session.ping
+                )  # raises SessionExpiredError, if that is the reason
                 raise UnexpectedReply(f"{self._node.decode()} is gone although its session lives")
             if queue[0] == own:
                 self.valid_until_s = session.valid_until_s
                 return int(own[-DIGITS:])
-            await self._outlive(parent + b"/" + queue[queue.index(own) - 1])
+            await self._wait_for_deletion(parent + b"/" + queue[queue.index(own) - 1])
 
     async def _join(self, parent: bytes, prefix: bytes) -> bytes:
-        """Return the name of this contender's node, which an earlier attempt may have created."""
+        """Create this contender's node, unless an earlier attempt did; return its name."""
         for name in await self._queue(parent):
             if name.startswith(prefix):
                 return name
@@ -118,8 +120,8 @@ class ZooKeeperLockSession:
     async def _queue(self, parent: bytes) -> list[bytes]:
         return sorted(await self._session.children(parent), key=lambda name: name[-DIGITS:])
 
-    async def _outlive(self, path: bytes) -> None:
-        """Wait until a node is gone.  Its watch must fire before any reply shows that."""
+    async def _wait_for_deletion(self, path: bytes) -> None:
+        """Wait until a node is deleted; its watch must fire before any reply shows that."""
         session = self._session
         if await with_retries(lambda: session.get_data(path, watch=True)) is None:
             return
@@ -142,13 +144,13 @@ class ZooKeeperLockSession:
         await self._session.ping()
         self.valid_until_s = self._session.valid_until_s
 
-    async def resign(self) -> None:
+    async def release(self) -> None:
         await with_retries(lambda: self._session.delete(self._node))
 
     def abandon(self) -> None:
         self._session.abandon()
 
-    async def first(self, name: str) -> tuple[str, int] | None:
+    async def holder(self, name: str) -> tuple[str, int] | None:
         queue = await self._queue(b"/" + name.encode())
         return (queue[0][: -DIGITS - 1].decode(), int(queue[0][-DIGITS:])) if queue else None
 
@@ -156,10 +158,8 @@ class ZooKeeperLockSession:
         self._session.disconnect()
 
 
-def add_clients(
-    cast: ClientPool, targets: Callable[[], Sequence[Address]], gate: RequestGate
-) -> None:
-    """Add the clients of this front door to `cast`."""
+def add_clients(pool: ClientPool, targets: Targets, gate: RequestGate) -> None:
+    """Add the clients of the ZooKeeper workload to `pool`."""
 
     def nodes(rng: Random) -> ZooKeeperKeys:
         return ZooKeeperKeys(ZooKeeperClient(targets, LONG_TIMEOUT_S, rng, gate))
@@ -167,9 +167,9 @@ def add_clients(
     def queueing(rng: Random) -> ZooKeeperLockSession:
         return ZooKeeperLockSession(ZooKeeperClient(targets, TTL_S, rng, gate))
 
-    cast.add(4, RegisterClient, nodes)
-    cast.add(3, CounterClient, nodes)
-    cast.add(1, LargeValueClient, nodes)
+    pool.add(4, RegisterClient, nodes)
+    pool.add(3, CounterClient, nodes)
+    pool.add(1, LargeValueClient, nodes)
     for name in (LOCK, ELECTION):
-        cast.add(3, LockContender, queueing, name)
-    cast.add(2, LockObserver, queueing)
+        pool.add(3, LockContender, queueing, name)
+    pool.add(2, LockObserver, queueing)

@@ -1,4 +1,4 @@
-"""`comitia torture`: a real cluster under every fault, and clients that detect lost writes."""
+"""`comitia torture`: injects faults into a local cluster, and checks that no write is lost."""
 
 from __future__ import annotations
 
@@ -26,14 +26,14 @@ from comitia.cli.support.node_options import output_option
     default="redis",
     show_default=True,
     type=click.Choice(["redis", "zookeeper", "etcd"]),
-    help="The front door that the clients use.",
+    help="The front end that the clients use.",
 )
 @click.option(
     "--minutes",
     default=2.0,
     show_default=True,
     type=click.FloatRange(0.1),
-    help="How long, for each protocol.",
+    help="The duration of the run for each protocol.",
 )
 @click.option(
     "--nodes", default=3, show_default=True, type=click.IntRange(3, 9), help="How many nodes."
@@ -60,9 +60,11 @@ from comitia.cli.support.node_options import output_option
     default=1.0,
     show_default=True,
     type=click.FloatRange(1),
-    help="On a busy machine: allow everything so many times as long.",
+    help="On a busy machine: multiply all timeouts by this factor.",
 )
-@click.option("--data", type=click.Path(path_type=Path), help="Keep data and logs in this folder.")
+@click.option(
+    "--data", type=click.Path(path_type=Path), help="Keep data and logs in this directory."
+)
 @output_option
 @click.argument("program", nargs=-1, metavar="[-- PROGRAM ...]")
 def command(
@@ -84,7 +86,7 @@ def command(
 
     The command kills, pauses, stops and disconnects nodes, fills and loses their disks, brings
     older copies back, moves their ports and sets their clocks wrong. Meanwhile clients read, write,
-    count and take locks.  With ZooKeeper's or etcd's front door they also elect leaders and watch,
+    count and take locks.  With the ZooKeeper or etcd front end they also elect leaders and watch,
     and the cluster is restored from backups.
 
     A PROGRAM replaces these clients. It runs again and again until the time is over, and must end
@@ -113,8 +115,8 @@ def command(
         raise click.UsageError(str(error)) from error
     seed = SystemRandom().randrange(1 << 31) if seed is None else seed
     reports: list[TortureReport] = []
-    for name in with_door(protocols, door, protocol == "all"):
-        where = Path(tempfile.mkdtemp(prefix=f"comitia-torture-{name}-", dir=_made(data)))
+    for name in with_frontend(protocols, door, protocol == "all"):
+        where = Path(tempfile.mkdtemp(prefix=f"comitia-torture-{name}-", dir=_create(data)))
         plan = TorturePlan(
             protocol=name,
             door=door,
@@ -138,14 +140,14 @@ def command(
         if not report.wrong and data is None:
             shutil.rmtree(where)
         if output == "table":
-            show(report)
+            print_report(report)
     if output == "json":
         click.echo(msgspec.json.encode(reports))
     sys.exit(1 if any(report.wrong for report in reports) else 0)
 
 
 def check_faults(names: tuple[str, ...], door: str) -> None:
-    """Raise UsageError for an unknown fault."""
+    """Raise UsageError for a fault that is unknown, or impossible in this setup."""
     from comitia.torture.faults import FAULTS, faketime
 
     for name in names:
@@ -159,25 +161,28 @@ def check_faults(names: tuple[str, ...], door: str) -> None:
         raise click.UsageError("restore needs --door zookeeper or --door etcd")
 
 
-def with_door(names: Sequence[str], door: str, lenient: bool) -> list[str]:
-    """Return the protocols that have `door`; unless `lenient`, raise UsageError for any other."""
+def with_frontend(names: Sequence[str], door: str, lenient: bool) -> list[str]:
+    """Return those of the protocols `names` that support the front end `door`.
+
+    Unless `lenient` is set, raise UsageError if any of them does not.
+    """
     from comitia import protocols
     from comitia.frontends.registry import frontends_of
 
     able = [name for name in names if door in frontends_of(protocols.load(name))]
     if not lenient and (unable := [name for name in names if name not in able]):
-        raise click.UsageError(f"{unable[0]} has no front door for {door}; raft has one")
+        raise click.UsageError(f"{unable[0]} has no front end for {door}; raft has one")
     return able
 
 
-def _made(data: Path | None) -> Path | None:
+def _create(data: Path | None) -> Path | None:
     if data is not None:
         data.mkdir(parents=True, exist_ok=True)
     return data
 
 
-def show(report: object) -> None:
-    """Print the result of a run in two lines, and name the failures."""
+def print_report(report: object) -> None:
+    """Print the result of a run in two lines, followed by any violations."""
     from comitia.torture.campaign import TortureReport
 
     assert isinstance(report, TortureReport)
