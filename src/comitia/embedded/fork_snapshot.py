@@ -9,8 +9,8 @@ import sys
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 
-from comitia.node.storage.io_thread import IOThread
 from comitia.system.fork import forked, write
+from comitia.system.io_thread import IOThread
 
 POSSIBLE = sys.platform == "linux"
 """On other systems, some system libraries may not survive a fork."""

@@ -19,9 +19,9 @@ from comitia.kernel import Node, NodeId, Replica, View, replace
 from comitia.kernel.cluster_time import REPORT_INTERVAL_MS, ClusterClock
 from comitia.kernel.message import Record
 from comitia.node.application import Application
-from comitia.node.storage.io_thread import IOThread
 from comitia.node.transport.links import PeerLinks
 from comitia.node.transport.peer_status import PeerReport
+from comitia.system.io_thread import IOThread
 from comitia.system.logging import Logger
 from comitia.system.periodic import PeriodicTimer
 

@@ -43,7 +43,6 @@ from comitia.node.storage.compaction import Compaction
 from comitia.node.storage.disk_skew import DiskSkewDetector, skew_advice
 from comitia.node.storage.durable_state import Storage
 from comitia.node.storage.identity import OutdatedDisk
-from comitia.node.storage.io_thread import CLOSING_S, IOThread
 from comitia.node.timers import Timers
 from comitia.node.tls.certificates import Certificates
 from comitia.node.tls.keyring import Keyring
@@ -54,6 +53,7 @@ from comitia.node.transport.peer_status import PeerReport
 from comitia.node.transport.snapshot_transfer import SnapshotTransfers
 from comitia.node.turn import Turn
 from comitia.system.addresses import Address
+from comitia.system.io_thread import CLOSING_S, IOThread
 from comitia.system.logging import Logger
 
 INBOX = 10_000

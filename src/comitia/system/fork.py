@@ -12,7 +12,7 @@ import warnings
 from collections.abc import Callable
 from typing import NoReturn
 
-from comitia.node.storage.io_thread import IOThread
+from comitia.system.io_thread import IOThread
 
 
 async def compute_in_fork(work: Callable[[], bytes]) -> bytes:

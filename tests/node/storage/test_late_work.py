@@ -13,11 +13,11 @@ from net_cluster import Cluster, eventually
 
 from comitia.node.host import Host
 from comitia.node.storage.durable_state import DirectoryLocked
-from comitia.node.storage.io_thread import IOThread
 from comitia.node.storage.snapshots import SnapshotWriter, identify, snapshot_path
 from comitia.node.transport import frames
 from comitia.node.transport.snapshot_transfer import Chunk, Offer, _encode
 from comitia.protocols.raft.messages import InstallSnapshot
+from comitia.system.io_thread import IOThread
 
 
 def offer(host: Host, directory: Path, slot: int) -> Chunk:
@@ -35,7 +35,7 @@ def offer(host: Host, directory: Path, slot: int) -> Chunk:
 def test_a_log_never_starts_with_a_received_snapshot_that_a_later_offer_has_removed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("comitia.node.storage.io_thread.WAIT_TIMEOUT_S", 60)
+    monkeypatch.setattr("comitia.system.io_thread.WAIT_TIMEOUT_S", 60)
 
     async def scene() -> None:
         cluster = Cluster(tmp_path)
@@ -80,7 +80,7 @@ def test_a_snapshot_that_is_offered_under_another_slot_is_not_received(tmp_path:
             for sock in cluster.sockets.values():
                 sock.close()
 
-    with patch("comitia.node.storage.io_thread.WAIT_TIMEOUT_S", 60):
+    with patch("comitia.system.io_thread.WAIT_TIMEOUT_S", 60):
         asyncio.run(scene())
 
 
@@ -140,7 +140,7 @@ def test_a_folder_stays_locked_while_a_cancelled_start_still_reads_and_repairs_i
 ) -> None:
     reading, answers = threading.Event(), threading.Event()
     end = IOThread.end
-    monkeypatch.setattr("comitia.node.storage.io_thread.CLOSING_S", 0)
+    monkeypatch.setattr("comitia.system.io_thread.CLOSING_S", 0)
     monkeypatch.setattr(IOThread, "end", lambda beside, within_s=0: end(beside, 0))
     monkeypatch.setattr(Host, "_load", lambda host: (reading.set(), answers.wait()))
 

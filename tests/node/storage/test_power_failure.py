@@ -16,7 +16,6 @@ from comitia.kernel import Propose, admission
 from comitia.node.assembly import assemble
 from comitia.node.host import Host
 from comitia.node.storage.identity import AdmissionGate
-from comitia.node.storage.io_thread import IOJob, IOThread
 from comitia.node.storage.snapshots import SnapshotWriter, identify, snapshot_path
 from comitia.node.storage.wal_segment import FIRST, Identity
 from comitia.node.tls import keyring
@@ -25,6 +24,7 @@ from comitia.node.transport.address_book import Address, AddressBook, AddressEnt
 from comitia.node.transport.snapshot_transfer import Chunk, Offer, _encode
 from comitia.protocols.raft import PROTOCOL
 from comitia.protocols.raft.messages import InstallSnapshot
+from comitia.system.io_thread import IOJob, IOThread
 
 SEGMENT = FIRST + 1000
 WHO = Identity("test", 1, "raft", 1)

@@ -18,7 +18,7 @@ from comitia.node.transport.snapshot_transfer import Chunk, Offer, SnapshotTrans
 
 @pytest.fixture(autouse=True)
 def patient(monkeypatch: pytest.MonkeyPatch, quick_disk: None) -> None:
-    monkeypatch.setattr("comitia.node.storage.io_thread.WAIT_TIMEOUT_S", 60)
+    monkeypatch.setattr("comitia.system.io_thread.WAIT_TIMEOUT_S", 60)
 
 
 def received(directory: Path, pieces: Callable[[bytes], list[bytes]]) -> list[int]:

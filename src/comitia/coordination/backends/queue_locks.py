@@ -15,7 +15,7 @@ from typing import NamedTuple, Protocol, TypeVar, cast
 from comitia.coordination.backends.interface import Backend, Claim, Holder
 from comitia.coordination.errors import Lost, Unreachable
 from comitia.coordination.lease import Lease, Shared, elapsed_s, settled
-from comitia.node.storage.io_thread import IOThread
+from comitia.system.io_thread import IOThread
 
 R = TypeVar("R")
 

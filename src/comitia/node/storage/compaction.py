@@ -25,8 +25,8 @@ from typing import TYPE_CHECKING, TypeVar
 from comitia.kernel import Compact, Replica, Slot
 from comitia.kernel.lagging_members import LaggingMembers
 from comitia.node.storage import snapshots
-from comitia.node.storage.io_thread import CLOSING_S, IOThread
 from comitia.node.storage.snapshots import SnapshotWriter
+from comitia.system.io_thread import CLOSING_S, IOThread
 from comitia.system.logging import Logger
 from comitia.system.memory import capacity, memory_limit, trim_heap
 

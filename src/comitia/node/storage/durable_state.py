@@ -25,7 +25,6 @@ from typing import Any
 
 from comitia.errors import Error
 from comitia.kernel.stable_state import StableCodec, Values
-from comitia.node.storage.io_thread import CLOSING_S, IOJob, IOThread
 from comitia.node.storage.wal import SEGMENT_BYTES, Wal
 from comitia.node.storage.wal_rewrite import parts, read_state
 from comitia.node.storage.wal_segment import (
@@ -37,6 +36,7 @@ from comitia.node.storage.wal_segment import (
     Item,
 )
 from comitia.system.durations import Durations
+from comitia.system.io_thread import CLOSING_S, IOJob, IOThread
 from comitia.system.logging import Logger
 from comitia.system.periodic import aligned_delay
 

@@ -29,11 +29,11 @@ from comitia.kernel.admission import (
     without_marks,
 )
 from comitia.kernel.message import replace
-from comitia.node.storage.io_thread import IOThread
 from comitia.node.storage.snapshots import FrameFileReader, SnapshotError, framed
 from comitia.node.storage.wal import identity_in
 from comitia.node.storage.wal_segment import Identity
 from comitia.system.fsync import sync, sync_directory
+from comitia.system.io_thread import IOThread
 from comitia.system.logging import Logger
 
 MAGIC = b"CPAPERS\x01"

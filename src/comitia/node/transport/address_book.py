@@ -13,9 +13,9 @@ import msgspec
 
 from comitia.kernel import NodeId
 from comitia.kernel.message import Record, replace
-from comitia.node.storage.io_thread import IOThread
 from comitia.system.addresses import Address
 from comitia.system.fsync import sync, sync_directory
+from comitia.system.io_thread import IOThread
 from comitia.system.logging import Logger
 
 

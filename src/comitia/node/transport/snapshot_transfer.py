@@ -27,7 +27,6 @@ import msgspec
 
 from comitia.kernel import NodeId, Slot
 from comitia.kernel.message import Record
-from comitia.node.storage.io_thread import CLOSING_S, IOThread
 from comitia.node.storage.merkle import PIECE_BYTES, MerkleTree, verify_piece
 from comitia.node.storage.snapshots import (
     SnapshotError,
@@ -41,6 +40,7 @@ from comitia.node.transport import frames
 from comitia.node.transport.frames import FrameError
 from comitia.node.transport.links import PeerLinks
 from comitia.system.fsync import sync, sync_directory
+from comitia.system.io_thread import CLOSING_S, IOThread
 from comitia.system.logging import Logger
 
 WINDOW_BYTES = 1 << 20

@@ -6,7 +6,7 @@ import threading
 
 import pytest
 
-from comitia.node.storage.io_thread import IOThread
+from comitia.system.io_thread import IOThread
 
 
 def test_what_is_begun_while_the_program_ends_is_done(monkeypatch: pytest.MonkeyPatch) -> None:
