@@ -10,7 +10,8 @@ import pytest
 from net_cluster import Cluster, eventually
 
 from comitia.kernel.admission import SourceCluster
-from comitia.node.storage.identity import SUCCESSOR, AdmissionGate, OutdatedDisk, read
+from comitia.node.storage import datadir
+from comitia.node.storage.identity import AdmissionGate, OutdatedDisk, read
 from comitia.node.storage.wal_segment import Identity
 from comitia.ops.bootstrap import write_identities
 
@@ -65,7 +66,7 @@ def test_members_of_a_cluster_that_was_given_up_stop_when_they_meet_its_successo
         with pytest.raises(OutdatedDisk, match="went on as successor"):  # it remembers, also alone
             await old.start(2)
         await old.stop(2)
-        (tmp_path / "old" / "n2" / SUCCESSOR).unlink()  # as the message says
+        (tmp_path / "old" / "n2" / datadir.SUCCESSOR).unlink()  # as the message says
         await old.start(2)
 
     run(tmp_path, True, scene)

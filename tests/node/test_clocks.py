@@ -12,6 +12,7 @@ from net_cluster import Cluster, eventually
 from comitia.kernel.cluster_time import AGREE_MS
 from comitia.node import clocks
 from comitia.node.host import Host
+from comitia.node.storage import datadir
 from comitia.ops.cluster_health import wrong_clocks
 from comitia.protocols import load
 
@@ -90,7 +91,7 @@ def test_what_is_kept_of_the_time_counts_only_since_this_boot(
         cluster.wrong_ms[1] = HOUR  # nobody can tell
         for spoil in (None, b"", b"{"):
             if spoil is not None:
-                (tmp_path / "n1" / clocks.NAME).write_bytes(spoil)
+                (tmp_path / "n1" / datadir.CLOCK).write_bytes(spoil)
             await cluster.start(1)
             assert abs(await cluster.time() - HOUR) < AGREE_MS
             await cluster.stop(1)

@@ -18,6 +18,7 @@ from pathlib import Path
 
 from comitia.kernel import Slot
 from comitia.node.host import Host
+from comitia.node.storage import datadir
 from comitia.protocols.raft.raft import Raft
 
 _NOTE = struct.Struct("<QQ")
@@ -28,7 +29,7 @@ class Executed:
 
     def __init__(self, directory: Path) -> None:
         """Raises OSError."""
-        with open(directory / "executed", "a+b") as file:
+        with open(directory / datadir.EXECUTED, "a+b") as file:
             file.truncate(_NOTE.size)
             self._map = mmap.mmap(file.fileno(), _NOTE.size)
 

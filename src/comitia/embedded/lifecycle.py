@@ -15,6 +15,7 @@ from comitia.embedded.member_access import Wanted, opened
 from comitia.embedded.proxy import Handle, access_to
 from comitia.embedded.settings import Members, settings
 from comitia.embedded.timeouts import left_s
+from comitia.node.storage import datadir
 from comitia.node.storage.wal import identity_in
 
 T = TypeVar("T")
@@ -76,7 +77,7 @@ def reopened(make: Callable[[], T], data: str, name: str, given: dict[str, Any])
     found = _here.get(data)
     if found is not None and found.__reduce__()[1] == passed and not access_to(found).closed:
         return cast(T, found)  # it comes with every task for this process
-    if identity_in(Path(data) / "wal") is None:
+    if identity_in(Path(data) / datadir.WAL) is None:
         raise FileNotFoundError(
             f"a replicated object was passed here, and {data} does not hold it: on another machine "
             "open a member of its own by comitia.open, with the members and its node"

@@ -8,6 +8,7 @@ from pathlib import Path
 
 from comitia.node.config import Config, ConfigError, load, pairs
 from comitia.node.port_protection import check_protected
+from comitia.node.storage import datadir
 from comitia.node.storage.identity import read
 from comitia.node.storage.wal import identity_in
 
@@ -55,7 +56,7 @@ def _chosen(key: str, given: Mapping[str, object]) -> object:
 
 def _check(config: Config, directory: Path) -> None:
     """Check that `directory` belongs to `config`.  Raises ValueError."""
-    held = identity_in(directory / "wal")
+    held = identity_in(directory / datadir.WAL)
     if held is None:
         return
     if held.cluster != config.cluster:

@@ -10,6 +10,7 @@ from comitia.kernel import Node, NodeId, Protocol
 from comitia.kernel.stable_state import StableCodec
 from comitia.node.application import Application
 from comitia.node.host import Host
+from comitia.node.storage import datadir
 from comitia.node.storage.durable_state import Storage
 from comitia.node.storage.identity import AdmissionGate
 from comitia.node.storage.node_id_change import forget_old_number
@@ -49,7 +50,7 @@ def assemble(
         opened.callback(storage.close)
         if founders is not None:
             forget_old_number(directory, node.id)
-        book = AddressBook(directory / "book", places)
+        book = AddressBook(directory / datadir.ADDRESS_BOOK, places)
         gate = None
         if founders is not None:
             proved = ring is not None and ring.lies

@@ -19,6 +19,7 @@ from comitia.kernel import Node, NodeId, Replica, View, replace
 from comitia.kernel.cluster_time import REPORT_INTERVAL_MS, ClusterClock
 from comitia.kernel.message import Record
 from comitia.node.application import Application
+from comitia.node.storage import datadir
 from comitia.node.transport.links import PeerLinks
 from comitia.node.transport.peer_status import PeerReport
 from comitia.system.io_thread import IOThread
@@ -28,7 +29,6 @@ from comitia.system.periodic import PeriodicTimer
 ELAPSED = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
 """A clock that also counts while the machine is suspended: leases must not outlive a suspension."""
 BOOT = Path("/proc/sys/kernel/random/boot_id")
-NAME = "clock"
 SAVE_THRESHOLD_MS = 20
 """Cluster time is saved again when it differs this much from the last note."""
 
@@ -81,7 +81,7 @@ class Clocks:
     """Feeds a `ClusterClock` with the times of this machine and of the peers of `host`."""
 
     def __init__(self, host: ClockOwner, directory: Path) -> None:
-        self._host, self._path = host, directory / NAME
+        self._host, self._path = host, directory / datadir.CLOCK
         self.beside = IOThread("clock")
         self.wall_ms = wall_ms
         """This machine's wall clock."""
@@ -206,6 +206,6 @@ class Clocks:
             self.clock = replace(self.clock, kept=(now, elapsed))
 
     def _write(self, kept: bytes) -> None:
-        making = self._path.with_name(f"{NAME}.making")
+        making = self._path.with_name(f"{datadir.CLOCK}.making")
         making.write_bytes(kept)
         making.rename(self._path)

@@ -38,7 +38,7 @@ from comitia.node.delivery import Delivery
 from comitia.node.effect_queue import EffectQueue
 from comitia.node.leader_handover import LeaderHandover
 from comitia.node.step_trace import StepRecorder
-from comitia.node.storage import snapshots
+from comitia.node.storage import datadir, snapshots
 from comitia.node.storage.compaction import Compaction
 from comitia.node.storage.disk_skew import DiskSkewDetector, skew_advice
 from comitia.node.storage.durable_state import Storage
@@ -86,7 +86,7 @@ class Host(Delivery):
         self._codec = StableCodec(type(node))
         self._loop = asyncio.get_running_loop()  # each look for it costs a system call
         self.timers = Timers(self._on_due)
-        self._snapshots = directory / "snapshots"
+        self._snapshots = directory / datadir.SNAPSHOTS
         self.transfers = SnapshotTransfers(
             links,
             self._snapshots,

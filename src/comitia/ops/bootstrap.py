@@ -18,10 +18,10 @@ from comitia.errors import Error
 from comitia.kernel import Compact, Node, NodeId, Propose, Protocol, Request, Slot, Table
 from comitia.kernel.admission import Disk, DiskIdentity, SourceCluster, cluster_id
 from comitia.kernel.stable_state import StableCodec, Values
-from comitia.node import clocks
 from comitia.node.application import Application
 from comitia.node.assembly import assemble
 from comitia.node.host import Host
+from comitia.node.storage import datadir
 from comitia.node.storage import identity as papers
 from comitia.node.storage.durable_state import Storage
 from comitia.node.storage.snapshots import SnapshotWriter
@@ -105,9 +105,9 @@ class Bootstrap:
     async def _close(self) -> None:
         for id, host in self._hosts.items():
             await host.close()
-            for spare in (self._directory / f"n{id}" / "wal").glob("spare*"):
+            for spare in (self._directory / f"n{id}" / datadir.WAL).glob(f"{datadir.SPARE}*"):
                 spare.unlink()  # 32 MiB of zeros, which the operator would have to copy
-            (self._directory / f"n{id}" / clocks.NAME).unlink(missing_ok=True)  # machine-specific
+            (self._directory / f"n{id}" / datadir.CLOCK).unlink(missing_ok=True)  # machine-specific
 
     async def _start(self, mark: bytes) -> None:
         sockets: dict[NodeId, socket.socket] = {}
@@ -178,7 +178,7 @@ class Bootstrap:
     async def _write(self, host: Host, state: Callable[[], Iterator[bytes]]) -> Compact:
         """Write the initial state as a snapshot of `host`; return the request that adopts it."""
         slot = host.applied
-        writer = SnapshotWriter(self._directory / f"n{host.id}" / "snapshots", slot)
+        writer = SnapshotWriter(self._directory / f"n{host.id}" / datadir.SNAPSHOTS, slot)
         await asyncio.to_thread(_write, writer, state())
         return Compact(slot, trailing=False, digest=writer.digest)
 

@@ -11,6 +11,7 @@ from comitia.clients.admin import credentials
 from comitia.frontends.registry import min_cluster_size, secondary_frontends
 from comitia.kernel import Protocol
 from comitia.node.config import OFF, ConfigError, pairs
+from comitia.node.storage import datadir
 from comitia.node.storage import identity as papers
 from comitia.node.storage.snapshots import SnapshotError
 from comitia.node.storage.wal import identity_in
@@ -141,7 +142,7 @@ def stored_identities(data: Path) -> dict[int, Identity]:
     """
     try:
         found = {
-            int(path.name[1:]): identity_in(path / "wal")
+            int(path.name[1:]): identity_in(path / datadir.WAL)
             for path in data.glob("n*")
             if path.name[1:].isdecimal()
         }

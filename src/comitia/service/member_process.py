@@ -15,15 +15,17 @@ from comitia import extension
 from comitia.kernel import Protocol as KernelProtocol
 from comitia.node.admin.event_log import EventLog
 from comitia.node.admin.passwords import fingerprints
+from comitia.node.admin.systemd_status import StatusNotifier
 from comitia.node.config import Config
 from comitia.node.listen_addresses import listening
+from comitia.node.storage import datadir
 from comitia.service.auth import PasswordFile
 from comitia.service.heartbeat_watchdog import HeartbeatWatchdog
 from comitia.service.member import ClusterMember
 from comitia.service.server import Server
 from comitia.system import gc as collector
 from comitia.system.memory import share_heap, trim_heap
-from comitia.system.systemd import StatusNotifier, notify
+from comitia.system.systemd import notify
 
 TIME_S = 2.0
 """How long a starting member waits to learn cluster time from a peer before it serves clients."""
@@ -56,7 +58,7 @@ class ServerMember:
         self.host.served = {name: config.served_at(name) for name in self.doors}
         self.host.passwords = lambda: fingerprints(self._passwords.found)
         self._reloading: asyncio.Task[None] | None = None
-        self._events = EventLog(self.host, Path(config.data) / "events")
+        self._events = EventLog(self.host, Path(config.data) / datadir.EVENTS)
 
     async def open(self) -> None:
         """Restore the state, join the cluster and serve.  Raises what `Host.start` raises."""

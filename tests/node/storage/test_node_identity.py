@@ -12,7 +12,8 @@ from net_cluster import Cluster, eventually
 from slowness import copy_in_use
 
 from comitia.kernel.admission import Disk, Introduction
-from comitia.node.storage.identity import NAME, AdmissionGate, OutdatedDisk, read
+from comitia.node.storage import datadir
+from comitia.node.storage.identity import AdmissionGate, OutdatedDisk, read
 from comitia.node.storage.snapshots import SnapshotError
 from comitia.node.storage.wal_segment import Identity
 
@@ -172,7 +173,7 @@ def test_data_older_than_papers_get_one_cluster_id_at_their_next_start(tmp_path:
         await cluster.stop_all()
         await asyncio.sleep(0.1)  # a link that closes has others' marks written down
         for id in cluster.voters:
-            (tmp_path / f"n{id}" / NAME).unlink()
+            (tmp_path / f"n{id}" / datadir.IDENTITY).unlink()
         await start_together(cluster)
         await cluster.propose([b"two"])
 

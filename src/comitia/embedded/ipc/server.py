@@ -30,8 +30,8 @@ import msgspec
 from comitia.embedded.call import Ask, Way
 from comitia.embedded.errors import NotExecuted, OutcomeUnknown
 from comitia.machines.reply import Reply, pack_replies
+from comitia.node.storage import datadir
 
-NAME = "door"
 LAST = -1
 LENGTH = struct.Struct("<I")
 BUFFER_BYTES = 1 << 16
@@ -52,7 +52,7 @@ _decode = msgspec.msgpack.Decoder(Question).decode
 @contextmanager
 def reached(directory: Path) -> Iterator[str]:
     """Yield the path of the socket in `directory`, by way of a short link if it is too long."""
-    path = str(directory / NAME)
+    path = str(directory / datadir.SOCKET)
     if len(os.fsencode(path)) <= LONGEST_PATH:
         yield path
         return
@@ -70,7 +70,7 @@ def reached(directory: Path) -> Iterator[str]:
 
 def listening(directory: Path) -> socket.socket:
     """Return the socket in `directory`, which this process has locked.  Raises OSError."""
-    (directory / NAME).unlink(missing_ok=True)  # the socket of a process that was killed
+    (directory / datadir.SOCKET).unlink(missing_ok=True)  # the socket of a process that was killed
     sock = socket.socket(socket.AF_UNIX)
     try:
         with reached(directory) as path:

@@ -25,6 +25,7 @@ from typing import Any
 
 from comitia.errors import Error
 from comitia.kernel.stable_state import StableCodec, Values
+from comitia.node.storage import datadir
 from comitia.node.storage.wal import SEGMENT_BYTES, Wal
 from comitia.node.storage.wal_rewrite import parts, read_state
 from comitia.node.storage.wal_segment import (
@@ -95,7 +96,7 @@ class Storage:
         self._loop = asyncio.get_running_loop()  # `recover` may run beside it in a thread
         self.lock = _lock(directory)
         """The open file that shows other processes that `directory` is in use."""
-        self.wal = Wal(directory / "wal", identity, segment_bytes)
+        self.wal = Wal(directory / datadir.WAL, identity, segment_bytes)
         self._codec = codec
         self._disk = IOThread("disk")
         self._spares = IOThread("spare segment")
@@ -406,7 +407,7 @@ class Storage:
 
 
 def _lock(directory: Path) -> int:
-    fd = os.open(directory / "lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o640)
+    fd = os.open(directory / datadir.LOCK, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o640)
     with contextlib.ExitStack() as opened:  # otherwise a full disk would leave the folder locked
         opened.callback(os.close, fd)
         try:

@@ -6,9 +6,7 @@ import os
 import pwd
 from pathlib import Path
 
-WRITTEN = ("lock", "wal", "snapshots", "wal/[0-9a-f]*.wal")
-READ = ("identity", "book", "clock", "snapshots/[0-9a-f]*.snapshot")
-"""A node replaces these files as a whole, which only takes the right to write their folder."""
+from comitia.node.storage import datadir
 
 
 def check_owners(directory: Path) -> None:
@@ -17,7 +15,10 @@ def check_owners(directory: Path) -> None:
     Otherwise a node could serve for weeks and then be unable to take its first snapshot.
     """
     needs = [(directory, os.R_OK | os.W_OK)] if directory.is_dir() else []
-    for patterns, rights in ((WRITTEN, os.R_OK | os.W_OK), (READ, os.R_OK)):
+    for patterns, rights in (
+        (datadir.WRITTEN_IN_PLACE, os.R_OK | os.W_OK),
+        (datadir.REPLACED_WHOLE, os.R_OK),
+    ):
         needs += [(path, rights) for pattern in patterns for path in _found(directory, pattern)]
     for path, rights in needs:
         if not os.access(path, rights, effective_ids=True):

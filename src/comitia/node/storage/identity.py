@@ -29,6 +29,7 @@ from comitia.kernel.admission import (
     without_marks,
 )
 from comitia.kernel.message import replace
+from comitia.node.storage import datadir
 from comitia.node.storage.snapshots import FrameFileReader, SnapshotError, framed
 from comitia.node.storage.wal import identity_in
 from comitia.node.storage.wal_segment import Identity
@@ -37,7 +38,6 @@ from comitia.system.io_thread import IOThread
 from comitia.system.logging import Logger
 
 MAGIC = b"CPAPERS\x01"
-NAME, SUCCESSOR = "identity", "successor"
 MARKS_S = 5.0
 """How often the progress of the others is written, if it grows."""
 
@@ -53,7 +53,7 @@ class OutdatedDisk(Error):
 
 def read(directory: Path) -> DiskIdentity | None:
     """Return the papers in a data folder, None when it has none.  Raises SnapshotError, OSError."""
-    path = directory / NAME
+    path = directory / datadir.IDENTITY
     try:
         file = path.open("rb")
     except FileNotFoundError:
@@ -69,12 +69,12 @@ def read(directory: Path) -> DiskIdentity | None:
 
 def write(directory: Path, papers: DiskIdentity) -> None:
     """Write `papers` to a data folder; they are on disk when this returns.  Raises OSError."""
-    making = directory / f"{NAME}.making"
+    making = directory / f"{datadir.IDENTITY}.making"
     with making.open("wb") as file:
         file.write(MAGIC + framed(_encode(papers), google_crc32c.value(MAGIC))[0])
         file.flush()
         sync(file.fileno())
-    making.rename(directory / NAME)
+    making.rename(directory / datadir.IDENTITY)
     sync_directory(directory)
 
 
@@ -82,7 +82,7 @@ def read_or_create(directory: Path) -> DiskIdentity:
     """Return the papers of a data folder; new ones if it is new, or older than papers."""
     papers = read(directory)
     if papers is None:
-        wal = directory / "wal"
+        wal = directory / datadir.WAL
         older = wal.is_dir() and identity_in(wal) is not None
         papers = DiskIdentity(os.urandom(16), os.urandom(16) if older else b"", settled=not older)
         write(directory, papers)
@@ -111,7 +111,7 @@ class AdmissionGate:
         self._witnesses: dict[NodeId, bytes] = {}  # the disk by which others know this member
         named = founders if identity.node in founders and not proved else ()
         papers = saved = read_or_create(directory)
-        wal = directory / "wal"
+        wal = directory / datadir.WAL
         if papers.cluster and papers.lives and (not wal.is_dir() or identity_in(wal) is None):
             raise SnapshotError(
                 f"{wal} is empty, though n{identity.node} took part in a cluster: is its disk "
@@ -134,7 +134,7 @@ class AdmissionGate:
         self.on_outdated: Callable[[str], None] = lambda reason: None
         """Called when this node must stop: it runs on an older copy of its disk."""
         self._successors: set[NodeId] = set()  # members at whose address it was met
-        path = directory / SUCCESSOR
+        path = directory / datadir.SUCCESSOR
         self.successor = path.read_text(encoding="utf-8").strip() if path.exists() else ""
         """The cluster that continues with the data of this one, which was given up."""
         self.on_succeeded: Callable[[], None] = lambda: None
@@ -167,7 +167,7 @@ class AdmissionGate:
             return (
                 f"n{self.admission.id} holds data of a cluster that was given up and went on as "
                 f"{self.successor}: stop it; if these data are to go on instead, stop the other "
-                f"cluster, and remove {self._directory / SUCCESSOR} on each node of this one"
+                f"cluster, and remove {self._directory / datadir.SUCCESSOR} on each node of this one"
             )
         if self.admission.asks:
             more = self._asked - len(self._witnesses)
@@ -251,7 +251,7 @@ class AdmissionGate:
         log.error("this cluster was given up", successor=name, met_at=peer)
 
         def note() -> None:
-            with (self._directory / SUCCESSOR).open("w", encoding="utf-8") as file:
+            with (self._directory / datadir.SUCCESSOR).open("w", encoding="utf-8") as file:
                 file.write(f"{name}\n")
                 file.flush()
                 sync(file.fileno())
@@ -312,7 +312,7 @@ class AdmissionGate:
             except OSError as error:
                 self.admission.papers = self._saved
                 log.error("papers not kept", error=str(error))
-                return f"{self._directory / NAME}: {error.strerror}"
+                return f"{self._directory / datadir.IDENTITY}: {error.strerror}"
         return None
 
     def note(self) -> None:

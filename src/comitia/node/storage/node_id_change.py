@@ -16,6 +16,7 @@ from comitia.kernel import NodeId
 from comitia.node.admin.admin_requests import OperationRefused
 from comitia.node.config import Config
 from comitia.node.host import Host
+from comitia.node.storage import datadir
 from comitia.node.storage.identity import read
 from comitia.node.storage.wal import identity_in
 
@@ -58,10 +59,10 @@ def forget_old_number(directory: Path, number: NodeId) -> None:
 
     Such a log holds no promises: its node belonged to no cluster.  Raises OSError.
     """
-    papers, wal = read(directory), directory / "wal"
+    papers, wal = read(directory), directory / datadir.WAL
     if papers is None or papers.number != number or papers.cluster:
         return
     older = identity_in(wal)
     if older is not None and older.node != number:
         shutil.rmtree(wal)
-        (directory / "book").unlink(missing_ok=True)
+        (directory / datadir.ADDRESS_BOOK).unlink(missing_ok=True)

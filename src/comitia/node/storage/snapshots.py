@@ -20,6 +20,7 @@ import google_crc32c
 
 from comitia.kernel import Slot
 from comitia.kernel.message import Record
+from comitia.node.storage import datadir
 from comitia.node.storage.merkle import MerkleTree
 from comitia.system.fsync import sync, sync_directory
 
@@ -27,8 +28,10 @@ MAGIC = b"CSNAP\x00\x00\x01"
 CHUNK_LIMIT = 1 << 30
 SYNC_BYTES = 4 << 20
 _HEAD = struct.Struct("<II")
-_NAME = re.compile(r"([0-9a-f]{16})\.snapshot")
-_OWN = re.compile(r"[0-9a-f]{16}(\.snapshot|\.writing|-from--?\d+\.receiv(ing|ed))")
+_NAME = re.compile("([0-9a-f]{16})" + re.escape(datadir.SNAPSHOT_SUFFIX))
+_TAKEN = "|".join(map(re.escape, (datadir.SNAPSHOT_SUFFIX, datadir.WRITING_SUFFIX)))
+_SENT = "|".join(map(re.escape, (datadir.RECEIVING_SUFFIX, datadir.RECEIVED_SUFFIX)))
+_OWN = re.compile(rf"[0-9a-f]{{16}}({_TAKEN}|-from--?\d+({_SENT}))")
 """The names that a node gives to files here.  People and file systems may add others."""
 
 
@@ -53,7 +56,7 @@ class SnapshotWriter:
         Raises OSError.
         """
         self._directory, self.slot = directory, slot
-        self._path = directory / f"{slot:016x}.writing"
+        self._path = directory / f"{slot:016x}{datadir.WRITING_SUFFIX}"
         self._fd = os.open(self._path, os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o640)
         self._crc = google_crc32c.value(MAGIC)
         self.size = 0
@@ -138,7 +141,7 @@ def extend(file: BinaryIO, piece: bytes) -> None:
 
 def snapshot_path(directory: Path, slot: Slot) -> Path:
     """Return the path of the snapshot of `slot`."""
-    return directory / f"{slot:016x}.snapshot"
+    return directory / f"{slot:016x}{datadir.SNAPSHOT_SUFFIX}"
 
 
 def framed(chunk: bytes, crc: int) -> tuple[bytes, int]:

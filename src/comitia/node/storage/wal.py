@@ -19,6 +19,7 @@ import threading
 from collections.abc import Iterator
 from pathlib import Path
 
+from comitia.node.storage import datadir
 from comitia.node.storage.wal_segment import (
     FIRST,
     FORMAT,
@@ -46,7 +47,7 @@ LARGE_BYTES = 256 << 10
 double the work of the disk, and save little in each sync.
 """
 _ZEROS = bytes(1 << 20)
-_NAME = re.compile(r"[0-9a-f]{16}\.wal")
+_NAME = re.compile("[0-9a-f]{16}" + re.escape(datadir.SEGMENT_SUFFIX))
 _sync = sync_data
 
 
@@ -82,7 +83,7 @@ class Wal:
         if the log belongs to another node, and OSError.
         """
         self.directory.mkdir(parents=True, exist_ok=True)
-        for spare in self.directory.glob("spare*"):
+        for spare in self.directory.glob(f"{datadir.SPARE}*"):
             spare.unlink()
         if ids := [int(path.stem, 16) for path in _segments(self.directory)]:
             yield from self._read(ids)
@@ -130,7 +131,7 @@ class Wal:
 
     def path(self, id: int) -> Path:
         """Return the path of segment `id`."""
-        return self.directory / f"{id:016x}.wal"
+        return self.directory / f"{id:016x}{datadir.SEGMENT_SUFFIX}"
 
     def _open(self, id: int, end: int, size: int) -> None:
         fd = os.open(self.path(id), os.O_RDWR | os.O_CLOEXEC)  # first: it may be impossible
@@ -143,12 +144,12 @@ class Wal:
     @property
     def spare(self) -> Path:
         """Return the path at which `prepare` leaves the next segment."""
-        return self.directory / "spare"
+        return self.directory / datadir.SPARE
 
     @property
     def _forgotten(self) -> Path:
         """Return the path at which `forget_before` leaves a segment's file for reuse."""
-        return self.directory / "spare.forgotten"
+        return self.directory / f"{datadir.SPARE}.forgotten"
 
     @property
     def _next_bytes(self) -> int:
@@ -165,7 +166,7 @@ class Wal:
                 sync_directory(self.directory)
                 self._forgotten.rename(self.spare)
                 return
-            making = self.directory / "spare.making"
+            making = self.directory / f"{datadir.SPARE}.making"
             self._make(making, self._next_bytes)
             making.rename(self.spare)
 
@@ -178,7 +179,7 @@ class Wal:
             self.prepare()
         making = self.spare
         if not making.exists() or (size := making.stat().st_size) < FIRST + room:
-            making, size = self.directory / "spare.large", FIRST + room
+            making, size = self.directory / f"{datadir.SPARE}.large", FIRST + room
             self._make(making, size)
         header = SegmentHeader(FORMAT, self._identity, id, size, previous_end)
         fd = os.open(making, os.O_RDWR | os.O_CLOEXEC)

@@ -21,6 +21,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from comitia.kernel import NodeId
+from comitia.node.storage import datadir
 from comitia.node.tls.certificate_check import refusal
 from comitia.node.tls.keyring import KeysError, name_of, number_of
 from comitia.system.logging import Logger
@@ -74,7 +75,7 @@ class Certificates:
             context.verify_mode = ssl.CERT_REQUIRED
         self._further: list[ssl.SSLContext] = []
         self._broken: str | None = None
-        self._forgives = data is not None and (data / "identity").exists()
+        self._forgives = data is not None and (data / datadir.IDENTITY).exists()
         self._flaw: str | None = None
         self._stamps = self._look()
         self._take()

@@ -27,6 +27,7 @@ import msgspec
 
 from comitia.kernel import NodeId, Slot
 from comitia.kernel.message import Record
+from comitia.node.storage import datadir
 from comitia.node.storage.merkle import PIECE_BYTES, MerkleTree, verify_piece
 from comitia.node.storage.snapshots import (
     SnapshotError,
@@ -317,7 +318,7 @@ class SnapshotTransfers:
             del self._done[src]
             old = self._received(src, done.slot)
             self.files.begin(lambda: old.unlink(missing_ok=True))
-        path = self._received(src, which.slot).with_suffix(".receiving")
+        path = self._received(src, which.slot).with_suffix(datadir.RECEIVING_SUFFIX)
         now_s = asyncio.get_running_loop().time()
         try:
             self._receiving[src] = self.files.do(
@@ -402,7 +403,7 @@ class SnapshotTransfers:
         self._links.flush()
 
     def _received(self, src: NodeId, slot: Slot) -> Path:
-        return self._directory / f"{slot:016x}-from-{src}.received"
+        return self._directory / f"{slot:016x}-from-{src}{datadir.RECEIVED_SUFFIX}"
 
     def holds(self, src: NodeId, slot: Slot) -> bool:
         """Return whether the snapshot that arrived is still here: the next offer replaces it."""

@@ -19,7 +19,7 @@ from comitia.kernel import Node, NodeId, Protocol, Slot
 from comitia.kernel.stable_state import StableCodec
 from comitia.node.application import Application
 from comitia.node.host import Host
-from comitia.node.storage import backup_file
+from comitia.node.storage import backup_file, datadir
 from comitia.node.storage.snapshots import extend
 from comitia.node.transport.address_book import AddressEntry
 from comitia.ops.bootstrap import (
@@ -104,11 +104,11 @@ class LogRecovery(Bootstrap):
         survivor = self._survivor
         codec = StableCodec(type(survivor))
         nodes = [self._protocol.make(id, self._initial_members) for id in self._stand_ins]
-        snapshots = self._directory / f"n{survivor.id}" / "snapshots"
+        snapshots = self._directory / f"n{survivor.id}" / datadir.SNAPSHOTS
         for node in nodes:
             codec.restore(node, codec.values(survivor))
             if snapshots.is_dir():
-                shutil.copytree(snapshots, self._directory / f"n{node.id}" / "snapshots")
+                shutil.copytree(snapshots, self._directory / f"n{node.id}" / datadir.SNAPSHOTS)
         await write_stable_state([survivor, *nodes], self._protocol, self._cluster, self._directory)
 
     def _decided(self) -> bool:

@@ -18,6 +18,7 @@ from comitia.kernel.admission import Admission, DiskIdentity, SourceCluster
 from comitia.kernel.stable_state import StableCodec
 from comitia.node.application import Application
 from comitia.node.clocks import wall_ms
+from comitia.node.storage import datadir
 from comitia.node.storage import identity as papers
 from comitia.node.storage.backup_file import Backup, BackupHeader, write
 from comitia.node.storage.durable_state import DirectoryLocked, Storage
@@ -98,7 +99,7 @@ class SurvivingData:
         empty = []
         for directory in _data_directories(directories):
             try:
-                identity = identity_in(directory / "wal")
+                identity = identity_in(directory / datadir.WAL)
             except CorruptLog as error:
                 self.unreadable.append(f"left out because it cannot be read: {error}")
                 continue
@@ -178,7 +179,7 @@ class SurvivingData:
             copy = self._scratch / f"n{id}"
             original = Storage(directory, identity, codec)  # locks the directory during the copy
             try:
-                for part in ("wal", "snapshots"):
+                for part in (datadir.WAL, datadir.SNAPSHOTS):
                     if (directory / part).is_dir():
                         shutil.copytree(directory / part, copy / part)
             finally:
@@ -216,8 +217,8 @@ class SurvivingData:
     def _decide_pending(self, newest: Node, path: Path) -> None:
         """Run the protocol until it has committed the log of `newest`; write a backup to `path`."""
         directory = self._scratch / "running"
-        if (snapshots := self._scratch / f"n{newest.id}" / "snapshots").is_dir():
-            shutil.copytree(snapshots, directory / f"n{newest.id}" / "snapshots")
+        if (snapshots := self._scratch / f"n{newest.id}" / datadir.SNAPSHOTS).is_dir():
+            shutil.copytree(snapshots, directory / f"n{newest.id}" / datadir.SNAPSHOTS)
         recovery = LogRecovery(
             self.protocol,
             self.identity.cluster,
@@ -236,7 +237,7 @@ class SurvivingData:
         """
         service, view = self._new_server().application, self.protocol.view(newest)
         if newest.snapshot:
-            directory = self._scratch / f"n{newest.id}" / "snapshots"
+            directory = self._scratch / f"n{newest.id}" / datadir.SNAPSHOTS
             service.restore(read_chunks(snapshot_path(directory, newest.snapshot)))
         out = ApplyingOut(service)
         newest.clone().on_start(out)
@@ -353,8 +354,8 @@ def _data_directories(directories: tuple[Path, ...]) -> list[Path]:
     """Return the data directories of single nodes; a directory of `comitia up` holds several."""
     found = []
     for directory in directories:
-        several = sorted(path.parent for path in directory.glob("n*/wal"))
-        found += [directory] if (directory / "wal").is_dir() or not several else several
+        several = sorted(path.parent for path in directory.glob(f"n*/{datadir.WAL}"))
+        found += [directory] if (directory / datadir.WAL).is_dir() or not several else several
     return found
 
 
@@ -364,5 +365,5 @@ def _initial_members(directories: list[Path]) -> tuple[int, ...]:
         known = papers.read(directory)
         if known is not None and known.founders:
             return tuple(id for id, _ in known.founders)
-    places = [decode((directory / "book").read_bytes()) for directory in directories]
+    places = [decode((directory / datadir.ADDRESS_BOOK).read_bytes()) for directory in directories]
     return tuple(sorted({place.id for each in places for place in each if not place.gone}))

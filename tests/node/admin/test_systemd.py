@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from net_cluster import Cluster, eventually
 
-from comitia.system.systemd import StatusNotifier
+from comitia.node.admin.systemd_status import StatusNotifier
 
 
 def test_a_node_that_waits_for_others_has_started_and_names_them(

@@ -1,0 +1,46 @@
+"""Reports a node's readiness and status to systemd."""
+
+from __future__ import annotations
+
+import os
+from typing import Final
+
+from comitia.node.admin.status import unready
+from comitia.node.host import Host
+from comitia.system.periodic import PeriodicTimer
+from comitia.system.systemd import notify
+
+POLL_S: Final = 1.0
+
+
+class StatusNotifier:
+    """Keeps the output of `systemctl status` up to date while a node runs.
+
+    A node counts as started when it has read its data and listens.  It may then wait for the others
+    for as long as necessary: `systemctl start` on the first of three machines must not wait for the
+    second, on which no node has been started yet.
+    """
+
+    def __init__(self, host: Host) -> None:
+        self._host, self._said = host, ""
+        self._looks = PeriodicTimer(lambda: POLL_S, self.look)
+
+    def start(self) -> None:
+        """Begin, if systemd listens."""
+        if os.environ.get("NOTIFY_SOCKET"):
+            self.look()
+            self._looks.start()
+
+    def look(self) -> None:
+        """Report changes."""
+        reasons = unready(self._host)
+        state = f"STATUS=not serving: {'; '.join(reasons)}" if reasons else "STATUS=serving clients"
+        if self._host.listens:
+            state += "\nREADY=1"
+        if state != self._said:
+            self._said = state
+            notify(state)
+
+    def stop(self) -> None:
+        """Stop reporting."""
+        self._looks.stop()

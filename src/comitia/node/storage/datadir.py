@@ -1,0 +1,49 @@
+"""The layout of a node's data directory: the names of its files and subdirectories.
+
+Every version must open the directories of earlier versions, so these names never change.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+LOCK: Final = "lock"
+"""Locked by the process that uses the directory, and contains its process id."""
+IDENTITY: Final = "identity"
+"""The ids of this disk, of the cluster and of the peers' disks: see `identity.py`."""
+SUCCESSOR: Final = "successor"
+"""The name of the cluster that has replaced this one.  While the file exists, the node is idle."""
+ADDRESS_BOOK: Final = "book"
+"""The members' addresses: see `comitia.node.transport.address_book`."""
+CLOCK: Final = "clock"
+"""The last known cluster time: see `comitia.node.clocks`."""
+EVENTS: Final = "events"
+"""The history that `comitia events` shows: see `comitia.node.admin.event_log`."""
+
+WAL: Final = "wal"
+"""The subdirectory of the write-ahead log: see `wal.py`."""
+SEGMENT_SUFFIX: Final = ".wal"
+"""Follows a segment's id, which has 16 hexadecimal digits."""
+SPARE: Final = "spare"
+"""The prefix of the files in `WAL` that hold no data, and will become segments."""
+
+SNAPSHOTS: Final = "snapshots"
+"""The subdirectory of the state machine's snapshots: see `snapshots.py`."""
+SNAPSHOT_SUFFIX: Final = ".snapshot"
+"""Follows the slot of a complete snapshot, which has 16 hexadecimal digits."""
+WRITING_SUFFIX: Final = ".writing"
+"""Marks a snapshot that this node is still taking."""
+RECEIVING_SUFFIX: Final = ".receiving"
+"""Marks a snapshot that a peer is still sending."""
+RECEIVED_SUFFIX: Final = ".received"
+"""Marks a peer's snapshot that has arrived, and that the protocol has not installed yet."""
+
+EXECUTED: Final = "executed"
+"""Only for embedded members: see `comitia.embedded.applied_index`."""
+SOCKET: Final = "door"
+"""Only for embedded members: the Unix socket through which other processes reach the member."""
+
+WRITTEN_IN_PLACE: Final = (LOCK, WAL, SNAPSHOTS, f"{WAL}/[0-9a-f]*{SEGMENT_SUFFIX}")
+"""Glob patterns of the files and subdirectories for which a node needs write permission."""
+REPLACED_WHOLE: Final = (IDENTITY, ADDRESS_BOOK, CLOCK, f"{SNAPSHOTS}/[0-9a-f]*{SNAPSHOT_SUFFIX}")
+"""Glob patterns of the files that a node replaces by renaming, and so only needs to read."""
