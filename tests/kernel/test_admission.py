@@ -41,14 +41,14 @@ def founded(ids: tuple[int, ...] = IDS) -> dict[int, Admission]:
             for other in members.values():
                 if one is not other:
                     assert meet(one, other) is None
-    assert len({member.papers.cluster for member in members.values()}) == 1
+    assert len({member.identity.cluster for member in members.values()}) == 1
     assert not any(member.founding for member in members.values())
     return members
 
 
 def again(member: Admission, mark: int | None = None) -> Admission:
     """The node starts again, with what its disk has, or with a copy of it that ends at `mark`."""
-    started = Admission(member.id, "demo", member.papers, IDS)
+    started = Admission(member.id, "demo", member.identity, IDS)
     life = b"%d" % next(LIFE)
     assert started.start(member.mark if mark is None else mark, life) is None
     return started
@@ -117,7 +117,7 @@ def test_an_older_copy_is_refused_however_much_it_has_written_since() -> None:
 def test_a_copy_with_writes_that_a_crash_then_undid_is_refused() -> None:
     members = founded()
     members[2] = again(members[2], 100)
-    copied = members[2].papers, 130  # 110 to 130 were never synced, but the copy has them
+    copied = members[2].identity, 130  # 110 to 130 were never synced, but the copy has them
     members[2] = again(members[2], 110)
     members[2].mark = 120
     assert meet(members[2], members[1]) is None
@@ -145,7 +145,7 @@ def test_an_older_copy_that_was_told_so_does_not_start_again() -> None:
     assert meet(members[1], copy) is not None
     copy.outdated(members[1].introduction())
     for _ in range(2 * MAX_INCARNATIONS):
-        copy = Admission(2, "demo", copy.papers, IDS)
+        copy = Admission(2, "demo", copy.identity, IDS)
         refusal = copy.start(800, b"again")
         assert refusal is not None
         assert "older copy" in refusal.reason
@@ -207,7 +207,7 @@ def test_a_newcomer_joins_whom_it_meets_and_is_known_once_it_is_a_member() -> No
     members = founded()
     newcomer = Admission(4, "demo", DiskIdentity(b"disk4"), ())
     assert meet(newcomer, members[1]) is None
-    assert newcomer.papers.cluster == members[1].papers.cluster
+    assert newcomer.identity.cluster == members[1].identity.cluster
     # Not a member yet: it may come again with an empty disk.
     assert meet(Admission(4, "demo", DiskIdentity(b"other"), ()), members[1]) is None
     members[1].members = frozenset((1, 2, 3, 4))
@@ -229,8 +229,8 @@ def test_data_older_than_papers_settle_on_one_cluster_in_any_order() -> None:
         for _ in range(60):
             one, other = dice.sample(IDS, 2)
             assert meet(members[one], members[other]) is None
-        assert len({member.papers.cluster for member in members.values()}) == 1
-        assert all(member.papers.settled for member in members.values())
+        assert len({member.identity.cluster for member in members.values()}) == 1
+        assert all(member.identity.settled for member in members.values())
         refusal = meet(fresh(2, b"new"), members[1])
         assert refusal is not None
 
@@ -240,7 +240,7 @@ class Hasty(Admission):
 
     def _found(self) -> None:
         if self.founding and (met := self._met()):
-            self.papers = replace(self.papers, founders=met)
+            self.identity = replace(self.identity, founders=met)
             self._begin()
 
 
@@ -257,14 +257,14 @@ def found_in_any_order(kind: type[Admission], seed: int) -> int:
             members[one] = kind(one, "demo", DiskIdentity(b"%d after %d" % (one, step)), IDS)
             late = [word for word in late if word[0] != one]  # its connections ended
         elif dice.random() < 0.1:
-            members[one] = kind(one, "demo", members[one].papers, IDS)
+            members[one] = kind(one, "demo", members[one].identity, IDS)
         late.append((one, other, members[one].introduction(), dice.random() < 0.5))
         dice.shuffle(late)
         while late and dice.random() < 0.6:
             src, to, said, dialled = late.pop()
             if members[to].refusal(src, said, dialled) is None:
                 members[to].met(src, said, dialled)
-    return len({member.papers.cluster for member in members.values()} - {b""})
+    return len({member.identity.cluster for member in members.values()} - {b""})
 
 
 @pytest.mark.slow
@@ -279,12 +279,12 @@ def test_where_that_is_borne_a_member_asks_whom_others_know_and_takes_its_lost_d
     None
 ):
     members = founded()
-    new = Admission(3, "demo", replace(members[3].papers, disk=b"new", known=()))
+    new = Admission(3, "demo", replace(members[3].identity, disk=b"new", known=()))
     assert meet(new, members[1]) is not None
     new.asks = True
     assert meet(new, members[1]) is None
-    assert dict(members[1].papers.known)[3].id == b"disk3"
-    new.asks, new.papers = False, replace(new.papers, after=(b"disk3",))
+    assert dict(members[1].identity.known)[3].id == b"disk3"
+    new.asks, new.identity = False, replace(new.identity, after=(b"disk3",))
     assert meet(new, members[1]) is None
-    assert dict(members[1].papers.known)[3].id == b"new"
+    assert dict(members[1].identity.known)[3].id == b"new"
     assert meet(members[3], members[1]) is not None, "the lost disk is back"

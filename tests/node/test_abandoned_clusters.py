@@ -60,7 +60,7 @@ def test_members_of_a_cluster_that_was_given_up_stop_when_they_meet_its_successo
                 OutdatedDisk, match="was given up and went on as successor: stop it"
             ):
                 await asyncio.wait_for(host.failure, 20)
-            assert any(f"n{id} at 127.0.0.1" in said for said in new.hosts[1].links.revenants)
+            assert any(f"n{id} at 127.0.0.1" in said for said in new.hosts[1].links.predecessors)
         await old.stop_all()
         await new.stop(1)
         with pytest.raises(OutdatedDisk, match="went on as successor"):  # it remembers, also alone
@@ -81,7 +81,7 @@ def test_a_cluster_that_was_only_backed_up_goes_on_and_both_say_that_there_are_t
         for id in (2, 3):
             await eventually(lambda id=id: 1 in old.hosts[id].links.refusals)
             assert "was made of a backup of it" in old.hosts[id].links.refusals[1]
-            assert any(f"n{id} at 127.0.0.1" in said for said in new.hosts[1].links.revenants)
+            assert any(f"n{id} at 127.0.0.1" in said for said in new.hosts[1].links.predecessors)
         await old.propose([b"two"])
         await new.propose([b"three"])
 

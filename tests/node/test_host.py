@@ -635,7 +635,7 @@ def test_a_large_snapshot_is_left_to_the_next_start_where_somebody_sees_to_that(
         await eventually(lambda: leader.snapshot_slot > 20)
         host = await cluster.start(late)
         host.restarts = True
-        await eventually(host.outgrown.is_set)
+        await eventually(host.restart_needed.is_set)
         assert cluster.ledger(late).values == []
         await cluster.stop(late)
         await cluster.start(late)
@@ -653,11 +653,11 @@ def test_a_node_whose_state_shows_what_was_not_decided_starts_again(
         await cluster.propose([b"a", b"b"])
         host = await cluster.leader()
         host.roll_back()
-        assert not host.outgrown.is_set(), "nothing was executed early"
+        assert not host.restart_needed.is_set(), "nothing was executed early"
         with monkeypatch.context() as patched:
             patched.setattr(type(host.application), "ahead", True)
             host.roll_back()
-            assert host.outgrown.is_set()
+            assert host.restart_needed.is_set()
         await cluster.stop(host.id)
         await cluster.start(host.id)
         await eventually(lambda: cluster.ledger(host.id).values == [b"a", b"b"])

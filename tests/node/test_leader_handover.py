@@ -47,7 +47,7 @@ def looks(
     member = LeaderHandover(host)
     for _ in range(count):
         storage.syncs.count += more.get("syncs", 10)
-        if (found := member.look()) is not None:
+        if (found := member.check()) is not None:
             return found[0]
     return None
 
@@ -146,10 +146,10 @@ def test_in_every_log_another_leads_when_a_leader_has_stopped(
         await cluster.propose([b"before"])
         leader = await cluster.leader()
         await eventually(lambda: len(leader.handover._better_disks()) == 2)
-        leader.outgrown.set()
+        leader.restart_needed.set()
         await leader.handover.leave()
         assert leader.view.leader == leader.id, "it takes no steps, and asks for none"
-        leader.outgrown.clear()
+        leader.restart_needed.clear()
         await leader.handover.leave()
         await cluster.stop(leader.id)
         leaders = {host.view.leader for host in cluster.hosts.values()}

@@ -128,7 +128,7 @@ def test_a_question_is_asked_again_although_something_is_always_arriving() -> No
     """It was lost while the asker was not linked yet, and clients never stopped writing."""
     protocol = load("viewstamped")
     node = protocol.make(1, (1, 2, 3))
-    links = SimpleNamespace(lies=False, arriving=lambda peer: True)
+    links = SimpleNamespace(byzantine=False, arriving=lambda peer: True)
     host = cast(
         Host,
         SimpleNamespace(
@@ -225,7 +225,7 @@ def test_who_is_waited_for(
     node = PROTOCOL.make(1, (1, 2, 3))
     node.leader_id = leader
     links = SimpleNamespace(
-        lies=False,
+        byzantine=False,
         arriving=arriving.__contains__,
         taking=taking.__contains__,
         writing=writing.__contains__,
@@ -243,7 +243,7 @@ def test_who_is_waited_for(
     )
     assert timeout_extension.waits(host, "election") is waits
     assert not timeout_extension.waits(host, "heartbeat")
-    links.lies = True  # then nobody else is believed
+    links.byzantine = True  # then nobody else is believed
     assert not timeout_extension.waits(host, "election")
     host.storage.works = True
     assert timeout_extension.waits(host, "election")

@@ -272,7 +272,7 @@ def test_nodes_that_want_different_passwords_of_clients_are_named(tmp_path: Path
             wanted = fingerprints(passwords)
             other.passwords = lambda wanted=wanted: wanted
             for host in cluster.hosts.values():
-                host.links.tell()
+                host.links.send_report()
             await eventually(
                 lambda: all(
                     report.passwords == cluster.hosts[id].passwords()

@@ -97,7 +97,7 @@ def test_the_newest_copy_is_kept_whole_though_older_ones_outnumber_it(
         for id in cluster.voters:
             await cluster.propose([batch(id)])
             for host in cluster.hosts.values():
-                host.links.tell()
+                host.links.send_report()
             hosts, reports = cluster.hosts, cluster.hosts[id].links.reports
             await eventually(
                 lambda hosts=hosts, reports=reports, id=id: all(

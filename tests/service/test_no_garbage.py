@@ -86,7 +86,7 @@ async def starts_again():
     await done.wait()
     hosts = [weakref.ref(service.host)]
     del service
-    members[-1]().host.outgrown.set()
+    members[-1]().host.restart_needed.set()
     while len(members) < 2:
         await asyncio.sleep(0.01)
     print("gone" if hosts[0]() is None else "still there", flush=True)

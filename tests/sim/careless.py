@@ -29,7 +29,7 @@ def joins_whom_it_meets(
     self: Admission, peer: NodeId, intro: Introduction, dialled: bool = False
 ) -> None:
     if self.founding and intro.cluster:
-        self.papers = replace(self.papers, cluster=intro.cluster)
+        self.identity = replace(self.identity, cluster=intro.cluster)
     meets(self, peer, intro, dialled)
 
 
@@ -44,7 +44,7 @@ def gives_the_old_number(self: Losses) -> None:
             known = tuple(item for item in papers[other].known if item[0] != id)
             papers[other] = replace(papers[other], known=known)
             if other in meetings.running:
-                meetings.running[other].papers = papers[other]
+                meetings.running[other].identity = papers[other]
         papers[id] = replace(papers[id], cluster=cluster)
         meetings.ended(self.sim.hosts[id])
         self.sim.at(1, CHAOS, None, "restart", self.sim.hosts[id])

@@ -17,7 +17,7 @@ def test_what_is_begun_while_the_program_ends_is_done(monkeypatch: pytest.Monkey
 
     monkeypatch.setattr(threading.Thread, "start", refuse)
     beside = IOThread("disk")
-    assert [beside.begin(lambda n=n: 2 * n).result() for n in (1, 2)] == [2, 4]
+    assert [beside.submit(lambda n=n: 2 * n).result() for n in (1, 2)] == [2, 4]
     monkeypatch.undo()
-    assert beside.do(threading.current_thread) is not threading.current_thread()
-    assert beside.end()
+    assert beside.run_blocking(threading.current_thread) is not threading.current_thread()
+    assert beside.drain()

@@ -63,7 +63,7 @@ def _pieces(child: int, here: int) -> Iterator[bytes]:
             raise OSError(b"".join(told).decode())
     finally:
         os.close(here)  # this ends a copy that still writes
-        IOThread("copy").begin(lambda: _buried(child))
+        IOThread("copy").submit(lambda: _buried(child))
 
 
 def _read(here: int, size: int) -> bytes:

@@ -97,13 +97,13 @@ class DiskIdentity(Record):
     """The clusters whose data this one was made from, the latest first."""
 
 
-def without_marks(papers: DiskIdentity) -> tuple[object, ...]:
-    """Return the part of `papers` that must be on disk before this member sends anything more.
+def without_marks(identity: DiskIdentity) -> tuple[object, ...]:
+    """Return the part of `identity` that must be on disk before this member sends anything more.
 
     The marks of others' logs are left out, because they change with every record.
     """
-    known = tuple((id, disk.id) for id, disk in papers.known)
-    return papers.disk, papers.cluster, papers.settled, papers.founders, known
+    known = tuple((id, disk.id) for id, disk in identity.known)
+    return identity.disk, identity.cluster, identity.settled, identity.founders, known
 
 
 class Introduction(Record):
@@ -149,20 +149,20 @@ class Admission:
     """One member's view of which nodes may take part."""
 
     def __init__(
-        self, id: NodeId, name: str, papers: DiskIdentity, founders: Collection[NodeId] = ()
+        self, id: NodeId, name: str, identity: DiskIdentity, founders: Collection[NodeId] = ()
     ) -> None:
         """`founders` are those named in the configuration if this node is among them.
 
         Otherwise there are none, and the node joins the first cluster it meets.
         """
-        self.id, self.name, self.papers = id, name, papers
+        self.id, self.name, self.identity = id, name, identity
         self.mark = 0
         """The durable length of this member's own log."""
         self.asks = False
         """Does this member wait to learn whether it had another disk before?"""
         self.members = frozenset(founders)
         """Voters and learners, as far as this member knows."""
-        self._founders = frozenset(founders) if not papers.cluster else frozenset()
+        self._founders = frozenset(founders) if not identity.cluster else frozenset()
         self._dialled: dict[NodeId, bytes] = {}  # the disks of founders found at their addresses
         self._heard: dict[NodeId, Introduction] = {}
         self._found()
@@ -172,18 +172,18 @@ class Admission:
 
         Return a refusal if another member has already reported this disk as an older copy.
         """
-        refusal = _contradiction(self.id, self.introduction(), dict(self.papers.known))
+        refusal = _contradiction(self.id, self.introduction(), dict(self.identity.known))
         if refusal is not None:
             return refusal
         self.mark = mark
-        lives = (*self.papers.lives, Incarnation(life, mark))[-MAX_INCARNATIONS:]
-        self.papers = replace(self.papers, lives=lives)
+        lives = (*self.identity.lives, Incarnation(life, mark))[-MAX_INCARNATIONS:]
+        self.identity = replace(self.identity, lives=lives)
         return None
 
     @property
     def founding(self) -> bool:
         """Whether this member must wait: its cluster is not founded."""
-        return bool(self._founders) and not self.papers.cluster
+        return bool(self._founders) and not self.identity.cluster
 
     @property
     def missing(self) -> list[NodeId]:
@@ -191,7 +191,7 @@ class Admission:
         ready = [
             id
             for id, intro in self._heard.items()
-            if intro.ready and intro.founders == self.papers.founders != ()
+            if intro.ready and intro.founders == self.identity.founders != ()
         ]
         return sorted(self._founders - {self.id, *ready})
 
@@ -206,17 +206,17 @@ class Admission:
 
     def introduction(self) -> Introduction:
         """Return what this member tells others about itself now."""
-        papers = self.papers
+        identity = self.identity
         return Introduction(
-            Disk(papers.disk, self.mark, papers.lives[-1].id if papers.lives else b""),
-            papers.cluster,
-            papers.settled,
+            Disk(identity.disk, self.mark, identity.lives[-1].id if identity.lives else b""),
+            identity.cluster,
+            identity.settled,
             self.founding,
-            papers.founders or self._met(),
-            bool(papers.founders),
-            papers.known,
-            papers.lives,
-            papers.after,
+            identity.founders or self._met(),
+            bool(identity.founders),
+            identity.known,
+            identity.lives,
+            identity.after,
             self.asks,
         )
 
@@ -229,7 +229,7 @@ class Admission:
         If `dialled`, this member reached `peer` at its configured address; otherwise the caller
         only claims to be `peer`.
         """
-        mine = self.papers
+        mine = self.identity
         if (
             not dialled
             and self.founding
@@ -268,7 +268,7 @@ class Admission:
             self._found()
         else:
             self._agree(intro)
-        if self.papers.cluster and intro.cluster == self.papers.cluster:
+        if self.identity.cluster and intro.cluster == self.identity.cluster:
             # A node that is not yet a member has promised nothing; one that peers know was one.
             itself = [(peer, intro.disk)] if peer in self.members or self._knows(peer) else []
             self._remember([*itself, *intro.known], intro.after)
@@ -281,19 +281,19 @@ class Admission:
         `MAX_INCARNATIONS`.
         """
         newer = dict(intro.known)[self.id]
-        known = {**dict(self.papers.known), self.id: newer}
-        self.papers = replace(self.papers, known=tuple(sorted(known.items(), key=_number)))
+        known = {**dict(self.identity.known), self.id: newer}
+        self.identity = replace(self.identity, known=tuple(sorted(known.items(), key=_number)))
 
     def lacks(self, known: Disk) -> bool:
         """Does `known`, a record of this member's disk, show another or a newer disk?"""
         return _contradiction(self.id, self.introduction(), {self.id: known}) is not None
 
     def _knows(self, peer: NodeId) -> bool:
-        return any(id == peer for id, _ in self.papers.known)
+        return any(id == peer for id, _ in self.identity.known)
 
     def _met(self) -> InitialMembers:
         """Return the disks of all founders, or nothing until this member has met them all."""
-        disks = {**self._dialled, self.id: self.papers.disk}
+        disks = {**self._dialled, self.id: self.identity.disk}
         return tuple(sorted(disks.items())) if disks.keys() == self._founders else ()
 
     def _found(self) -> None:
@@ -302,56 +302,58 @@ class Admission:
             return
         others = [self._heard.get(id) for id in sorted(self._founders - {self.id})]
         for intro in filter(None, others):
-            founded = self.papers.founders and intro.cluster == self._cluster()
-            if founded and intro.founders == self.papers.founders:
+            founded = self.identity.founders and intro.cluster == self._cluster()
+            if founded and intro.founders == self.identity.founders:
                 self._begin()
                 return
         met = self._met()
         alike = all(intro is not None and intro.founders == met for intro in others)
-        if not self.papers.founders and met and alike:
-            self.papers = replace(self.papers, founders=met)
-        if self.papers.founders and all(
-            intro is not None and intro.ready and intro.founders == self.papers.founders
+        if not self.identity.founders and met and alike:
+            self.identity = replace(self.identity, founders=met)
+        if self.identity.founders and all(
+            intro is not None and intro.ready and intro.founders == self.identity.founders
             for intro in others
         ):
             self._begin()
 
     def _cluster(self) -> bytes:
-        return cluster_id(self.name, self.papers.founders)
+        return cluster_id(self.name, self.identity.founders)
 
     def _begin(self) -> None:
-        known = tuple((id, Disk(disk)) for id, disk in self.papers.founders if id != self.id)
-        self.papers = replace(self.papers, cluster=self._cluster(), known=known)
+        known = tuple((id, Disk(disk)) for id, disk in self.identity.founders if id != self.id)
+        self.identity = replace(self.identity, cluster=self._cluster(), known=known)
 
     def _agree(self, intro: Introduction) -> None:
         """Join the sender's cluster, or settle on one id where the data are older than such ids."""
-        mine = self.papers
+        mine = self.identity
         if not intro.cluster or intro.cluster == mine.cluster:
             return
         if not mine.cluster or (
             not mine.settled and (intro.settled or intro.cluster < mine.cluster)
         ):
-            self.papers = replace(mine, cluster=intro.cluster, settled=intro.settled)
+            self.identity = replace(mine, cluster=intro.cluster, settled=intro.settled)
 
     def _settle(self) -> None:
         """The id stands once every member has it."""
-        if not self.papers.settled:
+        if not self.identity.settled:
             others = [self._heard.get(id) for id in self.members - {self.id}]
-            if all(intro is not None and intro.cluster == self.papers.cluster for intro in others):
-                self.papers = replace(self.papers, settled=True)
+            if all(
+                intro is not None and intro.cluster == self.identity.cluster for intro in others
+            ):
+                self.identity = replace(self.identity, settled=True)
 
     def _remember(
         self, disks: Collection[tuple[NodeId, Disk]], lost: Collection[bytes] = ()
     ) -> None:
-        known = dict(self.papers.known)
+        known = dict(self.identity.known)
         for id, disk in disks:
             old = known.get(id)
             if id == self.id:
                 continue
             if old is None or old.id in lost or (old.id == disk.id and old.mark < disk.mark):
                 known[id] = disk
-        if len(known) != len(self.papers.known) or known != dict(self.papers.known):
-            self.papers = replace(self.papers, known=tuple(sorted(known.items(), key=_number)))
+        if len(known) != len(self.identity.known) or known != dict(self.identity.known):
+            self.identity = replace(self.identity, known=tuple(sorted(known.items(), key=_number)))
 
 
 def _number(item: tuple[NodeId, Disk]) -> NodeId:

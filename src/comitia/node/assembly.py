@@ -53,7 +53,7 @@ def assemble(
         book = AddressBook(directory / datadir.ADDRESS_BOOK, places)
         gate = None
         if founders is not None:
-            proved = ring is not None and ring.lies
+            proved = ring is not None and ring.byzantine
             liars = protocol.lies.borne(len(founders)) if protocol.lies is not None else 0
             gate = AdmissionGate(directory, identity, founders, proved, liars)
         links = PeerLinks(identity, book, gate, ring)

@@ -82,7 +82,7 @@ class Clocks:
 
     def __init__(self, host: ClockOwner, directory: Path) -> None:
         self._host, self._path = host, directory / datadir.CLOCK
-        self.beside = IOThread("clock")
+        self.io_thread = IOThread("clock")
         self.wall_ms = wall_ms
         """This machine's wall clock."""
         self.known = asyncio.Event()
@@ -92,7 +92,7 @@ class Clocks:
         except OSError:  # a system that does not name its boots
             self._boot = ""
         self.clock = ClusterClock(host.id, kept=self._read())
-        self._looking = PeriodicTimer(lambda: REPORT_INTERVAL_MS / 1000, self._look)
+        self._timer = PeriodicTimer(lambda: REPORT_INTERVAL_MS / 1000, self._check)
 
     def now_ms(self) -> int:
         """Return cluster time; before it is known, this machine's estimate."""
@@ -115,12 +115,12 @@ class Clocks:
 
     def start(self) -> None:
         """Check the clocks at once, and then every second."""
-        self._looking.start()
-        self._look()
+        self._timer.start()
+        self._check()
 
     def close(self) -> None:
         """Stop checking."""
-        if self._looking.stop() and self.clock.known:
+        if self._timer.stop() and self.clock.known:
             self._keep()
 
     def heard(self, peer: NodeId, report: PeerReport) -> None:
@@ -147,7 +147,7 @@ class Clocks:
 
         Where a member may lie, each begins by itself, with the median of all clocks.
         """
-        return not self._host.links.lies
+        return not self._host.links.byzantine
 
     def _without_leader(self) -> None:
         """In a protocol without a leader, another member has to begin."""
@@ -159,7 +159,7 @@ class Clocks:
         if self.clock.first(elapsed_ms(), voters, silent, alone=not self._trusting):
             self.begin()
 
-    def _look(self) -> None:
+    def _check(self) -> None:
         elapsed = elapsed_ms()
         if self.clock.known:
             clock = self.clock.reached(elapsed, self._seen())
@@ -174,7 +174,7 @@ class Clocks:
             self.known.set()
             self._keep()  # before its first use: the process may be killed at once
             log.info("time", time_ms=self.now_ms(), clock_ahead_ms=self.errors()[clock.id])
-            self._host.links.tell()
+            self._host.links.send_report()
             self._host.wake()
 
     def _seen(self) -> int:
@@ -199,7 +199,7 @@ class Clocks:
             return
         kept = _encode(SavedTime(self._boot, elapsed, now))
         try:
-            self.beside.do(lambda: self._write(kept))
+            self.io_thread.run_blocking(lambda: self._write(kept))
         except OSError as error:  # the disk may be full: the next check tries again
             log.debug("time not kept", error=str(error))
         else:

@@ -36,7 +36,7 @@ class Delivery(NodeState):
     compaction: Compaction
     operations: AdminOperations
     backlog: EffectQueue
-    outgrown: asyncio.Event
+    restart_needed: asyncio.Event
     """Set when the node must start again, and so restore its state in a thread: a snapshot is too
     large for the loop, or a tentatively executed value was not decided.
     """
@@ -75,7 +75,7 @@ class Delivery(NodeState):
         """Let the application execute `value` tentatively, if that can be undone and no caller
         waits for a state without it.
         """
-        if self.restarts and not self._onlookers:
+        if self.restarts and not self._settle_waiters:
             self.application.execute_tentatively(slot, value, vote)
 
     def roll_back(self) -> None:
@@ -83,7 +83,7 @@ class Delivery(NodeState):
         if self.application.ahead:
             log.info("starting again", reason="what was executed early was not decided")
             self.backlog.clear()  # it is on disk, and will be delivered again
-            self.outgrown.set()
+            self.restart_needed.set()
 
     def install(self, slot: Slot) -> None:
         """Replace the application's state by the snapshot that arrived."""
@@ -92,7 +92,7 @@ class Delivery(NodeState):
         size = snapshots.snapshot_path(self._snapshots, slot).stat().st_size
         if self.restarts and size > RESTORED_BYTES:
             self.backlog.clear()  # it is on disk, and will be delivered again
-            self.outgrown.set()
+            self.restart_needed.set()
         else:
             self._restore(slot)
 

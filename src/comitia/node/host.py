@@ -105,11 +105,11 @@ class Host(Delivery):
         self._resting = False  # another turn would be in vain until the disk has written
         self._closing = False
         self.backlog = EffectQueue()
-        self.outgrown = asyncio.Event()
+        self.restart_needed = asyncio.Event()
         self.restarts = False
         self.listens = False
         """Whether the node has read its data and is reachable; it may still wait for some peers."""
-        self._onlookers = 0  # the number of callers in `settled`
+        self._settle_waiters = 0  # the number of callers in `settled`
         self._open = False  # the node has taken steps, but its turn has not ended yet
         self.operations = AdminOperations(self)
         self.handover = LeaderHandover(self)
@@ -121,8 +121,8 @@ class Host(Delivery):
         self._leader: NodeId | None = None
         self._refusing: str | None = None
         self._begun = self._caught_up = False
-        self._came_to: Slot | None = None  # the end of the log when this process started
-        self._moments: DiskSkewDetector | None = None
+        self._last_slot_at_start: Slot | None = None  # the end of the log when this process started
+        self._skew: DiskSkewDetector | None = None
         self._ahead_of: tuple[NodeId, ...] = ()  # a majority with older copies of their disks
         self.links.on_keys = self._on_keys
         self.applied: Slot = 0
@@ -140,10 +140,10 @@ class Host(Delivery):
         Raises Outdated, and the exceptions of storage, snapshots and links.
         """
         # In a thread: meanwhile, clients and operators are told why they wait.
-        await self._restoring.finished(self._load)
+        await self._restoring.run_async(self._load)
         self.storage.on_space = self._on_space
         self.storage.on_failure = self.fail
-        self.storage.on_works = self.links.tell
+        self.storage.on_works = self.links.send_report
         self.storage.watch(self._snapshot_files)
         self.on_settled()
         log.info("starting", node=self.id, torn=self.storage.wal.torn, applied=self.applied)
@@ -159,9 +159,9 @@ class Host(Delivery):
                 raise OutdatedDisk(gate.waiting)
             if isinstance(self.node, Replica) and self.protocol.lies is None:
                 decided, view = self.node.decided_slot, self.view
-                self._came_to = max(decided, view.last)
+                self._last_slot_at_start = max(decided, view.last)
                 known = dict(gate.known_before)
-                self._moments = DiskSkewDetector(self.id, decided, view.voters, known)
+                self._skew = DiskSkewDetector(self.id, decided, view.voters, known)
         await self.links.start(listen, self)
         self.listens = True
         if gate is not None:
@@ -196,24 +196,24 @@ class Host(Delivery):
         self.clocks.heard(peer, report)
         if self._begun:
             self._refuse_writes()
-        if self._moments is not None and not self.failure.done():
-            self._compare_moments(self._moments, peer, report)
+        if self._skew is not None and not self.failure.done():
+            self._check_disk_skew(self._skew, peer, report)
         self.compaction.laggards.heard(
             peer, report.committed, self.applied, self._loop.time(), cut=self.snapshot_slot
         )
 
-    def _compare_moments(self, moments: DiskSkewDetector, peer: NodeId, report: PeerReport) -> None:
+    def _check_disk_skew(self, skew: DiskSkewDetector, peer: NodeId, report: PeerReport) -> None:
         """Stop if the members' disks are copies of different moments, and this node would continue
         from another one than the rest.
         """
         gate = self.links.gate
-        if self.id in report.ahead_of and self.view.committed <= (self._came_to or 0):
+        if self.id in report.ahead_of and self.view.committed <= (self._last_slot_at_start or 0):
             self.fail(OutdatedDisk(skew_advice(peer, report.ahead_of)))
-        elif lost := moments.heard(peer, report):
+        elif lost := skew.heard(peer, report):
             assert gate is not None
             gate.forget_lives()
             self._ahead_of = lost
-            self.links.tell()
+            self.links.send_report()
             self.fail(OutdatedDisk(skew_advice(self.id, lost)))
 
     def _on_outdated(self, reason: str) -> None:
@@ -226,7 +226,7 @@ class Host(Delivery):
         if not self.restarts:
             self.fail(OutdatedDisk(gate.waiting))
         elif self._begun:
-            self.outgrown.set()
+            self.restart_needed.set()
         else:
             gate.admitted.clear()
 
@@ -251,15 +251,15 @@ class Host(Delivery):
             self.backlog.work()
             await asyncio.sleep(0.005)
         await self.links.close()
-        papers = () if self.links.gate is None else (self.links.gate.beside,)
+        gate_threads = () if self.links.gate is None else (self.links.gate.io_thread,)
         self.storage.close(
             self._restoring,
-            self.compaction.beside,
+            self.compaction.io_thread,
             self.transfers.files,
             self.transfers.checking,
-            self.links.book.beside,
-            self.clocks.beside,
-            *papers,
+            self.links.book.io_thread,
+            self.clocks.io_thread,
+            *gate_threads,
         )
 
     # Requests to the node.
@@ -329,7 +329,7 @@ class Host(Delivery):
         """Frames to `peer` have a connection again."""
         log.info("linked", node=peer)
         self.transfers.on_linked(peer)
-        self.links.tell()  # other members use it to judge which of them reach each other
+        self.links.send_report()  # other members use it to judge which of them reach each other
         self.wake()
 
     def _on_keys(self) -> None:
@@ -401,7 +401,7 @@ class Host(Delivery):
 
     def _guarded_turn(self) -> None:
         self._scheduled = False
-        if self._closing or not self._begun or self.failure.done() or self.outgrown.is_set():
+        if self._closing or not self._begun or self.failure.done() or self.restart_needed.is_set():
             return  # after a failed step, the node's state is unreliable
         self._turning = True
         try:
@@ -483,7 +483,7 @@ class Host(Delivery):
         self.storage.commit(self._codec.values(self.node), lambda: self._release(turn))
 
     def _release(self, turn: Turn) -> None:
-        if self.failure.done() or self.outgrown.is_set():
+        if self.failure.done() or self.restart_needed.is_set():
             return  # it is on disk, and will be delivered again
         try:
             if self.recorder is not None:
@@ -528,7 +528,7 @@ class Host(Delivery):
                 "the disk takes no writes", reason=reason, mute=self.storage.stuck is not None
             )
         self._refuse_writes()
-        self.links.tell()
+        self.links.send_report()
         self.wake()
 
     def _refuse_writes(self) -> None:

@@ -69,7 +69,7 @@ class LeaderHandover:
         host = self._host
         if self._task is None or host.view.leader != host.id or host.storage.stuck is not None:
             return
-        if host.failure.done() or host.outgrown.is_set():
+        if host.failure.done() or host.restart_needed.is_set():
             return  # the node takes no steps any more
         if not (disks := self._better_disks()):
             return
@@ -87,7 +87,7 @@ class LeaderHandover:
             if behind and self._host.caught_up:
                 behind = False
                 log.info("caught up", node=self._host.id, applied=self._host.applied)
-            if (found := self.look()) is not None:
+            if (found := self.check()) is not None:
                 await self._hand_over(*found)
 
     async def _hand_over(self, to: NodeId, reason: str) -> None:
@@ -101,7 +101,7 @@ class LeaderHandover:
         else:
             self.count += 1
 
-    def look(self) -> tuple[NodeId, str] | None:
+    def check(self) -> tuple[NodeId, str] | None:
         """Return the member to hand over to, and the reason; None if there is no need."""
         host = self._host
         storage, view = host.storage, host.view

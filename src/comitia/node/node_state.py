@@ -62,8 +62,8 @@ class NodeState:
     _held_up = False  # `at_work` was called in this turn of the loop
     _begun: bool
     _caught_up: bool
-    _onlookers: int  # the number of callers in `settled`
-    _came_to: Slot | None  # the end of the log when this process started
+    _settle_waiters: int  # the number of callers in `settled`
+    _last_slot_at_start: Slot | None  # the end of the log when this process started
     _ahead_of: tuple[NodeId, ...]  # a majority with older copies of their disks
 
     def wake(self) -> None:
@@ -127,7 +127,7 @@ class NodeState:
             self.storage.works or time.monotonic() < self._at_work_s,
             tuple((name, at) for name, at in self.served.items() if at and name != "redis"),
             self.passwords(),
-            self._came_to,
+            self._last_slot_at_start,
             self._ahead_of,
             self._held_up,
             self.application.memory,
@@ -144,11 +144,11 @@ class NodeState:
             asyncio.get_running_loop().call_soon(self._go_on)
         if (now_s := time.monotonic()) >= self._at_work_s:
             self._at_work_s = now_s + AT_WORK_S
-            self.links.tell()
+            self.links.send_report()
 
     def _go_on(self) -> None:
         self._held_up = False
-        self.links.tell()
+        self.links.send_report()
 
     @property
     def sync_ms(self) -> float:
@@ -256,7 +256,7 @@ class NodeState:
         The caller sees such a state until it awaits anything else.  Raises TimeoutError, which
         names the cause.
         """
-        self._onlookers += 1
+        self._settle_waiters += 1
         try:
             async with asyncio.timeout(SETTLED_S):
                 while self.application.ahead:
@@ -266,4 +266,4 @@ class NodeState:
                 "the last commands that this node has executed are not decided yet; try again"
             ) from None
         finally:
-            self._onlookers -= 1
+            self._settle_waiters -= 1

@@ -48,7 +48,7 @@ def waits(host: NodeState, timer: str, late_s: float = 0.0) -> bool:
         return False
     if host.storage.works:
         return True  # messages of others wait as well
-    if links.lies:
+    if links.byzantine:
         return False  # a peer that sends byte by byte would never be given up
     if node.leader not in (None, host.id):
         return links.arriving(node.leader) or links.writing(node.leader)

@@ -36,7 +36,7 @@ class ClusterInfo:
     def unique_id(self) -> bytes:
         """The ID that the cluster got at bootstrap; empty if this member has none yet."""
         gate = self._host.links.gate
-        return gate.admission.papers.cluster if gate else b""
+        return gate.admission.identity.cluster if gate else b""
 
     # -- members --
 

@@ -121,7 +121,8 @@ async def _run(member: ServerMember, stopped: asyncio.Event) -> None:
     assert gate is not None
     waiting: asyncio.Future[Any] = asyncio.ensure_future(stopped.wait())
     restart = [
-        asyncio.ensure_future(event.wait()) for event in (gate.renumbered, member.host.outgrown)
+        asyncio.ensure_future(event.wait())
+        for event in (gate.renumbered, member.host.restart_needed)
     ]
     opening: asyncio.Future[Any] = asyncio.ensure_future(member.open())
     ends = {waiting, *restart, member.host.failure}

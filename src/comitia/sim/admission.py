@@ -86,7 +86,7 @@ class Meetings:
 
     def save(self, id: NodeId) -> None:
         """Write the knowledge of the process of `id` to its disk."""
-        self.papers[id] = self.running[id].papers
+        self.papers[id] = self.running[id].identity
 
     def awake(self, id: NodeId) -> bool:
         """Return whether the process of `id` runs and is not paused."""
@@ -157,9 +157,9 @@ class Meetings:
             return False  # it has learned from this greeting that it must stop
         refusal = admission.refusal(peer, intro, dialled)
         if refusal is None:
-            before = without_marks(admission.papers)
+            before = without_marks(admission.identity)
             admission.met(peer, intro, dialled)
-            if without_marks(admission.papers) != before:
+            if without_marks(admission.identity) != before:
                 self.save(id)
             return True
         if refusal.outdated == id:

@@ -21,7 +21,7 @@ async def compute_in_fork(work: Callable[[], bytes]) -> bytes:
     Raises OSError if no process can be made, or it fails.
     """
     child, here = forked(lambda there: write(there, work()))
-    return await IOThread("answer of a copy").finished(lambda: _answer_of(child, here))
+    return await IOThread("answer of a copy").run_async(lambda: _answer_of(child, here))
 
 
 def forked(work: Callable[[int], None]) -> tuple[int, int]:

@@ -79,22 +79,22 @@ class IOJob(Generic[T]):
 
 
 class IOThread:
-    """A thread that does one piece of work after the other; it runs while there is any."""
+    """A thread that does one job of work after the other; it runs while there is any."""
 
     def __init__(self, name: str) -> None:
         self._name = name
-        self._pieces: SimpleQueue[IOJob[Any]] = SimpleQueue()
+        self._jobs: SimpleQueue[IOJob[Any]] = SimpleQueue()
         self._lock = threading.Lock()
         self._running = False
         self._last: IOJob[Any] | None = None
-        self._late: IOJob[Any] | None = None  # the last piece that was waited for, perhaps in vain
+        self._late: IOJob[Any] | None = None  # the last job that was waited for, perhaps in vain
 
-    def begin(self, work: Callable[[], T]) -> IOJob[T]:
+    def submit(self, work: Callable[[], T]) -> IOJob[T]:
         """Schedule `work` after all earlier pieces."""
-        piece = IOJob(work)
+        job = IOJob(work)
         with self._lock:
-            self._last = piece
-            self._pieces.put(piece)
+            self._last = job
+            self._jobs.put(job)
             rests, self._running = not self._running, True
         if rests:
             # A daemon thread: a stopping process does not wait for a disk that hangs.
@@ -103,21 +103,21 @@ class IOThread:
                 thread.start()
             except RuntimeError:  # while a program ends, Python 3.12 and later start no thread
                 self._run(linger_s=0)
-        return piece
+        return job
 
-    def do(self, work: Callable[[], T]) -> T:
+    def run_blocking(self, work: Callable[[], T]) -> T:
         """Do `work` in the thread, and wait for it.
 
         Raises the exceptions of `work`, and OSError if it takes too long: then it may still be done
         later, and no other work begins before its end.
         """
         if self._late is None or self._late.wait(0):
-            self._late = piece = self.begin(work)
-            if piece.wait(WAIT_TIMEOUT_S):
-                return piece.result()
+            self._late = job = self.submit(work)
+            if job.wait(WAIT_TIMEOUT_S):
+                return job.result()
         raise OSError(errno.ETIMEDOUT, "the disk hangs")
 
-    async def finished(self, work: Callable[[], T]) -> T:
+    async def run_async(self, work: Callable[[], T]) -> T:
         """Do `work` in the thread while the loop goes on; return its result, or raise its
         exception.
 
@@ -126,33 +126,33 @@ class IOThread:
         """
         loop, ended = asyncio.get_running_loop(), asyncio.Event()
 
-        def tell() -> None:
+        def notify() -> None:
             if not loop.is_closed():
                 loop.call_soon_threadsafe(ended.set)
 
-        piece = self.begin(work)
-        piece.then(tell)
+        job = self.submit(work)
+        job.then(notify)
         try:
             await ended.wait()
         except asyncio.CancelledError:
             with contextlib.suppress(TimeoutError):
                 await asyncio.wait_for(ended.wait(), CLOSING_S)
             raise
-        return piece.result()
+        return job.result()
 
-    def end(self, within_s: float = WAIT_TIMEOUT_S) -> bool:
+    def drain(self, within_s: float = WAIT_TIMEOUT_S) -> bool:
         """Wait until all work that was begun is done; return whether it is."""
         return self._last is None or self._last.wait(within_s)
 
     def _run(self, linger_s: float = LINGER_S) -> None:
         while True:
             try:
-                piece = self._pieces.get(timeout=linger_s)
+                job = self._jobs.get(timeout=linger_s)
             except Empty:
                 with self._lock:
-                    if self._pieces.empty():
+                    if self._jobs.empty():
                         self._running = False
                         return
             else:
-                piece.run()
-                del piece
+                job.run()
+                del job

@@ -24,11 +24,11 @@ def aligned_delay(every_s: float) -> float:
 
 
 class PeriodicTimer:
-    """Calls `look` again and again, from `start` to `stop`."""
+    """Calls `callback` again and again, from `start` to `stop`."""
 
-    def __init__(self, every_s: Callable[[], float], look: Callable[[], None]) -> None:
+    def __init__(self, every_s: Callable[[], float], callback: Callable[[], None]) -> None:
         """`every_s` is called before each pause."""
-        self._every_s, self._look = every_s, look
+        self._every_s, self._callback = every_s, callback
         self._timer: asyncio.TimerHandle | None = None
 
     def start(self) -> None:
@@ -38,7 +38,7 @@ class PeriodicTimer:
 
     def _on_time(self) -> None:
         self.start()
-        self._look()
+        self._callback()
 
     def stop(self) -> bool:
         """End; return whether it had begun."""

@@ -26,19 +26,19 @@ def test_a_node_that_waits_for_others_has_started_and_names_them(
         starting = [asyncio.create_task(cluster.start(1))]
         await eventually(lambda: 1 in cluster.hosts)
         telling = StatusNotifier(cluster.hosts[1])
-        telling.look()
+        telling.check()
         assert b"READY=1" not in systemd.recv(4096)
         await eventually(lambda: cluster.hosts[1].listens)
-        telling.look()
+        telling.check()
         told = systemd.recv(4096).decode()
         assert "READY=1" in told
         assert "n2, n3" in told
         starting += [asyncio.create_task(cluster.start(id)) for id in (2, 3)]
         await asyncio.gather(*starting)
         await cluster.leader()
-        telling.look()
+        telling.check()
         assert systemd.recv(4096) == b"STATUS=serving clients\nREADY=1"
-        telling.look()
+        telling.check()
         with pytest.raises(BlockingIOError):  # nothing has changed
             systemd.recv(4096)
         await cluster.stop_all()

@@ -70,7 +70,7 @@ def receive(directory: Path, done: Callable[[SnapshotTransfers, list[int]], bool
     path.unlink()
 
     async def play() -> None:
-        links: Any = SimpleNamespace(lies=False, send=lambda *_: True, flush=lambda: None)
+        links: Any = SimpleNamespace(byzantine=False, send=lambda *_: True, flush=lambda: None)
         transfers = SnapshotTransfers(links, directory, lambda *said: arrived.append(said[2]))
         transfers.on_frame(2, frames.OFFER, _encode(Offer(which, b"")))
         for offset in range(0, len(data), 1 << 20):

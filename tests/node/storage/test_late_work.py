@@ -114,15 +114,15 @@ def test_a_folder_stays_locked_while_a_thread_of_its_stopped_node_may_write_ther
         host = await cluster.start(1)
         await cluster.propose([b"a"])
         beside: IOThread = {
-            "papers": host.links.gate.beside,
-            "own snapshots": host.compaction.beside,
+            "papers": host.links.gate.io_thread,
+            "own snapshots": host.compaction.io_thread,
             "received snapshots": host.transfers.files,
             "whole snapshots": host.transfers.checking,
-            "book": host.links.book.beside,
-            "clock": host.clocks.beside,
+            "book": host.links.book.io_thread,
+            "clock": host.clocks.io_thread,
         }[writer]
-        beside.begin(answers.wait)
-        monkeypatch.setattr(beside, "end", lambda within_s=0: IOThread.end(beside, 0))
+        beside.submit(answers.wait)
+        monkeypatch.setattr(beside, "drain", lambda within_s=0: IOThread.drain(beside, 0))
         await cluster.stop(1)
         with pytest.raises(DirectoryLocked):
             cluster.build(1)
@@ -139,9 +139,9 @@ def test_a_folder_stays_locked_while_a_cancelled_start_still_reads_and_repairs_i
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     reading, answers = threading.Event(), threading.Event()
-    end = IOThread.end
+    end = IOThread.drain
     monkeypatch.setattr("comitia.system.io_thread.CLOSING_S", 0)
-    monkeypatch.setattr(IOThread, "end", lambda beside, within_s=0: end(beside, 0))
+    monkeypatch.setattr(IOThread, "drain", lambda beside, within_s=0: end(beside, 0))
     monkeypatch.setattr(Host, "_load", lambda host: (reading.set(), answers.wait()))
 
     async def scene() -> None:

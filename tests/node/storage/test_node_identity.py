@@ -85,7 +85,7 @@ def test_a_node_stops_that_runs_on_an_older_copy_of_its_disk(tmp_path: Path) -> 
         copy_in_use(tmp_path / "n2", tmp_path / "copy")  # while it runs
         await cluster.propose([b"two"])
         for id in (1, 3):  # told once a second, and whenever two meet
-            cluster.hosts[2].links.tell()
+            cluster.hosts[2].links.send_report()
             marks = cluster.hosts[id].links.reports
             mark = cluster.hosts[2].storage.mark
             await eventually(lambda marks=marks, mark=mark: marks[2].introduction.disk.mark >= mark)
@@ -182,7 +182,7 @@ def test_data_older_than_papers_get_one_cluster_id_at_their_next_start(tmp_path:
             return {each.cluster for each in papers if each is not None and each.settled}
 
         for host in cluster.hosts.values():
-            host.links.tell()
+            host.links.send_report()
         await eventually(lambda: len(clusters()) == 1)
 
     run(tmp_path, scene)

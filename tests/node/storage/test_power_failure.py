@@ -38,7 +38,7 @@ def disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Disk:
         (piece := IOJob(work)).run()
         return piece
 
-    monkeypatch.setattr(IOThread, "begin", at_once)
+    monkeypatch.setattr(IOThread, "submit", at_once)
     monkeypatch.setattr("comitia.node.storage.durable_state.SLOW_SYNC_S", 600)
     monkeypatch.setattr("comitia.node.storage.durable_state.PART_PAUSE_S", 0)
     (tmp_path / "disk").mkdir()
@@ -71,7 +71,7 @@ class Life:
         self.host = host_in(self.disk.directory)
         self.acknowledged = self.host.application.values
         await self.host.start(None)
-        self._identity = self.host.links.gate.admission.papers.disk
+        self._identity = self.host.links.gate.admission.identity.disk
         await eventually(lambda: self.host.applied > 0)
 
     async def write(self, count: int) -> None:
@@ -104,7 +104,7 @@ class Life:
             ]
             await host.close()
             assert held[: len(acknowledged)] == acknowledged
-            assert identity in (None, host.links.gate.admission.papers.disk)
+            assert identity in (None, host.links.gate.admission.identity.disk)
 
 
 @pytest.fixture
@@ -182,7 +182,7 @@ def meeting(disk: Disk) -> tuple[AdmissionGate, admission.Introduction]:
     """Return the gate of n1, and what n2 of its cluster says when they first meet."""
     gate = AdmissionGate(disk.directory, WHO, (1, 2), proved=True)
     gate.admission.members = frozenset({1, 2})
-    return gate, admission.Introduction(admission.Disk(b"2"), gate.admission.papers.cluster)
+    return gate, admission.Introduction(admission.Disk(b"2"), gate.admission.identity.cluster)
 
 
 def test_a_node_remembers_the_disk_of_a_peer_that_it_has_admitted(disk: Disk) -> None:

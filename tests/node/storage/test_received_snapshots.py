@@ -31,7 +31,7 @@ def received(directory: Path, pieces: Callable[[bytes], list[bytes]]) -> list[in
     path.unlink()
 
     async def play() -> None:
-        links: Any = SimpleNamespace(lies=False, send=lambda *_: True, flush=lambda: None)
+        links: Any = SimpleNamespace(byzantine=False, send=lambda *_: True, flush=lambda: None)
         transfers = SnapshotTransfers(links, directory, lambda *said: arrived.append(said[2]))
         transfers.on_frame(2, frames.OFFER, _encode(Offer(which, b"")))
         for piece in pieces(data):

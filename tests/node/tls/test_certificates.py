@@ -64,18 +64,20 @@ def test_one_that_ends_soon_or_ended_is_told_and_a_new_one_is_taken_over(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     own = Certificates(certified(tmp_path, [1]) / "n1", {1})
-    assert own.care is own.trouble is None
+    assert own.warning is own.trouble is None
     now_s = time.time()
     monkeypatch.setattr(certificates.time, "time", lambda: now_s + 20 * DAY_S)
     assert own.trouble is None
-    assert own.care is not None and "ends on" in own.care and "comitia tls init" in own.care
+    assert (
+        own.warning is not None and "ends on" in own.warning and "comitia tls init" in own.warning
+    )
     monkeypatch.setattr(certificates.time, "time", lambda: now_s + 31 * DAY_S)
     assert own.trouble is not None and "ended on" in own.trouble
     certified(tmp_path, [1], days=300)
     own.renew()
-    assert own.care is None
+    assert own.warning is None
     own.optional = True
-    assert own.care is not None and "without tls_optional" in own.care
+    assert own.warning is not None and "without tls_optional" in own.warning
 
 
 def test_files_that_do_not_fit_leave_the_certificate_before_them_in_use(tmp_path: Path) -> None:
@@ -83,7 +85,7 @@ def test_files_that_do_not_fit_leave_the_certificate_before_them_in_use(tmp_path
     shutil.copy(tmp_path / "n2" / "tls.crt", tmp_path / "n1" / "tls.crt")
     own.renew()
     assert own.trouble is None
-    assert own.care is not None and own.care.endswith("the one before is still used")
+    assert own.warning is not None and own.warning.endswith("the one before is still used")
 
 
 class Deaf:
@@ -226,7 +228,7 @@ def test_the_page_makes_certificates_with_openssl_that_everybody_accepts(tmp_pat
     type_in(tmp_path, of_the_page("certificates"))
     for id in (1, 2, 3):
         own = Certificates(tmp_path / "certs" / f"n{id}", {id})
-        assert own.refusal() is own.refusal(f"127.0.0.{id}") is own.care is None
+        assert own.refusal() is own.refusal(f"127.0.0.{id}") is own.warning is None
         assert "refuse it: name db.example in" in str(own.refusal("db.example"))
 
 
@@ -239,7 +241,7 @@ def test_an_authority_that_new_clients_refuse_is_refused_and_the_page_mends_it(
         Certificates(folder, {1})
     type_in(tmp_path, of_the_page("authority"))
     shutil.copy(tmp_path / "certs" / "ca.crt", folder)
-    assert Certificates(folder, {1}).care is None
+    assert Certificates(folder, {1}).warning is None
 
 
 @pytest.mark.peer("openssl")
@@ -248,7 +250,7 @@ def test_a_node_that_has_served_with_such_an_authority_goes_on_and_says_so(tmp_p
     (tmp_path / "identity").touch()
     own = Certificates(folder, {1}, data=tmp_path)
     assert own.trouble is None
-    assert "Python 3.13" in str(own.care)
+    assert "Python 3.13" in str(own.warning)
 
 
 @pytest.mark.peer("openssl")

@@ -30,7 +30,7 @@ class Wire:
     """Links to members that may lie, or not."""
 
     def __init__(self, lies: bool) -> None:
-        self.lies, self.said = lies, []  # type: ignore[var-annotated]
+        self.byzantine, self.said = lies, []  # type: ignore[var-annotated]
 
     def send(self, to: int, kind: int, payload: bytes) -> bool:
         self.said.append((to, kind))
@@ -92,7 +92,7 @@ class Network:
             asyncio.get_running_loop().call_soon(hear, id, kind, payload)
             return True
 
-        return SimpleNamespace(lies=True, send=send, flush=lambda: None)
+        return SimpleNamespace(byzantine=True, send=send, flush=lambda: None)
 
 
 def turn_a_byte(chunk: Chunk) -> Chunk:

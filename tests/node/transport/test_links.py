@@ -1,4 +1,4 @@
-"""Links: strangers, liars and noise are refused with a reason; nobody else notices."""
+"""Links: unidentified, liars and noise are refused with a reason; nobody else notices."""
 
 from __future__ import annotations
 
@@ -225,7 +225,7 @@ def test_connections_that_never_say_who_they_are_are_few_and_short(
         port = cluster.addresses[1].port
         idle = [await asyncio.open_connection("127.0.0.1", port) for _ in range(12)]
         await asyncio.sleep(0.1)
-        assert len(cluster.hosts[1].links.strangers) <= 4
+        assert len(cluster.hosts[1].links.unidentified) <= 4
         for reader, writer in idle:
             assert await asyncio.wait_for(closed(reader), 3)
             writer.close()

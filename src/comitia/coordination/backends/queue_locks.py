@@ -107,7 +107,7 @@ class Threads:
             with contextlib.suppress(RuntimeError):  # the session was closed
                 loop.call_soon_threadsafe(over)
 
-        piece = beside.begin(work)
+        piece = beside.submit(work)
         piece.then(tell)
         await ended.wait()
         return piece.result()
@@ -235,4 +235,4 @@ class Queues(Backend):
 
 async def _ended(line: Line) -> None:
     """End `line` in a separate thread: when a program ends, those of asyncio are gone."""
-    await IOThread("session end").finished(line.end)
+    await IOThread("session end").run_async(line.end)

@@ -59,11 +59,11 @@ def reached(directory: Path) -> Iterator[str]:
     if not os.path.isdir(OPEN_FILES):  # macOS
         with TemporaryDirectory(prefix="comitia", dir="/tmp") as short:
             os.symlink(directory, f"{short}/data")
-            yield f"{short}/data/{NAME}"
+            yield f"{short}/data/{datadir.SOCKET}"
         return
     fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
     try:
-        yield f"{OPEN_FILES}/{fd}/{NAME}"
+        yield f"{OPEN_FILES}/{fd}/{datadir.SOCKET}"
     finally:
         os.close(fd)
 

@@ -58,7 +58,7 @@ class EventLog:
         self._lines = len(self.kept)
         self._known: dict[str, str] = {}
         self._missed: dict[int, int] = {}  # how often in a row a member was not reached
-        self._looking = PeriodicTimer(lambda: POLL_S, self._look)
+        self._timer = PeriodicTimer(lambda: POLL_S, self._check)
         self._writes: SimpleQueue[Callable[[], None] | None] = SimpleQueue()
         self._writer = Thread(target=self._write, name="events", daemon=True)
 
@@ -66,12 +66,12 @@ class EventLog:
         """The host runs: begin to watch."""
         self._writer.start()
         self._note("start", f"started, version {__version__}")
-        self._looking.start()
-        self._look()
+        self._timer.start()
+        self._check()
 
     def close(self) -> None:
         """The node is about to stop."""
-        if self._looking.stop():
+        if self._timer.stop():
             self._note("stop", "stopped")
             self._writes.put(None)
             self._writer.join(FLUSH_TIMEOUT_S)
@@ -81,7 +81,7 @@ class EventLog:
             with contextlib.suppress(OSError):  # a full disk, for instance: others report it
                 write()
 
-    def _look(self) -> None:
+    def _check(self) -> None:
         self.compare(dict(self._facts()))
 
     def compare(self, facts: dict[str, str]) -> None:

@@ -90,7 +90,7 @@ def outside(host: Host) -> str | None:
             f"n{host.id} was removed from the cluster: stop it; "
             f"to take it in again: comitia members add n{host.id}"
         )
-    stranger = links.gate is not None and not links.gate.admission.papers.cluster
+    stranger = links.gate is not None and not links.gate.admission.identity.cluster
     if stranger or not links.connected:  # otherwise it takes part, even if others are refused
         for reason in links.refusals.values():
             if reason.startswith(f"n{host.id} "):  # it begins with the node concerned

@@ -159,10 +159,10 @@ def status(host: Host, doors: dict[str, str]) -> NodeStatus:
         log_bytes=storage.wal.used_bytes,
         now_ms=host.clocks.wall_ms(),
         outside=outside(host),
-        instead_of=0 if links.gate is None else links.gate.admission.papers.instead_of,
+        instead_of=0 if links.gate is None else links.gate.admission.identity.instead_of,
         clocks={f"n{id}": error_ms for id, error_ms in host.clocks.errors().items()},
         files=resource.getrlimit(resource.RLIMIT_NOFILE)[0],
-        certificate=None if host.certificates is None else host.certificates.care,
+        certificate=None if host.certificates is None else host.certificates.warning,
         address=str(own.peer) if (own := links.book.place(host.id)) else "",
         free=1 + max(host.id, *_numbers(host)),
         troubles={f"n{id}": reason for id, reason in members.troubles},
@@ -172,7 +172,7 @@ def status(host: Host, doors: dict[str, str]) -> NodeStatus:
         services={name: each.summary() for name, each in host.application.reporters.items()},
         tolerates=members.tolerates,
         commands=host.application.intake.total,
-        revenants=tuple(reason for reason, at_s in links.revenants.items() if at_s > heard_s),
+        revenants=tuple(reason for reason, at_s in links.predecessors.items() if at_s > heard_s),
         syncs={f"n{host.id}": host.sync_ms}
         | {f"n{id}": links.reports[id].sync_ms for id in connected if id in links.reports},
     )
@@ -189,7 +189,7 @@ def _passwords(host: Host, peer: int) -> str | None:
 def _numbers(host: Host) -> set[int]:
     """Return every present or former member number."""
     gate = host.links.gate
-    disks = () if gate is None else gate.admission.papers.known
+    disks = () if gate is None else gate.admission.identity.known
     places = host.links.book.places
     return {*host.view.voters, *(id for id, _ in disks), *(place.id for place in places)}
 

@@ -23,15 +23,15 @@ class StatusNotifier:
 
     def __init__(self, host: Host) -> None:
         self._host, self._said = host, ""
-        self._looks = PeriodicTimer(lambda: POLL_S, self.look)
+        self._timer = PeriodicTimer(lambda: POLL_S, self.check)
 
     def start(self) -> None:
         """Begin, if systemd listens."""
         if os.environ.get("NOTIFY_SOCKET"):
-            self.look()
-            self._looks.start()
+            self.check()
+            self._timer.start()
 
-    def look(self) -> None:
+    def check(self) -> None:
         """Report changes."""
         reasons = unready(self._host)
         state = f"STATUS=not serving: {'; '.join(reasons)}" if reasons else "STATUS=serving clients"
@@ -43,4 +43,4 @@ class StatusNotifier:
 
     def stop(self) -> None:
         """Stop reporting."""
-        self._looks.stop()
+        self._timer.stop()

@@ -93,7 +93,7 @@ async def stream(host: Host) -> AsyncGenerator[bytes]:
                     epoch=view.epoch,
                     voters=view.voters,
                     taken_ms=host.now_ms(),
-                    cluster_id=b"" if gate is None else gate.admission.papers.cluster,
+                    cluster_id=b"" if gate is None else gate.admission.identity.cluster,
                 )
                 data, crc = framed(_encode(header), crc)
                 yield head + data

@@ -166,8 +166,8 @@ class Compaction:
         self._copying: StateCopy | None = None
         self._not_before_s = 0.0  # after a failure; meanwhile others may copy the state
         self._closed = False
-        self.beside = IOThread("snapshots")
-        self._looking: asyncio.TimerHandle | None = None
+        self.io_thread = IOThread("snapshots")
+        self._timer: asyncio.TimerHandle | None = None
         self._size = 0  # the size of the last snapshot
         self._seen = 0  # `applied_bytes` at the last check
         self.applied_bytes = 0
@@ -231,9 +231,9 @@ class Compaction:
         """Begin to check for quiet moments."""
         # Not all members should do it at the same moment.
         pause_s = QUIET_S * random.uniform(1, 2)
-        self._looking = asyncio.get_running_loop().call_later(pause_s, self._look)
+        self._timer = asyncio.get_running_loop().call_later(pause_s, self._check)
 
-    def _look(self) -> None:
+    def _check(self) -> None:
         if self._host.failure.done():
             return  # the state that it has applied is unreliable
         self.start()
@@ -337,12 +337,12 @@ class Compaction:
     async def _write(
         self, slot: Slot, chunks: Iterator[bytes], effort: CpuTimer, brisk: bool
     ) -> SnapshotWriter:
-        finished, node = self.beside.finished, self._host.node
+        run_async, node = self.io_thread.run_async, self._host.node
         # Members can only compare snapshots whose moments the protocol has chosen.
         compared = self._host.protocol.lies is not None or (
             isinstance(node, Replica) and node.keeps
         )
-        writer = await finished(lambda: SnapshotWriter(self._directory, slot, compared))
+        writer = await run_async(lambda: SnapshotWriter(self._directory, slot, compared))
         chunks, urgent = effort.making(chunks), partial(self._fills, 3 / 4)
         if brisk:
             slices = paced(
@@ -352,10 +352,10 @@ class Compaction:
             slices = paced(chunks, urgent=urgent)
         try:
             async for some in slices:
-                await finished(partial(effort.of, writer.add_all, some))
-            await finished(writer.finish)
+                await run_async(partial(effort.of, writer.add_all, some))
+            await run_async(writer.finish)
         except BaseException:
-            self.beside.begin(writer.abandon)
+            self.io_thread.submit(writer.abandon)
             raise
         return writer
 
@@ -363,7 +363,9 @@ class Compaction:
         """The node's log on disk starts from the snapshot of `slot`: remove older data."""
         self.durable = slot
         self._forget(slot)
-        self.beside.begin(trim_heap)  # at once: a growing state cannot use the memory of entries
+        self.io_thread.submit(
+            trim_heap
+        )  # at once: a growing state cannot use the memory of entries
         self._again()
 
     def _forget(self, slot: Slot, but: Collection[Slot] = ()) -> None:
@@ -375,7 +377,7 @@ class Compaction:
             except OSError as error:
                 log.warning("older snapshots stay until the next", error=str(error))
 
-        self.beside.begin(forget)
+        self.io_thread.submit(forget)
 
     def _again(self) -> None:
         if self._closed:
@@ -389,7 +391,7 @@ class Compaction:
             while self._host.storage.rewriting:
                 self._host.wake()
                 await asyncio.sleep(REWRITE_S)
-            self.beside.begin(trim_heap)
+            self.io_thread.submit(trim_heap)
         finally:
             self._rewriting = None
 
@@ -403,11 +405,11 @@ class Compaction:
     async def close(self) -> None:
         """Stop; the log is not rewritten any more."""
         self._closed = True
-        if self._looking is not None:
-            self._looking.cancel()
+        if self._timer is not None:
+            self._timer.cancel()
         tasks = [task for task in (self._task, self._rewriting) if task is not None]
         for task in tasks:
             task.cancel()
         if tasks:
             await asyncio.wait(tasks, timeout=2 * CLOSING_S)
-        self.beside.end()
+        self.io_thread.drain()

@@ -103,8 +103,8 @@ class Storage:
         self._queue: deque[tuple[list[Item], Done]] = deque()
         self._syncing = 0  # how many of the first in the queue the thread is making durable
         self._writing: IOJob[float] | None = None  # the thread's present work
-        self._patience: asyncio.TimerHandle | None = None  # until the disk counts as hanging
-        self._telling: asyncio.TimerHandle | None = None  # until others learn that it works
+        self._hang_timer: asyncio.TimerHandle | None = None  # until the disk counts as hanging
+        self._busy_timer: asyncio.TimerHandle | None = None  # until others learn that it works
         self._state: Iterator[bytes] | None = None
         self._state_segment = 0
         self._recovered = False
@@ -114,7 +114,7 @@ class Storage:
         self._closed = False
         self._retrying: asyncio.TimerHandle | None = None
         self._watching: asyncio.TimerHandle | None = None
-        self._looked: IOJob[list[Path]] | None = None
+        self._last_check: IOJob[list[Path]] | None = None
         self._no_room: str | None = None
         self._gone: str | None = None
         self._p90_s = FAST_SYNC_S / 2
@@ -216,33 +216,33 @@ class Storage:
     def _sync(self) -> None:
         """Make everything in the queue durable."""
         count = self._syncing = len(self._queue)
-        writing = self._writing = self._disk.begin(lambda: self._write(count))
+        writing = self._writing = self._disk.submit(lambda: self._write(count))
         if not self.slow and writing.wait(SYNC_WAIT_S):
             self._synced(writing)
             return
         loop = asyncio.get_running_loop()
-        self._patience = loop.call_later(HANGS_S, self._look, self.wal.steps)
-        self._telling = loop.call_later(LATE_S, self._tell)
-        writing.then(lambda: self._tell_loop(self._synced, writing))
+        self._hang_timer = loop.call_later(HANGS_S, self._check_progress, self.wal.steps)
+        self._busy_timer = loop.call_later(LATE_S, self._report_busy)
+        writing.then(lambda: self._call_in_loop(self._synced, writing))
 
-    def _tell_loop(self, call: Callable[[IOJob[Any]], None], piece: IOJob[Any]) -> None:
+    def _call_in_loop(self, call: Callable[[IOJob[Any]], None], job: IOJob[Any]) -> None:
         if not self._loop.is_closed():  # the state after a failure of the node
-            self._loop.call_soon_threadsafe(call, piece)
+            self._loop.call_soon_threadsafe(call, job)
 
-    def _tell(self) -> None:
+    def _report_busy(self) -> None:
         """The write under way is large, or the disk slow: notify others."""
         if self.stuck is None:
             self.works = True
             self.on_works()
-            self._telling = asyncio.get_running_loop().call_later(LATE_S, self._tell)
+            self._busy_timer = asyncio.get_running_loop().call_later(LATE_S, self._report_busy)
 
-    def _look(self, steps: int) -> None:
+    def _check_progress(self, steps: int) -> None:
         """Return whether the disk has written a part since it had done `steps`."""
         if self.wal.steps == steps:
             self._hangs()
         else:
             loop = asyncio.get_running_loop()
-            self._patience = loop.call_later(HANGS_S, self._look, self.wal.steps)
+            self._hang_timer = loop.call_later(HANGS_S, self._check_progress, self.wal.steps)
 
     def _hangs(self) -> None:
         """The write under way may still end: it is not repeated, and no other is begun."""
@@ -256,10 +256,10 @@ class Storage:
             return
         self._writing = None
         self.works = False
-        if self._patience is not None and self._telling is not None:
-            self._patience.cancel()
-            self._telling.cancel()
-            self._patience = self._telling = None
+        if self._hang_timer is not None and self._busy_timer is not None:
+            self._hang_timer.cancel()
+            self._busy_timer.cancel()
+            self._hang_timer = self._busy_timer = None
         count, self._syncing = self._syncing, 0
         if writing.error is not None:
             self._refused(writing.error)
@@ -328,8 +328,8 @@ class Storage:
 
     def _prepare_spare(self) -> None:
         self._spare_for = self.wal.segment
-        preparing = self._preparing = self._spares.begin(self.wal.prepare)
-        preparing.then(lambda: self._tell_loop(self._spare_made, preparing))
+        preparing = self._preparing = self._spares.submit(self.wal.prepare)
+        preparing.then(lambda: self._call_in_loop(self._spare_made, preparing))
 
     def _spare_made(self, preparing: IOJob[None]) -> None:
         if preparing is self._preparing:
@@ -371,13 +371,13 @@ class Storage:
                 return
             # In the thread that removes old segments, so that none is caught half removed.
             paths = needed()
-            looking = self._disk.begin(lambda: [path for path in paths if not path.exists()])
-            looking.then(lambda: self._tell_loop(looked, looking))
+            looking = self._disk.submit(lambda: [path for path in paths if not path.exists()])
+            looking.then(lambda: self._call_in_loop(looked, looking))
 
         def looked(looking: IOJob[list[Path]]) -> None:
-            if self._closed or looking is self._looked:
+            if self._closed or looking is self._last_check:
                 return
-            self._looked = looking
+            self._last_check = looking
             if looking.error is None:  # the next write tells whether the disk has failed
                 gone = [path for path in looking.result() if path in needed()]
                 self._gone = f"{gone[0]} {GONE}" if gone else None
@@ -395,9 +395,9 @@ class Storage:
         for timer in (self._retrying, self._watching):
             if timer is not None:
                 timer.cancel()
-        stopping = self._disk.begin(self.wal.stop if self._recovered else lambda: None)
+        stopping = self._disk.submit(self.wal.stop if self._recovered else lambda: None)
         threads = *others, self._spares  # last: a `recover` that is under way begins a spare
-        if not (stopping.wait(CLOSING_S) and all(each.end(CLOSING_S) for each in threads)):
+        if not (stopping.wait(CLOSING_S) and all(each.drain(CLOSING_S) for each in threads)):
             log.error("stopped without waiting for the disk, which hangs")
             return  # files stay open: the thread still uses them
         if stopping.error is not None:  # then the next start assumes a crash, which is harmless

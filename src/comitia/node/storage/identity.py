@@ -67,11 +67,11 @@ def read(directory: Path) -> DiskIdentity | None:
             raise SnapshotError(f"{path}: sound, but not understood: {error}") from error
 
 
-def write(directory: Path, papers: DiskIdentity) -> None:
+def write(directory: Path, disk_identity: DiskIdentity) -> None:
     """Write `papers` to a data folder; they are on disk when this returns.  Raises OSError."""
     making = directory / f"{datadir.IDENTITY}.making"
     with making.open("wb") as file:
-        file.write(MAGIC + framed(_encode(papers), google_crc32c.value(MAGIC))[0])
+        file.write(MAGIC + framed(_encode(disk_identity), google_crc32c.value(MAGIC))[0])
         file.flush()
         sync(file.fileno())
     making.rename(directory / datadir.IDENTITY)
@@ -80,13 +80,15 @@ def write(directory: Path, papers: DiskIdentity) -> None:
 
 def read_or_create(directory: Path) -> DiskIdentity:
     """Return the papers of a data folder; new ones if it is new, or older than papers."""
-    papers = read(directory)
-    if papers is None:
+    disk_identity = read(directory)
+    if disk_identity is None:
         wal = directory / datadir.WAL
         older = wal.is_dir() and identity_in(wal) is not None
-        papers = DiskIdentity(os.urandom(16), os.urandom(16) if older else b"", settled=not older)
-        write(directory, papers)
-    return papers
+        disk_identity = DiskIdentity(
+            os.urandom(16), os.urandom(16) if older else b"", settled=not older
+        )
+        write(directory, disk_identity)
+    return disk_identity
 
 
 class AdmissionGate:
@@ -110,21 +112,25 @@ class AdmissionGate:
         self._liars, self._asked = liars, len(founders) - 1 - liars
         self._witnesses: dict[NodeId, bytes] = {}  # the disk by which others know this member
         named = founders if identity.node in founders and not proved else ()
-        papers = saved = read_or_create(directory)
+        disk_identity = saved = read_or_create(directory)
         wal = directory / datadir.WAL
-        if papers.cluster and papers.lives and (not wal.is_dir() or identity_in(wal) is None):
+        if (
+            disk_identity.cluster
+            and disk_identity.lives
+            and (not wal.is_dir() or identity_in(wal) is None)
+        ):
             raise SnapshotError(
                 f"{wal} is empty, though n{identity.node} took part in a cluster: is its disk "
                 "mounted?"
             )
-        if proved and not papers.cluster:
-            papers = replace(papers, cluster=cluster_id(identity.cluster, ()))
-        self.known_before = papers.known
+        if proved and not disk_identity.cluster:
+            disk_identity = replace(disk_identity, cluster=cluster_id(identity.cluster, ()))
+        self.known_before = disk_identity.known
         """The other members' disks as this member knew them when the process started."""
-        self.admission = Admission(identity.node, identity.cluster, papers, named)
+        self.admission = Admission(identity.node, identity.cluster, disk_identity, named)
         self._saved, self._closed = saved, False
         self._saved_s = 0.0
-        self.beside = IOThread("papers")
+        self.io_thread = IOThread("papers")
         self.admitted = asyncio.Event()
         """Set once this node may take part."""
         self.renumbered = asyncio.Event()
@@ -147,7 +153,7 @@ class AdmissionGate:
     @property
     def rejoins(self) -> bool:
         """Return whether this member has lost a disk, and with it its promises."""
-        return bool(self.admission.papers.after)
+        return bool(self.admission.identity.after)
 
     def start(self, mark: int, new: bool = False) -> None:
         """The log was read, up to `mark`, or is `new`.  Raises Outdated."""
@@ -167,7 +173,8 @@ class AdmissionGate:
             return (
                 f"n{self.admission.id} holds data of a cluster that was given up and went on as "
                 f"{self.successor}: stop it; if these data are to go on instead, stop the other "
-                f"cluster, and remove {self._directory / datadir.SUCCESSOR} on each node of this one"
+                f"cluster, and remove {self._directory / datadir.SUCCESSOR} on each node of "
+                "this one"
             )
         if self.admission.asks:
             more = self._asked - len(self._witnesses)
@@ -205,19 +212,19 @@ class AdmissionGate:
                 admission.outdated(introduction)
                 self.save()
                 self.on_outdated(refusal.reason)
-            if self._proved and any(id == peer for id, _ in admission.papers.known):
+            if self._proved and any(id == peer for id, _ in admission.identity.known):
                 return _other_disk(peer)
             return refusal.reason
         before = admission.introduction()
         admission.met(peer, introduction, dialled)
         self._note_life(peer, introduction.disk)
         now_s = asyncio.get_running_loop().time()
-        if _urgent(admission.papers) != _urgent(self._saved):
+        if _urgent(admission.identity) != _urgent(self._saved):
             if (failure := self.save()) is not None:
                 return failure  # written to disk before it is sent
-        elif now_s > self._saved_s + MARKS_S and admission.papers != self._saved:
+        elif now_s > self._saved_s + MARKS_S and admission.identity != self._saved:
             self._saved_s = now_s
-            self.note()
+            self.save_later()
         self._admit()
         if _lasting(admission.introduction()) != _lasting(before):
             self.on_change()
@@ -225,15 +232,15 @@ class AdmissionGate:
 
     def _note_life(self, peer: NodeId, disk: Disk) -> None:
         """Remember the process id of `peer`, even before it has written anything."""
-        papers = self.admission.papers
-        known = dict(papers.known)
+        disk_identity = self.admission.identity
+        known = dict(disk_identity.known)
         if (old := known.get(peer)) and (old.id, old.mark) == (disk.id, disk.mark) and old != disk:
             known[peer] = disk
-            self.admission.papers = replace(papers, known=tuple(sorted(known.items())))
+            self.admission.identity = replace(disk_identity, known=tuple(sorted(known.items())))
 
     def forget_lives(self) -> None:
         """Keep on disk what it said about others' when this process started, for the next one."""
-        self.admission.papers = replace(self.admission.papers, known=self.known_before)
+        self.admission.identity = replace(self.admission.identity, known=self.known_before)
         self.save()
         self._closed = True
 
@@ -258,7 +265,7 @@ class AdmissionGate:
             sync_directory(self._directory)
 
         try:
-            self.beside.do(note)
+            self.io_thread.run_blocking(note)
         except OSError as error:  # the next process will learn of it in the same way
             log.warning("the successor is not written down", error=str(error))
         self.on_succeeded()
@@ -277,11 +284,11 @@ class AdmissionGate:
             return
         self._witnesses[peer] = known.id if known is not None else b""
         lost = {
-            disk for disk in self._witnesses.values() if disk not in (b"", admission.papers.disk)
+            disk for disk in self._witnesses.values() if disk not in (b"", admission.identity.disk)
         }
         others = [disk for disk in self._witnesses.values() if disk in lost]
         if len(others) > self._liars:
-            admission.papers = replace(admission.papers, after=tuple(sorted(lost)))
+            admission.identity = replace(admission.identity, after=tuple(sorted(lost)))
             log.warning("disk lost", node=admission.id, known_by=len(others))
         elif len(self._witnesses) < self._asked:
             return
@@ -293,9 +300,9 @@ class AdmissionGate:
 
     def begin_anew(self, number: NodeId) -> None:
         """After the next start, this node is n`number` and has no data.  Raises OSError."""
-        instead_of = self.admission.papers.instead_of or self.admission.id
-        papers = DiskIdentity(os.urandom(16), number=number, instead_of=instead_of)
-        self.beside.do(lambda: write(self._directory, papers))
+        instead_of = self.admission.identity.instead_of or self.admission.id
+        disk_identity = DiskIdentity(os.urandom(16), number=number, instead_of=instead_of)
+        self.io_thread.run_blocking(lambda: write(self._directory, disk_identity))
         self.renumbered.set()
 
     def _admit(self) -> None:
@@ -304,44 +311,44 @@ class AdmissionGate:
 
     def save(self) -> str | None:
         """Write the papers; return why that failed, in which case the new facts are forgotten."""
-        papers = self.admission.papers
-        if papers != self._saved and not self.renumbered.is_set() and not self._closed:
+        disk_identity = self.admission.identity
+        if disk_identity != self._saved and not self.renumbered.is_set() and not self._closed:
             try:
-                self.beside.do(lambda: write(self._directory, papers))
-                self._saved = papers
+                self.io_thread.run_blocking(lambda: write(self._directory, disk_identity))
+                self._saved = disk_identity
             except OSError as error:
-                self.admission.papers = self._saved
+                self.admission.identity = self._saved
                 log.error("papers not kept", error=str(error))
                 return f"{self._directory / datadir.IDENTITY}: {error.strerror}"
         return None
 
-    def note(self) -> None:
+    def save_later(self) -> None:
         """Schedule the progress of others' logs to be written; no caller waits for it."""
-        papers, before = self.admission.papers, self._saved
+        disk_identity, before = self.admission.identity, self._saved
 
         def noted() -> None:
             try:
-                write(self._directory, papers)
+                write(self._directory, disk_identity)
             except OSError as error:
                 log.warning("marks not kept", error=str(error))
-                if self._saved is papers:
+                if self._saved is disk_identity:
                     self._saved = before  # the next check tries again
 
-        if papers != before and not self.renumbered.is_set() and not self._closed:
-            self._saved = papers
-            self.beside.begin(noted)
+        if disk_identity != before and not self.renumbered.is_set() and not self._closed:
+            self._saved = disk_identity
+            self.io_thread.submit(noted)
 
     def close(self) -> None:
         """Write the last reports of others, and wait a moment for it."""
-        self.note()
-        self.beside.end()
+        self.save_later()
+        self.io_thread.drain()
 
 
-def _urgent(papers: DiskIdentity) -> tuple[object, ...]:
+def _urgent(disk_identity: DiskIdentity) -> tuple[object, ...]:
     """Return the facts that are written before their sender is admitted: after a crash, it must be
     known which processes this member has heard (`comitia.node.storage.disk_skew`).
     """
-    return without_marks(papers), tuple(disk.life for _, disk in papers.known)
+    return without_marks(disk_identity), tuple(disk.life for _, disk in disk_identity.known)
 
 
 def _named(members: Iterable[NodeId]) -> str:

@@ -26,11 +26,11 @@ def renumbered(config: Config) -> Config:
 
     Raises SnapshotError, OSError.
     """
-    papers = read(Path(config.data))
-    if papers is None or config.node != papers.instead_of:
+    disk_identity = read(Path(config.data))
+    if disk_identity is None or config.node != disk_identity.instead_of:
         return config
     at = str(config.reached_at())
-    return msgspec.structs.replace(config, node=papers.number, advertise=at)
+    return msgspec.structs.replace(config, node=disk_identity.number, advertise=at)
 
 
 def assign_node_id(host: Host, number: NodeId) -> None:
@@ -40,10 +40,10 @@ def assign_node_id(host: Host, number: NodeId) -> None:
     """
     gate = host.links.gate
     assert gate is not None, "a node that is asked over HTTP has papers"
-    papers, members = gate.admission.papers, gate.admission.members
-    if papers.cluster:
+    disk_identity, members = gate.admission.identity, gate.admission.members
+    if disk_identity.cluster:
         raise OperationRefused(f"n{host.id} has data of its cluster: its number stays")
-    if papers.founders:
+    if disk_identity.founders:
         raise OperationRefused(
             f"n{host.id} is about to found a cluster with others: its number stays"
         )
@@ -59,8 +59,8 @@ def forget_old_number(directory: Path, number: NodeId) -> None:
 
     Such a log holds no promises: its node belonged to no cluster.  Raises OSError.
     """
-    papers, wal = read(directory), directory / datadir.WAL
-    if papers is None or papers.number != number or papers.cluster:
+    disk_identity, wal = read(directory), directory / datadir.WAL
+    if disk_identity is None or disk_identity.number != number or disk_identity.cluster:
         return
     older = identity_in(wal)
     if older is not None and older.node != number:

@@ -48,7 +48,7 @@ class CertificateError(KeysError):
 class Certificates:
     """A node's own certificate, and the authority by which it identifies others."""
 
-    lies = False
+    byzantine = False
     """Members that prove their identity by certificates are trusted about third members."""
 
     def __init__(
@@ -62,7 +62,7 @@ class Certificates:
 
         `optional`: others may also connect without TLS. A certificate that only some clients accept
         is refused at a first start; a node that has data in the folder `data` continues with it, as
-        earlier versions did, and `care` reports it.
+        earlier versions did, and `warning` reports it.
         """
         self._folder, self._ids, self.optional = folder, ids, optional
         self._peers = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
@@ -77,7 +77,7 @@ class Certificates:
         self._broken: str | None = None
         self._forgives = data is not None and (data / datadir.IDENTITY).exists()
         self._flaw: str | None = None
-        self._stamps = self._look()
+        self._stamps = self._file_stamps()
         self._take()
 
     def context(self, serving: bool) -> ssl.SSLContext:
@@ -100,7 +100,7 @@ class Certificates:
         self._further.append(context)
         return context
 
-    def who(self, tls: ssl.SSLObject) -> NodeId | None:
+    def peer_id(self, tls: ssl.SSLObject) -> NodeId | None:
         """Return the node at the other end of a connection, by its certificate."""
         from cryptography import x509
 
@@ -112,7 +112,7 @@ class Certificates:
 
     def renew(self) -> None:
         """Load files that were replaced; open connections continue unchanged."""
-        stamps = self._look()
+        stamps = self._file_stamps()
         if stamps == self._stamps:
             return
         self._stamps = stamps
@@ -141,14 +141,14 @@ class Certificates:
         return expiry_advice(self.end_s, self._folder) if has_expired(self.end_s) else None
 
     @property
-    def care(self) -> str | None:
+    def warning(self) -> str | None:
         """Return a present or coming problem with the certificate, with advice."""
         found = (
             self.trouble or self._broken or expiry_advice(self.end_s, self._folder) or self._flaw
         )
         return found or (OPTIONAL if self.optional else None)
 
-    def _look(self) -> list[tuple[int, int]]:
+    def _file_stamps(self) -> list[tuple[int, int]]:
         """Return a value that changes when a file is replaced."""
         found = []
         for name in (AUTHORITY, CERTIFICATE, KEY):

@@ -66,7 +66,7 @@ class PeerCredentials(Protocol):
     """The means by which nodes prove their identities to each other."""
 
     @property
-    def lies(self) -> bool:
+    def byzantine(self) -> bool:
         """Return whether a node that has proved its identity may say false things about others."""
 
     @property
@@ -76,7 +76,7 @@ class PeerCredentials(Protocol):
     def context(self, serving: bool) -> ssl.SSLContext:
         """Return the TLS context for the `serving` or the dialling end of a connection."""
 
-    def who(self, tls: ssl.SSLObject) -> NodeId | None:
+    def peer_id(self, tls: ssl.SSLObject) -> NodeId | None:
         """Return the identity of the other end of a connection."""
 
     def renew(self) -> None:
@@ -92,7 +92,7 @@ class PeerCredentials(Protocol):
 class Keyring:
     """A node's own key, and the certificates of all nodes and clients."""
 
-    lies = True
+    byzantine = True
     optional = False
 
     def __init__(self, directory: Path, id: NodeId) -> None:
@@ -158,7 +158,7 @@ class Keyring:
         """Return the public keys of these, in order."""
         return tuple((id, key) for id, key in sorted(self.public.items()) if id in ids)
 
-    def who(self, tls: ssl.SSLObject) -> NodeId | None:
+    def peer_id(self, tls: ssl.SSLObject) -> NodeId | None:
         """Return the identity of the other end of a connection."""
         return self._ids.get(tls.getpeercert(binary_form=True) or b"")
 

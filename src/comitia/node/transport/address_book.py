@@ -54,7 +54,7 @@ class AddressBook:
         """Facts about this node itself that no other node needs."""
         self._places: dict[NodeId, AddressEntry] = {}
         self.on_change: Callable[[], None] = lambda: None
-        self.beside = IOThread("address book")
+        self.io_thread = IOThread("address book")
         if path.exists():
             self._places = {place.id: place for place in decode(path.read_bytes())}
         for place in configured:
@@ -127,7 +127,7 @@ class AddressBook:
     def _save(self) -> None:
         places = self.places
         try:
-            self.beside.do(lambda: self._write(places))
+            self.io_thread.run_blocking(lambda: self._write(places))
         except OSError as error:  # the others know it, too, and repeat it after a restart
             log.warning("address book not kept", error=str(error))
 

@@ -91,11 +91,11 @@ class PeerLinks:
         self.identity, self.book, self.gate, self.keyring = identity, book, gate, keyring
         if isinstance(keyring, Keyring):
             keyring.on_change = self._forget_keys
-        self.lies = keyring is not None and keyring.lies
+        self.byzantine = keyring is not None and keyring.byzantine
         """Whether peers' statements about others are not to be believed."""
         self._queue_bytes = min(QUEUE_BYTES, memory_limit() // QUEUE_PART)
         self.nonce = os.urandom(16)
-        self.strangers: dict[InboundConnection, None] = {}  # in the order of their arrival
+        self.unidentified: dict[InboundConnection, None] = {}  # in the order of their arrival
         self.bad_bytes = self.sent_bytes = self.sent_frames = self.received_bytes = 0
         self.arrivals = 0
         """How often each peer has connected: it may run other code than before."""
@@ -115,7 +115,7 @@ class PeerLinks:
         """Called when there are new or changed keys."""
         self._writing_s: dict[NodeId, float] = {}
         """When each peer last said that its disk or its application was busy."""
-        self.revenants: dict[str, float] = {}
+        self.predecessors: dict[str, float] = {}
         """Advice about nodes that run on the data from which this cluster was made, and the time of
         the last message from each.
         """
@@ -163,7 +163,7 @@ class PeerLinks:
         self._receiver = receiver
         self.book.on_change = self._book_changed
         if self.gate is not None:
-            self.gate.on_change = self.tell
+            self.gate.on_change = self.send_report
         self._pinging.start()
         self._dial_everyone()
 
@@ -230,7 +230,7 @@ class PeerLinks:
         await asyncio.gather(*tasks, return_exceptions=True)
         if self._server is not None:
             self._server.close()
-        for inbound in [*self._inbound.values(), *self.strangers]:
+        for inbound in [*self._inbound.values(), *self.unidentified]:
             inbound.close()
         if self.gate is not None:
             self.gate.close()
@@ -277,7 +277,7 @@ class PeerLinks:
             if self._may_be_plain(peer, tls) or self._has_new_key(peer, keys):
                 return False
             self.refusals[peer] = reason = (
-                unknown_key_advice(peer) if self.lies else tls_advice(peer, error)
+                unknown_key_advice(peer) if self.byzantine else tls_advice(peer, error)
             )
             self._complain("peer not safe", peer, reason, address=str(address))
             return False
@@ -328,7 +328,7 @@ class PeerLinks:
 
     def _learn(self, src: NodeId, places: Iterable[AddressEntry]) -> None:
         """`src` has sent members' addresses."""
-        if self.lies:
+        if self.byzantine:
             places = [place for place in places if place.id == src and not place.gone]
         self.book.learn(places)
 
@@ -343,10 +343,10 @@ class PeerLinks:
     def report(self) -> bytes:
         return reports.encode(self.reporter())
 
-    def tell(self) -> None:
+    def send_report(self) -> None:
         """Send every peer this node's report at once."""
         for outbound in self._outbound.values():
-            outbound.tell()
+            outbound.send_report()
 
     def unproved(self, said: Handshake, transport: asyncio.Transport) -> str | None:
         peer = said.identity.node
@@ -355,7 +355,7 @@ class PeerLinks:
         tls = transport.get_extra_info("ssl_object")
         if tls is None and self.keyring.optional:
             return None
-        proved = self.keyring.who(tls)
+        proved = self.keyring.peer_id(tls)
         if proved == peer or (proved is not None and self._renumbered(proved, said)):
             return None
         whose = "nobody known" if proved is None else name_of(proved)
@@ -365,7 +365,7 @@ class PeerLinks:
         """Return whether the node `proved` got its number in `said` later than its certificate."""
         peer = said.identity.node
         return (
-            not self.lies
+            not self.byzantine
             and not self.book.configures(peer)
             and any(place.id == peer and place.listed == proved for place in said.places)
         )
@@ -409,7 +409,7 @@ class PeerLinks:
         said = None if hello.report is None else hello.report.introduction
         if self.gate is None or said is None or not said.cluster:
             return None
-        origins = self.gate.admission.papers.origins
+        origins = self.gate.admission.identity.origins
         origin = next((each for each in origins if each.id == said.cluster), None)
         if origin is None:
             return None
@@ -417,7 +417,7 @@ class PeerLinks:
         reason = predecessor_advice(
             f"n{hello.identity.node} at {at}", origin, self.identity.cluster
         )
-        self.revenants[reason] = asyncio.get_running_loop().time()
+        self.predecessors[reason] = asyncio.get_running_loop().time()
         return reason, self.identity.cluster if origin.lost else ""
 
     def on_successor(self, peer: NodeId, name: str) -> None:
@@ -441,7 +441,7 @@ class PeerLinks:
             del self._inbound[src]
             log.info("peer disconnected", node=src)
             if self.gate is not None:
-                self.gate.note()  # the progress of its log matters when it comes back
+                self.gate.save_later()  # the progress of its log matters when it comes back
 
     def on_frame(self, src: NodeId, kind: int, payload: bytes) -> None:
         assert self._receiver is not None
@@ -465,17 +465,17 @@ class PeerLinks:
             raise FrameError(str(error)) from error
         if reason is not None:  # since the greeting one of the two has learned new facts
             self._complain("peer refused", src, reason)
-            self._part(src)
+            self._disconnect(src)
 
     def _forget_keys(self, ids: Iterable[NodeId]) -> None:
         """These nodes have new keys: if they connected with old ones, they must do so again."""
         if isinstance(self._server, TlsListener) and self.keyring is not None:
             self._server.tls = self.keyring.context(serving=True)
         for id in ids:
-            self._part(id)
+            self._disconnect(id)
         self.on_keys()
 
-    def _part(self, peer: NodeId) -> None:
+    def _disconnect(self, peer: NodeId) -> None:
         """End both connections with `peer`; it is dialled again, and learns the reason."""
         for connection in (self._inbound.get(peer), self._outbound.get(peer)):
             if connection is not None:
@@ -485,7 +485,7 @@ class PeerLinks:
         assert self._receiver is not None
         if (reason := self._heard(peer, welcome.report, dialled=True)) is not None:
             self._complain("peer refused", peer, reason)
-            self._part(peer)
+            self._disconnect(peer)
             return
         if self.refusals.pop(peer, None) is not None:
             self._complaints.clear()  # later events are news

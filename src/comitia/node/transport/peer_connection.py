@@ -32,7 +32,7 @@ class ConnectionOwner(Protocol):
 
     identity: Identity
     nonce: bytes
-    strangers: dict[InboundConnection, None]
+    unidentified: dict[InboundConnection, None]
     bad_bytes: int
     closed: bool
 
@@ -132,16 +132,18 @@ class InboundConnection(PeerConnection):
             transport.abort()
             return
         no_delay(transport)
-        strangers = self._links.strangers
-        if len(strangers) >= MAX_UNIDENTIFIED:  # peers speak at once: the longest silent one goes
-            oldest = next(iter(strangers))
-            del strangers[oldest]
+        unidentified = self._links.unidentified
+        if (
+            len(unidentified) >= MAX_UNIDENTIFIED
+        ):  # peers speak at once: the longest silent one goes
+            oldest = next(iter(unidentified))
+            del unidentified[oldest]
             oldest.close()
-        strangers[self] = None
+        unidentified[self] = None
         self._deadline = self._loop.call_later(HANDSHAKE_TIMEOUT_S, transport.abort)
 
     def connection_lost(self, error: Exception | None) -> None:
-        self._links.strangers.pop(self, None)
+        self._links.unidentified.pop(self, None)
         if self._deadline is not None:
             self._deadline.cancel()
         if self.src is not None:
@@ -207,7 +209,7 @@ class InboundConnection(PeerConnection):
         self.src, self.nonce = hello.identity.node, hello.nonce
         self.disk = handshake.disk_of(hello)
         self._reader.limit = frames.LIMIT
-        self._links.strangers.pop(self, None)
+        self._links.unidentified.pop(self, None)
         if self._deadline is not None:
             self._deadline.cancel()
         welcome = self._links.greet(self.src, hello.nonce)
@@ -309,7 +311,7 @@ class OutboundConnection(PeerConnection):
             told = frames.frame(frames.REPORT, report) if self.reports else b""
             self.transport.write(ping + told)  # together they wake the peer once
 
-    def tell(self) -> None:
+    def send_report(self) -> None:
         """Send the peer this node's report, if it understands that."""
         if self.ready and self.reports and self.transport is not None:
             self.transport.write(frames.frame(frames.REPORT, self._links.report()))

@@ -162,26 +162,26 @@ class SnapshotTransfers:
             elif now_s - sending.progress_s < STALLED_S:
                 return
             if sending.which.slot == slot or not self._is_unwanted(sending):
-                self._ask(to, sending)
+                self._send_offer(to, sending)
                 return
             self._close(sending.fd)
             del self._sending[to]
         path = snapshot_path(self._directory, slot)
-        which, fd = self.files.do(
+        which, fd = self.files.run_blocking(
             lambda: (identify(path, slot), os.open(path, os.O_RDONLY | os.O_CLOEXEC))
         )
         sending = self._sending[to] = OutgoingSnapshot(which, message, fd, now_s)
         log.info("sending snapshot", node=to, slot=slot, bytes=which.size)
-        if self._links.lies:
+        if self._links.byzantine:
             self._begin(self._prove(to, sending, os.fdopen(os.dup(fd), "rb")))
-        self._ask(to, sending)
+        self._send_offer(to, sending)
 
     def _is_unwanted(self, sending: OutgoingSnapshot) -> bool:
         """Return whether this offer was in vain.  An absent peer does not answer, nor does one that
         receives another; and where members may lie, no peer answers an offer without a proof.
         """
-        in_vain = self._links.lies or not sending.acknowledged
-        return in_vain and self._is_begun(sending) and sending.asked
+        in_vain = self._links.byzantine or not sending.acknowledged
+        return in_vain and self._is_ready(sending) and sending.asked
 
     def _begin(self, work: Coroutine[Any, Any, None]) -> None:
         task = asyncio.create_task(work)
@@ -191,26 +191,26 @@ class SnapshotTransfers:
     async def _prove(self, to: NodeId, sending: OutgoingSnapshot, file: BinaryIO) -> None:
         """Read the snapshot once, to prepare the proof of each piece."""
         try:
-            sending.tree = await self.checking.finished(partial(_tree_of, file))
+            sending.tree = await self.checking.run_async(partial(_tree_of, file))
         except OSError as error:
             log.error("cannot send a snapshot", node=to, error=str(error))
             self._close(sending.fd)
             del self._sending[to]  # a later `send` tries again
         else:
-            self._ask(to, sending)
+            self._send_offer(to, sending)
             self._links.flush()
 
     def on_linked(self, peer: NodeId) -> None:
         """The connection is new: messages on the old one may be lost."""
         if (sending := self._sending.get(peer)) is not None:
-            self._ask(peer, sending)
+            self._send_offer(peer, sending)
 
-    def _is_begun(self, sending: OutgoingSnapshot) -> bool:
+    def _is_ready(self, sending: OutgoingSnapshot) -> bool:
         """Return whether its pieces can be proved already, if they must be."""
-        return sending.tree is not None or not self._links.lies
+        return sending.tree is not None or not self._links.byzantine
 
-    def _ask(self, to: NodeId, sending: OutgoingSnapshot) -> None:
-        if not self._is_begun(sending):
+    def _send_offer(self, to: NodeId, sending: OutgoingSnapshot) -> None:
+        if not self._is_ready(sending):
             return  # soon they can
         sending.asked, sending.progress_s = True, asyncio.get_running_loop().time()
         self._links.send(to, frames.OFFER, _encode(Offer(sending.which, sending.message)))
@@ -230,7 +230,7 @@ class SnapshotTransfers:
 
     def _on_progress(self, src: NodeId, progress: Progress) -> None:
         sending = self._sending.get(src)
-        if sending is None or sending.which != progress.which or not self._is_begun(sending):
+        if sending is None or sending.which != progress.which or not self._is_ready(sending):
             return
         if sending.asked:
             sending.asked, sending.sent = False, min(progress.here, sending.which.size)
@@ -247,7 +247,9 @@ class SnapshotTransfers:
             return
         while sending.sent < min(sending.acknowledged + WINDOW_BYTES, sending.which.size):
             try:
-                data = self.files.do(partial(os.pread, sending.fd, PIECE_BYTES, sending.sent))
+                data = self.files.run_blocking(
+                    partial(os.pread, sending.fd, PIECE_BYTES, sending.sent)
+                )
             except OSError as error:
                 log.error("cannot send a snapshot", node=src, error=str(error))
                 return  # a later offer asks where to continue
@@ -265,9 +267,9 @@ class SnapshotTransfers:
         """This node already knows everything that `src` offers, including its node's message."""
         receiving = self._receiving.get(src)
         if receiving is not None and not receiving.checking:
-            self._give_up(src, receiving)
-        self._tell(src, offer.which, offer.which.size + 1)
-        if not self._links.lies:
+            self._abort(src, receiving)
+        self._send_progress(src, offer.which, offer.which.size + 1)
+        if not self._links.byzantine:
             self._needless(src, offer.message)
 
     def _is_busy(self, src: NodeId) -> bool:
@@ -290,7 +292,7 @@ class SnapshotTransfers:
         receiving = self._receiving.get(src)
         if receiving is not None and receiving.offer.which == which:
             receiving.offer = offer
-            self._tell(src, which, receiving.here)
+            self._send_progress(src, which, receiving.here)
             return
         done, content = self._done.get(src, (None, b""))
         here = self._received(src, which.slot), snapshot_path(self._directory, which.slot)
@@ -298,53 +300,55 @@ class SnapshotTransfers:
             self._hand_over(src, offer, content)
             return
         digest = self._expected(src, offer.message)
-        if digest is None and not self._links.lies:
+        if digest is None and not self._links.byzantine:
             self._decline(src, offer)
             return
         if digest is None or (receiving is not None and receiving.checking):
             return
-        if not self._links.lies and self._is_busy(src):
+        if not self._links.byzantine and self._is_busy(src):
             return  # it will offer it again
         if digest:
             for peer, begun in self._receiving.items():
                 if begun.digest == digest:
-                    self._go_on(src, offer, peer, begun)
+                    self._resume_from(src, offer, peer, begun)
                     return
         if not self._has_room(which, src):
             return
         if receiving is not None:
-            self._give_up(src, receiving)
+            self._abort(src, receiving)
         if done is not None:
             del self._done[src]
             old = self._received(src, done.slot)
-            self.files.begin(lambda: old.unlink(missing_ok=True))
+            self.files.submit(lambda: old.unlink(missing_ok=True))
         path = self._received(src, which.slot).with_suffix(datadir.RECEIVING_SUFFIX)
         now_s = asyncio.get_running_loop().time()
         try:
-            self._receiving[src] = self.files.do(
+            self._receiving[src] = self.files.run_blocking(
                 lambda: IncomingSnapshot(offer, path, digest, now_s)
             )
         except OSError as error:
             log.error("cannot receive a snapshot", node=src, error=str(error))
             return
         log.info("receiving snapshot", node=src, slot=which.slot, bytes=which.size)
-        self._tell(src, which, 0)
+        self._send_progress(src, which, 0)
 
-    def _go_on(self, src: NodeId, offer: Offer, peer: NodeId, begun: IncomingSnapshot) -> None:
+    def _resume_from(
+        self, src: NodeId, offer: Offer, peer: NodeId, begun: IncomingSnapshot
+    ) -> None:
         """`src` sends the rest of the snapshot that `peer` began to send, unless all is here."""
         if begun.checking:
             return
         del self._receiving[peer]
         if (other := self._receiving.get(src)) is not None:
-            self._give_up(src, other)
+            self._abort(src, other)
         begun.offer, self._receiving[src] = offer, begun
-        self._tell(src, offer.which, begun.here)
+        self._send_progress(src, offer.which, begun.here)
 
     def _has_room(self, which: SnapshotId, src: NodeId) -> bool:
         """Where members may lie, return whether the disk keeps enough room for true data."""
-        if not self._links.lies:
+        if not self._links.byzantine:
             return True
-        free = self.files.do(lambda: shutil.disk_usage(self._directory.parent).free)
+        free = self.files.run_blocking(lambda: shutil.disk_usage(self._directory.parent).free)
         for peer, other in self._receiving.items():
             if peer != src:
                 free -= other.offer.which.size - other.here
@@ -353,7 +357,7 @@ class SnapshotTransfers:
         log.error("snapshot too large", node=src, slot=which.slot, bytes=which.size)
         return False
 
-    def _tell(self, src: NodeId, which: SnapshotId, here: int) -> None:
+    def _send_progress(self, src: NodeId, which: SnapshotId, here: int) -> None:
         self._links.send(src, frames.PROGRESS, _encode(Progress(which, here)))
 
     def _on_chunk(self, src: NodeId, chunk: Chunk) -> None:
@@ -365,19 +369,19 @@ class SnapshotTransfers:
             return
         receiving.progress_s = asyncio.get_running_loop().time()
         if not receiving.accepts(chunk):
-            self._tell(src, chunk.which, receiving.here)
+            self._send_progress(src, chunk.which, receiving.here)
             return
         try:
-            receiving.here += self.files.do(
+            receiving.here += self.files.run_blocking(
                 lambda: os.pwrite(receiving.fd, chunk.data, chunk.offset)
             )
             if to_sync(chunk.offset, receiving.here - chunk.offset):
-                self.checking.begin(partial(_sync, receiving, os.dup(receiving.fd)))
+                self.checking.submit(partial(_sync, receiving, os.dup(receiving.fd)))
         except OSError as error:
             log.error("cannot receive a snapshot", node=src, error=str(error))
-            self._give_up(src, receiving)
+            self._abort(src, receiving)
             return
-        self._tell(src, chunk.which, receiving.here)
+        self._send_progress(src, chunk.which, receiving.here)
         if receiving.here == chunk.which.size:
             receiving.checking = True
             self._begin(self._complete(src, receiving))
@@ -386,10 +390,10 @@ class SnapshotTransfers:
         which = receiving.offer.which
         path = self._received(src, which.slot)
         try:
-            await self.checking.finished(lambda: _finish(receiving, path))
+            await self.checking.run_async(lambda: _finish(receiving, path))
         except (OSError, SnapshotError) as error:
             log.error("snapshot dropped", node=src, slot=which.slot, error=str(error))
-            self._give_up(src, receiving)
+            self._abort(src, receiving)
             return
         self._close(receiving.fd)
         del self._receiving[src]
@@ -399,7 +403,7 @@ class SnapshotTransfers:
 
     def _hand_over(self, src: NodeId, offer: Offer, digest: bytes) -> None:
         self._arrived(src, offer.message, offer.which.slot, digest)
-        self._tell(src, offer.which, offer.which.size + 1)
+        self._send_progress(src, offer.which, offer.which.size + 1)
         self._links.flush()
 
     def _received(self, src: NodeId, slot: Slot) -> Path:
@@ -421,16 +425,16 @@ class SnapshotTransfers:
                 path.rename(snapshot_path(self._directory, slot))
                 sync_directory(self._directory)
 
-        self.files.do(move)
+        self.files.run_blocking(move)
 
-    def _give_up(self, src: NodeId, receiving: IncomingSnapshot) -> None:
+    def _abort(self, src: NodeId, receiving: IncomingSnapshot) -> None:
         self._close(receiving.fd)
-        self.files.begin(lambda: receiving.path.unlink(missing_ok=True))
+        self.files.submit(lambda: receiving.path.unlink(missing_ok=True))
         del self._receiving[src]
 
     def _close(self, fd: int) -> None:
         """Close a file after all work on it: its number may soon belong to another file."""
-        self.files.begin(partial(os.close, fd))
+        self.files.submit(partial(os.close, fd))
 
     async def close(self) -> None:
         """Stop everything."""
@@ -445,7 +449,7 @@ class SnapshotTransfers:
             self._close(transfer.fd)
         self._sending.clear()
         self._receiving.clear()
-        self.files.end()
+        self.files.drain()
 
 
 def _tree_of(file: BinaryIO) -> MerkleTree:

@@ -289,7 +289,7 @@ class SurvivingData:
     @property
     def origins(self) -> tuple[SourceCluster, ...]:
         """The lost cluster, followed by the clusters from which it was restored itself."""
-        known = [each.papers for each in self._admissions.values() if each.papers.cluster]
+        known = [each.identity for each in self._admissions.values() if each.identity.cluster]
         if not known:
             return ()
         return SourceCluster(known[0].cluster, self.identity.cluster, lost=True), *known[0].origins
@@ -346,7 +346,7 @@ def _nodes_that_saw_newer(id: NodeId, admissions: Mapping[NodeId, Admission]) ->
     return [
         other
         for other, each in sorted(admissions.items())
-        if (disk := dict(each.papers.known).get(id)) is not None and admissions[id].lacks(disk)
+        if (disk := dict(each.identity.known).get(id)) is not None and admissions[id].lacks(disk)
     ]
 
 

@@ -67,7 +67,7 @@ def check(file: Path) -> None:
     if certificates is not None:
         reached = (*map(config.served_at, config.listens()), config.asked_at())
         hosts = {at.host for at in reached if at is not None}
-        found = [certificates.care, *map(certificates.refusal, sorted(hosts))]
+        found = [certificates.warning, *map(certificates.refusal, sorted(hosts))]
         for care in dict.fromkeys(filter(None, found)):
             click.echo(f"! {care}")
 
