@@ -159,7 +159,7 @@ def test_a_leader_tells_waiting_members_a_decision_before_it_reads_its_own_clien
             return False
 
         monkeypatch.setattr(leader, "post", telling)
-        monkeypatch.setattr(intake, "gathers", gathers)
+        monkeypatch.setattr(leader.application, "awaits_clients", gathers)
         await cluster.propose([b"second", b"third"])
         assert not any(untold)
 
