@@ -34,10 +34,10 @@ from comitia.history.model import Model
 from comitia.history.models import MODELS
 from comitia.history.operation import Event, Operation, operations
 from comitia.kernel import Protocol
-from comitia.sim.determinism import certain
+from comitia.sim.determinism import simulate_checked
 from comitia.sim.faults.kinds import parse_faults
 from comitia.sim.mutants import Mutant, kill
-from comitia.sim.replay.counterexample import story
+from comitia.sim.replay.counterexample import explain
 from comitia.sim.run import DEFAULT_STEPS, Failure, Settings
 from comitia.sim.seed_summary import Tally
 
@@ -92,14 +92,14 @@ class Simulate:
         self.called = True
         tally = Tally()
         for seed in self.seeds:
-            outcome = certain(protocol, seed, self.settings)
+            outcome = simulate_checked(protocol, seed, self.settings)
             tally.add(outcome)
             if outcome.failure is not None:
                 self._fail(protocol, outcome.failure)
         return tally
 
     def _fail(self, protocol: Protocol, failure: Failure) -> None:
-        lines = list(story(protocol, failure, self.settings).lines())
+        lines = list(explain(protocol, failure, self.settings).lines())
         if self.node:
             lines[-1] = f"replay:  pytest '{self.node}' --sim-seed {failure.seed}"
         pytest.fail("\n".join(lines), pytrace=False)

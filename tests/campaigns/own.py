@@ -16,10 +16,10 @@ from pathlib import Path
 from random import Random
 from typing import Any
 
-from comitia.campaigns.child_process import Answer, attend
+from comitia.campaigns.child_process import TaskResult, run_in_child
 from comitia.cli.commands.test.check import _space
 from comitia.errors import Error
-from comitia.sim.determinism import certain
+from comitia.sim.determinism import simulate_checked
 from comitia.sim.run import Settings
 from comitia.sim.seed_summary import Tally
 
@@ -126,7 +126,7 @@ def alone(load, seeds) -> Tally:
     """Return the tally of a loop in this process."""
     tally = Tally()
     for seed in seeds:
-        tally.add(certain(load(), seed, CALM))
+        tally.add(simulate_checked(load(), seed, CALM))
     return tally
 
 
@@ -176,10 +176,10 @@ class Inline(Executor):
 
     def submit(self, function, /, *arguments):
         future = Future()
-        if function is attend:
+        if function is run_in_child:
             task, given = pickle.loads(arguments[1])  # noqa: S301
             self.tasks += 1
-            answer = Answer(lost=self.loses(self.tasks, given))
+            answer = TaskResult(lost=self.loses(self.tasks, given))
             try:
                 items = () if answer.lost else task(*given)
                 answer.pickled = [pickle.dumps(item) for item in items if item is not None]

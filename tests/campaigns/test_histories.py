@@ -51,7 +51,7 @@ def both(tmp_path, monkeypatch):
     monkeypatch.setattr("os.fsync", lambda descriptor: None)
 
     def compare(events, model="register", stretch=700, independent=False):
-        monkeypatch.setattr(history_check, "STRETCH", stretch)
+        monkeypatch.setattr(history_check, "MAX_CHUNK_BYTES", stretch)
         path, asked = write_history(tmp_path / "history", events), how(model, independent)
         answer = in_parts(path, asked, tmp_path / f"parts-{len(list(tmp_path.iterdir()))}")
         assert answer == as_a_whole(path, asked)
@@ -139,7 +139,7 @@ def test_an_interrupted_check_repeats_no_finished_task(tmp_path, monkeypatch):
             raise KeyboardInterrupt
         return ""
 
-    monkeypatch.setattr(history_check, "STRETCH", 2000)
+    monkeypatch.setattr(history_check, "MAX_CHUNK_BYTES", 2000)
     path, engines = write_history(tmp_path / "h", registers(5, 200, wrong=3)), [Inline(), Inline()]
     expected = in_parts(path, how(), tmp_path / "straight", engines[0])
     with pytest.raises(KeyboardInterrupt):

@@ -19,8 +19,8 @@ from comitia import campaigns, protocols
 from comitia.campaigns import CampaignError, disk_search, level_files
 from comitia.campaigns import search_tasks as steps
 from comitia.campaigns.engines import Engine
-from comitia.campaigns.shared_numbering import Pupil, Teacher, not_learning
-from comitia.campaigns.worker_pool import Crew
+from comitia.campaigns.shared_numbering import NumberingLeader, NumberingReplica, frozen_numbering
+from comitia.campaigns.worker_pool import WorkerPool
 from comitia.check import Limits, System, World, breadth_first, space_of
 from comitia.cli.commands.test.check import command
 from comitia.kernel import Message, Model, Node
@@ -33,12 +33,12 @@ slow = pytest.mark.slow
 @pytest.fixture
 def divided(monkeypatch):
     """Let workers handle all but the smallest levels, in many pieces and parts."""
-    monkeypatch.setattr(disk_search, "ALONE", 5)
-    monkeypatch.setattr(disk_search, "SMALLEST", 4)
+    monkeypatch.setattr(disk_search, "MAX_LOCAL_LEVEL", 5)
+    monkeypatch.setattr(disk_search, "MIN_TASK_STATES", 4)
     monkeypatch.setattr(level_files, "BLOCK", 20)
     monkeypatch.setattr("os.fsync", lambda descriptor: None)
     yield
-    steps._pupils.clear()
+    steps._replicas.clear()
 
 
 def grid(size=6, invariant=None, sometimes=None, wraps=False, initial=((0, 0, 0),)):
@@ -165,8 +165,8 @@ def cube(size):
 
 def print_peaks(*sizes):
     """Print the most memory that the search of each cube takes; this needs a process of its own."""
-    disk_search.ALONE, disk_search.ARRIVED = 5, 512
-    level_files.BLOCK = disk_search.SMALLEST = disk_search.PIECE = 128
+    disk_search.MAX_LOCAL_LEVEL, disk_search.MAX_MERGE_SUCCESSORS = 5, 512
+    level_files.BLOCK = disk_search.MIN_TASK_STATES = disk_search.MAX_TASK_STATES = 128
     os.fsync = lambda descriptor: None
     # pathlib interns each file name, so Python renews its table of all interned strings now and
     # then: two megabytes, at a moment that depends on all that the process has done before.
@@ -278,7 +278,10 @@ def test_nodes_that_differ_between_processes_are_refused(divided, tmp_path):
 
 @pytest.mark.parametrize("line", ["commit three_phase_splits", "paxos quorums_that_miss"])
 def test_a_pupil_expands_like_its_teacher_without_finding_any_seat(line, tmp_path):
-    teacher, pupil = Teacher(model(line)(), tmp_path), Pupil(model(line)(), tmp_path)
+    teacher, pupil = (
+        NumberingLeader(model(line)(), tmp_path),
+        NumberingReplica(model(line)(), tmp_path),
+    )
     for _ in range(2):  # a new pass gives other numbers to the seats
         level, successors = teacher.initial(), {}
         for _ in range(5):
@@ -286,7 +289,7 @@ def test_a_pupil_expands_like_its_teacher_without_finding_any_seat(line, tmp_pat
             level = sorted({after for state in level for after in successors[state]}, reverse=True)
             teacher.publish()
         list(pupil.catch_up(teacher.lessons))
-        with not_learning():
+        with frozen_numbering():
             assert {state: pupil.space.expand(state) for state in successors} == successors
         assert not any(place.seats.values for place in pupil.space.places)
         teacher.confirmed()
@@ -303,7 +306,7 @@ def test_a_damaged_lesson_is_refused(tmp_path):
 @pytest.mark.parametrize("slots", [1, 2, 100])
 @pytest.mark.parametrize("total", [1, 7, 1000, 1_000_003])
 def test_pieces_cover_the_work_and_shrink_towards_its_end(total, slots):
-    crew = Crew(Engine(Inline(), lambda: slots, local=True), campaigns.Bundle())
+    crew = WorkerPool(Engine(Inline(), lambda: slots, local=True), campaigns.Bundle())
     bounds = crew.cut(total, smallest=10, largest=5000, rounds=4)
     sizes = [stop - start for start, stop in pairwise(bounds)]
     assert (bounds[0], bounds[-1]) == (0, total)
@@ -313,7 +316,7 @@ def test_pieces_cover_the_work_and_shrink_towards_its_end(total, slots):
 
 
 def test_a_search_does_not_hold_while_a_dead_end_is_undecided(tmp_path, monkeypatch):
-    monkeypatch.setattr(disk_search, "ENDS", 10)
+    monkeypatch.setattr(disk_search, "MAX_TERMINATION_STATES", 10)
     report = campaigns.search(partial(grid, 3), tmp_path)
     assert (report.outcome, "needs `ends`" in report.cut) == ("cut", True)
 
@@ -383,9 +386,9 @@ def test_a_pupil_learns_timers_whose_names_are_members_of_a_local_enum(tmp_path)
 
         return World(Model({1: lambda: Ticking(1)}))
 
-    teacher, pupil = Teacher(world(), tmp_path), Pupil(world(), tmp_path)
+    teacher, pupil = NumberingLeader(world(), tmp_path), NumberingReplica(world(), tmp_path)
     (first,) = teacher.initial()
     expected = teacher.expand(first)
     list(pupil.catch_up(teacher.publish()))
-    with not_learning():
+    with frozen_numbering():
         assert pupil.space.expand(first) == expected != []

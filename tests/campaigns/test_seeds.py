@@ -22,11 +22,11 @@ from hypothesis import strategies as st
 
 from comitia import campaigns
 from comitia.campaigns import Bundle, CampaignError, child_process, seed_campaign, worker_pool
-from comitia.campaigns.directory import claimed
+from comitia.campaigns.directory import locked_directory
 from comitia.campaigns.engines import Engine
 from comitia.campaigns.seed_ranges import Ranges
 from comitia.cli.commands.test.sim import command
-from comitia.sim.determinism import certain
+from comitia.sim.determinism import simulate_checked
 from comitia.sim.seed_summary import Tally
 
 from .own import CALM, Inline, alone, at_the_gate, run, seeds_in, start, until
@@ -35,7 +35,7 @@ slow = pytest.mark.slow
 
 
 def with_three(tokens, span):
-    found = [seed for seed in span if certain(tokens("FAILS")(), seed, CALM).failure]
+    found = [seed for seed in span if simulate_checked(tokens("FAILS")(), seed, CALM).failure]
     assert 0 < len(found) < len(span)
     return found
 
@@ -120,10 +120,10 @@ def test_a_child_refuses_a_file_that_was_edited_after_the_start(tokens, tmp_path
 
 
 def test_a_folder_has_one_driver_and_holds_nothing_else(tmp_path):
-    with claimed(tmp_path / "a", {}), pytest.raises(CampaignError, match="another driver"):
-        claimed(tmp_path / "a", {}).__enter__()
+    with locked_directory(tmp_path / "a", {}), pytest.raises(CampaignError, match="another driver"):
+        locked_directory(tmp_path / "a", {}).__enter__()
     with pytest.raises(CampaignError, match="holds files of something else"):
-        claimed(tmp_path, {}).__enter__()
+        locked_directory(tmp_path, {}).__enter__()
 
 
 @pytest.mark.slow
@@ -175,7 +175,7 @@ def test_lost_seeds_are_tried_again_and_counted_once(tokens, tmp_path):
 
 @slow
 def test_a_campaign_whose_seeds_all_die_gives_up(tokens, monkeypatch):
-    monkeypatch.setattr(seed_campaign, "HOPELESS", 2)
+    monkeypatch.setattr(seed_campaign, "MAX_LOST_SEEDS", 2)
     with pytest.raises(CampaignError, match="2 seeds are lost"):
         campaigns.seeds(tokens("ALL_DIE"), range(10**9), CALM, jobs=1)
 
@@ -231,8 +231,8 @@ def test_the_driver_does_not_wait_for_an_engine_that_is_gone(monkeypatch):
         def submit(self, function, /, *arguments):
             return Future()
 
-    monkeypatch.setattr(worker_pool, "LOOK_S", 0)
-    workers = worker_pool.Crew(Engine(Silent(), lambda: 1, gone=lambda: True), Bundle())
+    monkeypatch.setattr(worker_pool, "POLL_S", 0)
+    workers = worker_pool.WorkerPool(Engine(Silent(), lambda: 1, gone=lambda: True), Bundle())
     workers.give(None, 300, hash_of_a_word)
     for waits in (workers.take, workers.greet):
         with pytest.raises(CampaignError, match="connection to the cluster is lost"):
@@ -256,7 +256,7 @@ def hash_of_a_word():
 def test_children_have_the_hash_seed_of_the_driver_and_not_that_of_their_worker(monkeypatch):
     monkeypatch.setenv("PYTHONHASHSEED", "77")
     expected = int(subprocess.check_output([sys.executable, "-c", "print(hash('word'))"]))
-    with worker_pool.hired("processes", 1, Bundle()) as workers:
+    with worker_pool.open_pool("processes", 1, Bundle()) as workers:
         monkeypatch.setenv("PYTHONHASHSEED", "0")  # as Spark does
         workers.give(None, 300, hash_of_a_word)
         assert workers.take()[1].items() == [expected]
@@ -286,10 +286,10 @@ def test_a_child_that_cannot_listen_is_killed_or_ends_by_an_alarm(tmp_path, monk
     deaf, mark = import_module("deaf"), tmp_path / "hangs"
     del sys.modules["deaf"]
     monkeypatch.setitem(sys.modules, "deaf", deaf)
-    with worker_pool.hired("processes", 1, Bundle()) as workers:
+    with worker_pool.open_pool("processes", 1, Bundle()) as workers:
         workers.give(None, math.inf, deaf.alarm)
         [(handler, seconds)] = workers.take()[1].items()
-        assert (handler, seconds > child_process.STARTING_S) == (signal.SIG_DFL, True)
+        assert (handler, seconds > child_process.STARTUP_TIMEOUT_S) == (signal.SIG_DFL, True)
         workers.give(None, math.inf, deaf.hangs, mark)
         while not mark.exists():
             time.sleep(0.02)

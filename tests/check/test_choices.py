@@ -22,8 +22,8 @@ from comitia.node.application import Application
 from comitia.node.assembly import assemble
 from comitia.node.listen_addresses import listening
 from comitia.node.transport.address_book import AddressEntry
-from comitia.sim.determinism import certain
-from comitia.sim.replay.counterexample import record, story
+from comitia.sim.determinism import simulate_checked
+from comitia.sim.replay.counterexample import explain, record
 from comitia.sim.run import Settings, build, simulate
 from comitia.system.addresses import Address
 from comitia.system.ports import free_ports
@@ -169,7 +169,7 @@ def test_searches_in_many_processes_explore_the_same_choices(tmp_path: Path) -> 
 def test_a_seed_gives_one_run_of_ben_or_and_seeds_decide_both_values() -> None:
     decided = set()
     for seed in range(8):
-        assert certain(protocol(), seed, replace(CALM, twice=True)).failure is None
+        assert simulate_checked(protocol(), seed, replace(CALM, twice=True)).failure is None
         sim = build(protocol(), seed, CALM)
         sim.begin()
         sim.run(CALM.steps)
@@ -182,7 +182,7 @@ def test_a_seed_gives_one_run_of_ben_or_and_seeds_decide_both_values() -> None:
 
 def test_the_story_of_a_hasty_ben_or_shows_zeros_choices_and_attributes() -> None:
     failures = (simulate(protocol(Hasty), seed, CALM).failure for seed in range(50))
-    told = story(protocol(Hasty), next(filter(None, failures)), CALM)
+    told = explain(protocol(Hasty), next(filter(None, failures)), CALM)
     assert told.failure.promise == "Agreement"
     assert all(words in str(told) for words in ("value=0)", "choose 0 of 2", "decided=True"))
 

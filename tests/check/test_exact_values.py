@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from comitia.check import World, breadth_first
-from comitia.check.state_encoding import Exact, alike
+from comitia.check.state_encoding import ExactInterner, alike
 from comitia.kernel import Log, Map, Model, Node, Out, Record, Table
 
 
@@ -59,7 +59,7 @@ class Pair(Record):
 def test_equal_values_are_told_apart_wherever_they_are(make: Any) -> None:
     ones = [make(1), make(1.0), make(True)]
     assert ones[0] == ones[1] == ones[2]
-    numbers: Exact[Any] = Exact()
+    numbers: ExactInterner[Any] = ExactInterner()
     assert [numbers.number(one) for one in ones] == [0, 1, 2]
     assert [numbers.number(make(one)) for one in (True, 1.0, 1)] == [2, 1, 0]
     assert not alike(make(0.0), make(-0.0))

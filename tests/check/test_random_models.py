@@ -11,7 +11,7 @@ import pytest
 
 from comitia.check import Limits, Report, World, breadth_first, depth_first, with_sleep_sets
 from comitia.check.reductions.symmetry import NotSymmetric
-from comitia.check.search.deadlocks import can_go_on
+from comitia.check.search.deadlocks import has_infinite_run
 from comitia.kernel import Broken, Invariant, Message, Model, Network, Node, NodeId, Out, Symmetry
 
 OFF: dict[str, Any] = {"drop_stale": False, "symmetric": False, "subsume": False}
@@ -162,7 +162,9 @@ def has_deadlock(model: Model) -> bool:
 
     unharmed = replace(model, ends=expected, sometimes={}, crashes=0, stops=0)
     stuck = breadth_first(World(unharmed, **OFF)).property == "Deadlock"
-    return stuck and bool(can_go_on(World(replace(model, ends=lambda up: True), **OFF), None))
+    return stuck and bool(
+        has_infinite_run(World(replace(model, ends=lambda up: True), **OFF), None)
+    )
 
 
 def compare(seed: int) -> tuple[str, str] | None:

@@ -191,7 +191,7 @@ def test_a_crash_may_fall_between_what_is_written_apart() -> None:
 def test_many_cores_make_the_same_search_as_one(
     space: Callable[[], Space], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("comitia.check.search.parallel.WORTH_A_FORK", 500)
+    monkeypatch.setattr("comitia.check.search.parallel.MIN_FORK_STATES", 500)
     one, many = breadth_first(space()), on_all_cores(space(), jobs=3)
     for field in ("outcome", "states", "generated", "depth", "property", "reason"):
         assert getattr(one, field) == getattr(many, field), field

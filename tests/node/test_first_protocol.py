@@ -16,7 +16,7 @@ from net_cluster import Cluster
 from comitia.check import WrongModel, breadth_first, space_of
 from comitia.kernel import Codec, Message, Model, Node, Propose, Protocol, Read, View
 from comitia.kernel.node_contract import LawBroken
-from comitia.sim.determinism import certain
+from comitia.sim.determinism import simulate_checked
 from comitia.sim.run import Settings
 
 
@@ -152,7 +152,7 @@ def protocol(kind: Callable[..., Node]) -> Protocol:
 
 @ALL
 def test_the_simulator_says_it_at_the_first_seed(kind: type[Counter]) -> None:
-    failure = certain(protocol(kind), 0, Settings(faults=(), nodes=2)).failure
+    failure = simulate_checked(protocol(kind), 0, Settings(faults=(), nodes=2)).failure
     assert failure is not None
     assert SENTENCES[kind] in failure.text
     assert failure.promise in ("LawOfValues", "Determinism", "Codec", "Timers")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from comitia.kernel import NodeId, replace
 from comitia.kernel.admission import Admission, Introduction, PeerRefusal
 from comitia.sim.events import CHAOS
-from comitia.sim.faults.lost_disks import Losses
+from comitia.sim.faults.lost_disks import DiskLossInjector
 from comitia.sim.mutants import Mutant
 
 refuses, meets = Admission.refusal, Admission.met
@@ -33,7 +33,7 @@ def joins_whom_it_meets(
     meets(self, peer, intro, dialled)
 
 
-def gives_the_old_number(self: Losses) -> None:
+def gives_the_old_number(self: DiskLossInjector) -> None:
     """Everybody is told to forget the lost disk, and the empty one is let in in its place."""
     meetings, papers = self.meetings, self.meetings.papers
     for id in sorted(self.sim.strangers - self.sim.chaos.rotten):
@@ -58,6 +58,8 @@ MUTANTS = (
     ),
     Mutant("members let an older copy in", {"refusal": refuses_other_disks_only}, Admission),
     Mutant(
-        "an operator gives a new disk the old number", {"do_replace": gives_the_old_number}, Losses
+        "an operator gives a new disk the old number",
+        {"do_replace": gives_the_old_number},
+        DiskLossInjector,
     ),
 )

@@ -8,7 +8,7 @@ import pytest
 from careless import MUTANTS
 
 from comitia import protocols
-from comitia.sim.faults.lost_disks import Losses
+from comitia.sim.faults.lost_disks import DiskLossInjector
 from comitia.sim.mutants import Mutant, kill
 from comitia.sim.run import Settings
 from pages.deaths import known, tell
@@ -20,7 +20,7 @@ KILLED = [
     (name, mutant)
     for name in NAMES
     for mutant in MUTANTS
-    if name != "abd" or mutant.owner is not Losses
+    if name != "abd" or mutant.owner is not DiskLossInjector
 ]
 TABLE = [replace(mutant, says=f"{name}: {mutant}") for name, mutant in KILLED]
 

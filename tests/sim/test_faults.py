@@ -13,7 +13,7 @@ from comitia.protocols.raft import PROTOCOL as RAFT
 from comitia.sim.faults import disk_damage
 from comitia.sim.host import Host
 from comitia.sim.replay.counterexample import record
-from comitia.sim.rng import Dice
+from comitia.sim.rng import Rng
 from comitia.sim.run import Settings, build, simulate
 from comitia.sim.simulation import Simulation
 
@@ -32,7 +32,9 @@ def writing(count: int) -> Host:
 @pytest.mark.parametrize("count", [1, 2, 5])
 def test_a_record_on_another_ones_place_is_noticed_when_it_is_read_back(count: int) -> None:
     host = writing(count)
-    assert all(disk_damage.misdirects(host, count, Dice(seed, "test")) for seed in range(100))
+    assert all(
+        disk_damage.detects_misdirected_write(host, count, Rng(seed, "test")) for seed in range(100)
+    )
 
 
 def test_a_checksum_that_does_not_cover_the_place_would_miss_it(
@@ -45,7 +47,9 @@ def test_a_checksum_that_does_not_cover_the_place_would_miss_it(
 
     monkeypatch.setattr(disk_damage, "zlib", Placeless)
     host = writing(5)
-    assert not all(disk_damage.misdirects(host, 5, Dice(seed, "test")) for seed in range(100))
+    assert not all(
+        disk_damage.detects_misdirected_write(host, 5, Rng(seed, "test")) for seed in range(100)
+    )
 
 
 @pytest.mark.slow

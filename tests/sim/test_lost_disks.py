@@ -10,9 +10,9 @@ import pytest
 from comitia import protocols
 from comitia.sim.events import FORWARD, MESSAGE, SNAPSHOT
 from comitia.sim.faults.kinds import IDENTITY
-from comitia.sim.faults.lost_disks import Losses
+from comitia.sim.faults.lost_disks import DiskLossInjector
 from comitia.sim.host import Host
-from comitia.sim.run import Settings, build, conduct
+from comitia.sim.run import Settings, build, run_to_end
 
 NAMES = ("raft", "multipaxos", "viewstamped", "zab", "caspaxos", "abd")
 LOST = Settings(faults=("crash", "sync", "partition", "delay", *IDENTITY))
@@ -20,19 +20,19 @@ LOST = Settings(faults=("crash", "sync", "partition", "delay", *IDENTITY))
 
 def watched(monkeypatch: pytest.MonkeyPatch) -> Counter[str]:
     """Count what happens to disks and members from now on."""
-    seen, swap, done = Counter[str](), Losses.swap, Losses.done
+    seen, swap, done = Counter[str](), DiskLossInjector.swap, DiskLossInjector.done
 
-    def counted_swap(self: Losses, host: Any, values: Any, *others: Any) -> None:
+    def counted_swap(self: DiskLossInjector, host: Any, values: Any, *others: Any) -> None:
         seen["lost" if values is None else "old"] += 1
         swap(self, host, values, *others)
 
-    def counted_done(self: Losses, request: Any) -> None:
+    def counted_done(self: DiskLossInjector, request: Any) -> None:
         before = self.voters
         done(self, request)
         seen["changes"] += self.voters != before
 
-    monkeypatch.setattr(Losses, "swap", counted_swap)
-    monkeypatch.setattr(Losses, "done", counted_done)
+    monkeypatch.setattr(DiskLossInjector, "swap", counted_swap)
+    monkeypatch.setattr(DiskLossInjector, "done", counted_done)
     return seen
 
 
@@ -42,7 +42,7 @@ def test_a_lost_disk_takes_nothing_with_it(name: str, monkeypatch: pytest.Monkey
     protocol, seen = protocols.load(name), watched(monkeypatch)
     for seed in range(60):
         sim = build(protocol, seed, LOST)
-        violation = conduct(protocol, sim, LOST)
+        violation = run_to_end(protocol, sim, LOST)
         assert violation is None, f"seed {seed}: {violation}"
     assert seen["lost"] > 5
     assert seen["old"] > 2

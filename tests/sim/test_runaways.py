@@ -17,7 +17,7 @@ from comitia.cli.commands.test.check import command as check
 from comitia.cli.commands.test.sim import command
 from comitia.kernel import Protocol
 from comitia.sim.faults.kinds import parse_faults
-from comitia.sim.replay.counterexample import story
+from comitia.sim.replay.counterexample import explain
 from comitia.sim.run import Settings, simulate
 
 
@@ -74,7 +74,7 @@ def test_what_fails_outside_of_nodes_is_told_without_a_story() -> None:
     settings = Settings(faults=parse_faults("none"), nodes=3, clients=1, steps=10)
     failure = simulate(broken, 0, settings).failure
     assert failure is not None
-    _, text, replay = str(story(broken, failure, settings)).splitlines()
+    _, text, replay = str(explain(broken, failure, settings)).splitlines()
     assert "AttributeError: 'Durable' object has no attribute 'nothing' (test_runaways" in text
     assert replay.startswith("replay:  comitia sim primary --seed 0")
 

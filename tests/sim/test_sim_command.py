@@ -11,7 +11,7 @@ import pytest
 from click.testing import CliRunner
 from primary import tutorial_code
 
-from comitia.campaigns.results import Line
+from comitia.campaigns.results import ResultBatch
 from comitia.cli.commands.test.sim import _option, command
 from comitia.history.trace import read_trace
 from comitia.protocols import raft
@@ -25,14 +25,14 @@ def outcome(seed: int, promise: str = "") -> Outcome:
 
 
 def test_ctrl_c_says_how_far_it_came_and_how_to_go_on(monkeypatch: pytest.MonkeyPatch) -> None:
-    def interrupted(*arguments: Any) -> Iterator[Line]:
+    def interrupted(*arguments: Any) -> Iterator[ResultBatch]:
         for seed in (100, 101, 104, 103):  # as workers return them
-            line = Line([(seed, seed + 1)])
+            line = ResultBatch([(seed, seed + 1)])
             line.tally.add(outcome(seed))
             yield line
         raise KeyboardInterrupt
 
-    monkeypatch.setattr("comitia.campaigns.seed_campaign._Dealer.run", interrupted)
+    monkeypatch.setattr("comitia.campaigns.seed_campaign._SeedScheduler.run", interrupted)
     arguments = ["raft", "--first", "100", "--seeds", "50", "--faults", "crash"]
     result = CliRunner().invoke(command, arguments)
     assert "interrupted after 4 of 50 seeds" in result.output

@@ -17,8 +17,8 @@ from comitia.kernel import Broken, Invariant
 from comitia.sim.faults.byzantine import Adversary
 from comitia.sim.faults.kinds import ALL, EXTREME, draw_plan, parse_faults
 from comitia.sim.mutants import Survived, kill, replaced
-from comitia.sim.replay.counterexample import record, story
-from comitia.sim.run import Settings, build, conduct, simulate
+from comitia.sim.replay.counterexample import explain, record
+from comitia.sim.run import Settings, build, run_to_end, simulate
 
 CALM = parse_faults("all,-minority,-rot,-misdirected,-membership")
 
@@ -77,7 +77,7 @@ def test_what_is_not_stable_is_lost_and_the_story_is_short() -> None:
     failure = next(
         f for seed in range(50) if (f := simulate(FORGETFUL, seed, settings).failure) is not None
     )
-    told = story(FORGETFUL, failure, settings)
+    told = explain(FORGETFUL, failure, settings)
     assert told.steps <= 25
     assert told.events[-1].kind == "violation"
     assert "crash" in [event.kind for event in told.events]
@@ -88,7 +88,7 @@ def test_a_shrunk_story_is_the_same_every_time() -> None:
     settings = Settings(faults=CALM)
     failure = simulate(FORGETFUL, 0, settings).failure
     assert failure is not None
-    assert str(story(FORGETFUL, failure, settings)) == str(story(FORGETFUL, failure, settings))
+    assert str(explain(FORGETFUL, failure, settings)) == str(explain(FORGETFUL, failure, settings))
 
 
 @pytest.mark.slow
@@ -150,7 +150,7 @@ def test_who_cannot_go_on_without_one_member_fails_liveness_with_fewer_faults() 
     settings = Settings(faults=("loss", "minority", "crash"), steps=200)
     failure = next(f for seed in range(50) if (f := simulate(DURABLE, seed, settings).failure))
     assert failure.promise == "Liveness"
-    told = story(DURABLE, failure, settings)
+    told = explain(DURABLE, failure, settings)
     assert "minority" in told.settings.faults
     assert "loss" not in told.settings.faults, "that was not to blame"
     assert "n1 is dead" in told.failure.text
@@ -176,7 +176,7 @@ def test_what_keeps_a_cluster_from_recovering_is_shrunk_to_its_cause() -> None:
     settings = Settings(faults=("loss", "delay", "crash", "sync", "pause"))
     failure = next(f for seed in range(50) if (f := simulate(stuck, seed, settings).failure))
     assert failure.promise == "Liveness"
-    told = story(stuck, failure, settings)
+    told = explain(stuck, failure, settings)
     assert told.steps <= 5, str(told)
     assert "crash" in [event.kind for event in told.events[: told.healed]]
     assert "then everything heals" in str(told)
@@ -218,10 +218,10 @@ def test_a_seed_at_which_the_protocol_itself_fails_kills_no_mutant() -> None:
 
 
 def test_allowing_one_fault_more_shifts_no_other_draw() -> None:
-    from comitia.sim.rng import Dice
+    from comitia.sim.rng import Rng
 
     def plan(faults: tuple[str, ...], seed: int) -> Any:
-        drawn = draw_plan(Dice(seed, "plan"), faults, (3, 5), None)
+        drawn = draw_plan(Rng(seed, "plan"), faults, (3, 5), None)
         return drawn.voters, drawn.clients, drawn.think, drawn.delay[0], drawn.calm, drawn.long
 
     for seed in range(50):
@@ -246,7 +246,7 @@ def test_amnesia_which_no_quorum_survives_is_found() -> None:
 def test_the_same_tape_without_chance_gives_the_same_violation() -> None:
     settings = Settings(faults=CALM)
     sim = build(FORGETFUL, 0, settings)
-    violation = conduct(FORGETFUL, sim, settings)
+    violation = run_to_end(FORGETFUL, sim, settings)
     header, events = record(FORGETFUL, 0, settings)
     assert violation is not None
     assert header.promise == violation.promise

@@ -10,9 +10,9 @@ import pytest
 from primary import DURABLE, FORGETFUL, Ask, Durable, tutorial_code
 
 from comitia.kernel import Invariant
-from comitia.sim.determinism import certain
+from comitia.sim.determinism import simulate_checked
 from comitia.sim.faults.kinds import parse_faults
-from comitia.sim.replay.counterexample import story
+from comitia.sim.replay.counterexample import explain
 from comitia.sim.run import Settings
 
 CALM = Settings(faults=parse_faults("all,-minority,-rot,-misdirected,-membership"))
@@ -54,13 +54,13 @@ class Counting(Durable):  # type: ignore[misc]
 @pytest.mark.slow
 def test_a_seed_run_twice_names_the_attribute_that_chance_has_written() -> None:
     protocol = replace(DURABLE, make=HiddenDice)
-    assert certain(protocol, 1, CALM).failure is None, "nothing is wrong with one run"
-    failure = certain(protocol, 1, replace(CALM, twice=True)).failure
+    assert simulate_checked(protocol, 1, CALM).failure is None, "nothing is wrong with one run"
+    failure = simulate_checked(protocol, 1, replace(CALM, twice=True)).failure
     assert failure is not None
     assert failure.promise == "Determinism"
     assert "HiddenDice.lucky of n" in failure.text
     assert "in the next, after fire [ask]; a step may depend on nothing but" in failure.text
-    told = story(protocol, failure, replace(CALM, twice=True))
+    told = explain(protocol, failure, replace(CALM, twice=True))
     assert str(told).splitlines()[-1].startswith("replay:  comitia sim primary --seed 1 --faults")
     assert str(told).endswith("--twice")
 
@@ -71,12 +71,14 @@ def test_a_failure_that_chance_has_brought_about_is_put_down_to_chance() -> None
             super().append(b"%d" % luck(), out)
 
     protocol = replace(DURABLE, make=Oops)
-    found = {f.promise for seed in range(1, 6) if (f := certain(protocol, seed, CALM).failure)}
+    found = {
+        f.promise for seed in range(1, 6) if (f := simulate_checked(protocol, seed, CALM).failure)
+    }
     assert found == {"Determinism"}
 
 
 def test_what_is_compared_by_identity_is_caught_changing() -> None:
-    failure = certain(replace(DURABLE, make=Counting), 0, CALM).failure
+    failure = simulate_checked(replace(DURABLE, make=Counting), 0, CALM).failure
     assert failure is not None
     assert failure.text == "Counting.numbers was changed in place; bind a new value instead"
 
@@ -90,9 +92,9 @@ def test_a_law_broken_in_the_middle_of_a_run_is_told_in_few_steps() -> None:
             self.heard = (*self.heard, [src])
 
     protocol = replace(DURABLE, make=Hoarder)
-    failure = certain(protocol, 0, CALM).failure
+    failure = simulate_checked(protocol, 0, CALM).failure
     assert failure is not None
-    told = story(protocol, failure, CALM)
+    told = explain(protocol, failure, CALM)
     assert told.steps <= 3, str(told)
     assert "Hoarder.heard holds a list, which can change; use a tuple or a Log" in str(told)
 
@@ -106,11 +108,11 @@ def test_an_error_is_told_with_its_method_and_line() -> None:
         def on_deliver(self, node: int, slot: int, value: bytes) -> None:
             assert not value
 
-    failure = certain(replace(DURABLE, make=Wrong), 1, CALM).failure
+    failure = simulate_checked(replace(DURABLE, make=Wrong), 1, CALM).failure
     assert failure is not None
     assert failure.promise == "NoError"
     assert failure.text.startswith("Wrong.on_timer raised KeyError: 'ask' (test_twice.py, line ")
-    failure = certain(replace(DURABLE, invariants=(Careless,)), 1, CALM).failure
+    failure = simulate_checked(replace(DURABLE, invariants=(Careless,)), 1, CALM).failure
     assert failure is not None
     assert failure.promise == "Careless"
     assert "Careless.on_deliver raised AssertionError: assert not " in failure.text
@@ -119,7 +121,7 @@ def test_an_error_is_told_with_its_method_and_line() -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("protocol", [DURABLE, FORGETFUL], ids=["right", "wrong"])
 def test_what_is_no_matter_of_chance_is_judged_as_before(protocol: Any) -> None:
-    outcomes = [certain(protocol, seed, replace(CALM, twice=True)) for seed in range(4)]
+    outcomes = [simulate_checked(protocol, seed, replace(CALM, twice=True)) for seed in range(4)]
     assert {o.failure.promise for o in outcomes if o.failure} <= {"Agreement", "Linearizability"}
     assert any(o.failure for o in outcomes) == (protocol is FORGETFUL)
 
@@ -155,6 +157,6 @@ def test_a_message_to_nobody_and_a_method_of_the_wrong_shape_are_told() -> None:
         Short: "Short.on_timer() takes 2 positional arguments but 3 were given",
     }
     for kind, says in sentences.items():
-        failure = certain(replace(DURABLE, make=kind), 1, replace(CALM, nodes=3)).failure
+        failure = simulate_checked(replace(DURABLE, make=kind), 1, replace(CALM, nodes=3)).failure
         assert failure is not None
         assert says in failure.text

@@ -13,7 +13,7 @@ from comitia.cli.commands.test.sim import command
 from comitia.kernel import Broken, Codec, Invariant, Message, Node, NodeId, Out, Protocol, View
 from comitia.protocols import load
 from comitia.sim.faults.kinds import ALL, parse_faults
-from comitia.sim.replay.counterexample import story
+from comitia.sim.replay.counterexample import explain
 from comitia.sim.run import Settings, simulate
 
 
@@ -135,5 +135,5 @@ def test_a_story_leaves_out_only_declared_defaults() -> None:
     settings = Settings(faults=(), nodes=2)
     failure = simulate(bits, 0, settings).failure
     assert failure is not None
-    told = str(story(bits, failure, settings))
+    told = str(explain(bits, failure, settings))
     assert "Proposal(value=0, sure=0)" in told and "Proposal(value=-)" in told

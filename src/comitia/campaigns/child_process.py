@@ -33,15 +33,15 @@ from comitia.campaigns.code_bundle import Bundle
 from comitia.campaigns.code_version import versions
 from comitia.campaigns.errors import CampaignError
 
-IDLE_S = 600.0
+IDLE_TIMEOUT_S = 600.0
 """A child ends after this long without a task, since its driver may be gone."""
-STARTING_S = 300.0
+STARTUP_TIMEOUT_S = 300.0
 """The time that a task may take for its first item, before which it imports its modules."""
-LAST_WORDS_S = 10.0
+INTERRUPT_TIMEOUT_S = 10.0
 """The time in which a child that hangs may say where."""
-UNATTENDED_S = 60.0
+WATCHDOG_MARGIN_S = 60.0
 """A child ends by itself when it is silent this much longer than its worker would have waited."""
-LONGEST_S = 1e6
+MAX_TIMEOUT_S = 1e6
 """The longest wait, eleven days; the system's timers refuse a much longer one."""
 
 _ITEM, _DONE, _RAISED, _LOST = b"i", b"d", b"r", b"l"
@@ -53,7 +53,7 @@ _START = (
 
 
 @dataclass(frozen=True)
-class Setup:
+class TaskEnvironment:
     """The surroundings in which all tasks of a campaign run."""
 
     campaign: str
@@ -68,7 +68,7 @@ class Setup:
 
 
 @dataclass
-class Answer:
+class TaskResult:
     """The outcome of a task.  Only the driver unpickles it: a worker lacks the user's classes."""
 
     pickled: list[bytes] = field(default_factory=list)
@@ -95,7 +95,7 @@ def _loads(data: bytes) -> Any:
 class _Child:
     """A worker's handle on one child process."""
 
-    def __init__(self, setup: Setup) -> None:
+    def __init__(self, setup: TaskEnvironment) -> None:
         self.campaign, self.busy = setup.campaign, True
         self._pipe, theirs = Pipe()
         home = str(Path(comitia.__file__).parents[1])
@@ -111,9 +111,13 @@ class _Child:
                 start_new_session=True,  # Ctrl-C is for the driver
             )
 
-    def ask(self, task: bytes, patience_s: float) -> Answer:
+    def ask(self, task: bytes, patience_s: float) -> TaskResult:
         """Run `task`; give it up when it shows no sign of life for `patience_s`."""
-        answer, limit_s, patience_s = Answer(), STARTING_S, min(patience_s, LONGEST_S)
+        answer, limit_s, patience_s = (
+            TaskResult(),
+            STARTUP_TIMEOUT_S,
+            min(patience_s, MAX_TIMEOUT_S),
+        )
         try:
             self._pipe.send((task, patience_s))
             while self._pipe.poll(limit_s):
@@ -127,13 +131,16 @@ class _Child:
                 return answer
             answer.lost = f"did not end within {limit_s:g} s{self._where()}"
         except (EOFError, OSError):
-            answer.lost = _death(self.process.wait())
+            answer.lost = _describe_exit(self.process.wait())
         return answer
 
     def _where(self) -> str:
         """Interrupt the child, and return the place that it names."""
         self.process.send_signal(signal.SIGINT)
-        if self._pipe.poll(LAST_WORDS_S) and (message := self._pipe.recv_bytes())[:1] == _LOST:
+        if (
+            self._pipe.poll(INTERRUPT_TIMEOUT_S)
+            and (message := self._pipe.recv_bytes())[:1] == _LOST
+        ):
             return f": {message[1:].decode()}"
         return ""
 
@@ -151,7 +158,7 @@ class _Child:
             self.process.wait()
 
 
-def _death(code: int) -> str:
+def _describe_exit(code: int) -> str:
     if code >= 0:
         return f"ended its process with exit code {code}"
     why = "; memory may have been short" if code == -signal.SIGKILL else ""
@@ -163,18 +170,20 @@ _dismissed: set[str] = set()
 _lock = threading.Lock()
 
 
-def attend(setup: Setup, task: bytes, patience_s: float) -> Answer:
+def run_in_child(setup: TaskEnvironment, task: bytes, patience_s: float) -> TaskResult:
     """Run a pickled task in a child of this process.  Engines call this function."""
     with _lock:
         if setup.campaign in _dismissed:
-            return Answer(lost="came after the end of its campaign")
+            return TaskResult(lost="came after the end of its campaign")
         _children[:] = [c for c in _children if c.busy or c.process.poll() is None]
         child = next((c for c in _children if c.campaign == setup.campaign and not c.busy), None)
         new = child is None
         if child is None:
             _children.append(child := _Child(setup))
         child.busy = True
-    answer = child.ask(pickle.dumps((_prepare, (setup,))), STARTING_S) if new else Answer()
+    answer = (
+        child.ask(pickle.dumps((_prepare, (setup,))), STARTUP_TIMEOUT_S) if new else TaskResult()
+    )
     if not (answer.lost or answer.raised):
         answer = child.ask(task, patience_s)
     with _lock:
@@ -187,7 +196,7 @@ def attend(setup: Setup, task: bytes, patience_s: float) -> Answer:
     return answer
 
 
-def dismiss(campaign: str) -> None:
+def stop_children(campaign: str) -> None:
     """End the children that this process has for `campaign`, also in the middle of a task."""
     with _lock:
         _dismissed.add(campaign)
@@ -207,13 +216,13 @@ def dismiss(campaign: str) -> None:
 
 _folders: list[str] = []
 """The temporary folders that the child removes at its end."""
-_setup: Setup | None = None
+_setup: TaskEnvironment | None = None
 """The setup of this child."""
 _covered: set[str] = set()
 """The modules that were loaded before the tasks, or that the bundle is known to cover."""
 
 
-def _prepare(setup: Setup) -> Iterator[None]:
+def _prepare(setup: TaskEnvironment) -> Iterator[None]:
     global _setup
     _setup = setup
     _covered.update(sys.modules)
@@ -239,31 +248,31 @@ def serve(descriptor: int) -> None:
     tasks: queue.SimpleQueue[tuple[bytes, float]] = queue.SimpleQueue()
     signal.signal(signal.SIGINT, signal.default_int_handler)
     signal.signal(signal.SIGALRM, signal.SIG_DFL)  # unlike `listen`, this needs no interpreter
-    signal.signal(signal.SIGTERM, lambda *_: _leave())
+    signal.signal(signal.SIGTERM, lambda *_: _clean_up_and_exit())
 
     def listen() -> None:
         with suppress(EOFError, OSError):
             while True:
                 tasks.put(pipe.recv())
-        _leave()  # even if the task hangs
+        _clean_up_and_exit()  # even if the task hangs
 
     threading.Thread(target=listen, daemon=True).start()
     with suppress(queue.Empty, OSError, KeyboardInterrupt):
         while True:
-            pipe.send_bytes(_run(*tasks.get(timeout=IDLE_S), pipe))
+            pipe.send_bytes(_run(*tasks.get(timeout=IDLE_TIMEOUT_S), pipe))
             signal.alarm(0)
-    _leave()
+    _clean_up_and_exit()
 
 
 def _run(task: bytes, patience_s: float, pipe: Connection) -> bytes:
     """Send the items of `task`, and return the message that ends it."""
     from comitia.kernel.error_origin import USER_ERRORS, locate_error
 
-    signal.setitimer(signal.ITIMER_REAL, STARTING_S + UNATTENDED_S)
+    signal.setitimer(signal.ITIMER_REAL, STARTUP_TIMEOUT_S + WATCHDOG_MARGIN_S)
     try:
         function, arguments = _loads(task)
         for item in function(*arguments):
-            signal.setitimer(signal.ITIMER_REAL, patience_s + UNATTENDED_S)
+            signal.setitimer(signal.ITIMER_REAL, patience_s + WATCHDOG_MARGIN_S)
             if item is not None:
                 _check_modules()
             pipe.send_bytes(_ITEM if item is None else _ITEM + pickle.dumps(item))
@@ -294,7 +303,7 @@ def _check_modules() -> None:
         _covered.update(sys.modules)
 
 
-def _leave() -> None:
+def _clean_up_and_exit() -> None:
     for folder in _folders:
         shutil.rmtree(folder, ignore_errors=True)
     with suppress(OSError, RuntimeError):

@@ -28,7 +28,7 @@ from typing import Any
 
 from comitia.campaigns.errors import CampaignError
 
-LARGEST = 8 << 20
+MAX_BUNDLE_BYTES = 8 << 20
 """The most bytes of a packed bundle."""
 _SPECIFICATIONS = (".tla", ".cfg")
 _LOADERS = frozenset(
@@ -111,7 +111,7 @@ class Bundle:
             import_module(module)
 
 
-def shipped(specification: str) -> str:
+def specification_path(specification: str) -> str:
     """Return the path under which this process finds the file of a specification."""
     if _unpacked is None or not specification:
         return specification

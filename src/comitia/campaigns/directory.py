@@ -22,7 +22,7 @@ _LOCK = "driver.lock"
 
 
 @contextmanager
-def claimed(folder: str | Path, campaign: Mapping[str, Any]) -> Iterator[Path]:
+def locked_directory(folder: str | Path, campaign: Mapping[str, Any]) -> Iterator[Path]:
     """Provide `folder` for the campaign with this description, which may have begun earlier.
 
     Raises CampaignError if the folder holds anything else, or another driver uses it, and for
@@ -47,13 +47,16 @@ def claimed(folder: str | Path, campaign: Mapping[str, Any]) -> Iterator[Path]:
         raise CampaignError(f"{error.filename or folder}: {error.strerror or error}") from error
 
 
-def named(value: Any) -> Any:
+def describe_callable(value: Any) -> Any:
     """Return the description of a function, with all that a `partial` or a method has bound."""
     if isinstance(value, partial):
-        keywords = {name: named(it) for name, it in value.keywords.items()}
-        return [*map(named, (value.func, *value.args)), *([keywords] if keywords else [])]
+        keywords = {name: describe_callable(it) for name, it in value.keywords.items()}
+        return [
+            *map(describe_callable, (value.func, *value.args)),
+            *([keywords] if keywords else []),
+        ]
     if isinstance(value, MethodType):
-        return [named(value.__func__), named(value.__self__)]
+        return [describe_callable(value.__func__), describe_callable(value.__self__)]
     if callable(value) and hasattr(value, "__qualname__"):
         return f"{value.__module__}.{value.__qualname__}"
     return value
@@ -72,7 +75,7 @@ def _compare(folder: str | Path, found: Mapping[str, Any], wanted: Mapping[str, 
             )
 
 
-def must_see(path: Path) -> None:
+def require_visible(path: Path) -> None:
     """Raise CampaignError unless this worker sees a path that the driver sees."""
     if not path.exists():
         raise CampaignError(
@@ -82,7 +85,7 @@ def must_see(path: Path) -> None:
 
 
 @contextmanager
-def whole(path: Path, *, durable: bool = True) -> Iterator[IO[bytes]]:
+def atomic_write(path: Path, *, durable: bool = True) -> Iterator[IO[bytes]]:
     """Write a file that appears complete or not at all, even if two tasks write it at once.
 
     A file that is not `durable` may be damaged when the machine loses power.
@@ -101,7 +104,7 @@ def whole(path: Path, *, durable: bool = True) -> Iterator[IO[bytes]]:
 
 def write_json(path: Path, value: Any) -> None:
     """Write a whole file."""
-    with whole(path) as file:
+    with atomic_write(path) as file:
         file.write(json.dumps(value).encode() + b"\n")
 
 

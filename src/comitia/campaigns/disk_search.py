@@ -29,41 +29,49 @@ from typing import Any, cast
 
 from comitia.campaigns.code_bundle import Bundle
 from comitia.campaigns.code_version import hash_seed
-from comitia.campaigns.directory import claimed, named, read_json, write_json
+from comitia.campaigns.directory import describe_callable, locked_directory, read_json, write_json
 from comitia.campaigns.engine_defaults import PROCESSES
 from comitia.campaigns.errors import CampaignError
-from comitia.campaigns.level_files import HEADS, Level, Part, Successors, key_of, origin, width_of
+from comitia.campaigns.level_files import (
+    HEADS,
+    Level,
+    LevelPart,
+    Successors,
+    key_of,
+    origin,
+    width_of,
+)
 from comitia.campaigns.search_tasks import (
-    Course,
-    Expanded,
-    Union,
-    United,
+    ExpandResult,
+    MergeResult,
+    MergeTask,
+    SearchContext,
     expand,
+    merge,
     prepare,
-    unite,
     with_space,
 )
-from comitia.campaigns.shared_numbering import UNSTEADY, Teacher
-from comitia.campaigns.worker_pool import Crew, hired
+from comitia.campaigns.shared_numbering import NONDETERMINISTIC_MODEL, NumberingLeader
+from comitia.campaigns.worker_pool import WorkerPool, open_pool
 from comitia.check.report import Limits, OnProgress, Outcome, Report
-from comitia.check.search.algorithm import LOOK_EVERY
+from comitia.check.search.algorithm import POLL_EVERY
 from comitia.check.search.breadth_first import BreadthFirst
 from comitia.check.state_space import Space, State, Violation
 
-ALONE = 20_000
+MAX_LOCAL_LEVEL = 20_000
 """The driver handles a level of at most this many states without the workers."""
-SMALLEST = 2_500
+MIN_TASK_STATES = 2_500
 """The fewest states whose expansion is worth a task; uniting needs eight times as many."""
-PIECE = 1 << 17
+MAX_TASK_STATES = 1 << 17
 """The most states that one task expands."""
-ARRIVED = 1 << 21
+MAX_MERGE_SUCCESSORS = 1 << 21
 """The most successors that one task unites."""
-SEEN = 1 << 24
+MAX_MERGE_VISITED = 1 << 24
 """The most states of earlier levels that one task compares with them."""
-ENDS = 5_000_000
+MAX_TERMINATION_STATES = 5_000_000
 """The most states that the driver holds in memory to find out whether all runs end."""
 
-_KEPT = ("passes", "depth", "generated", "_doubt", "_all_end", "_dead_end")
+_CHECKPOINTED = ("passes", "depth", "generated", "_doubt", "_all_end", "_dead_end")
 """The attributes of the search that a later run takes over as they are."""
 
 
@@ -91,25 +99,25 @@ def search(
         )
     bundle = Bundle.around(load) if bundle is None else bundle
     described = {
-        "search": named(load),
+        "search": describe_callable(load),
         "source files": bundle.digest,
         "PYTHONHASHSEED": hash_seed() if bundle.modules else None,
     }
-    with claimed(folder, described) as path, ExitStack() as stack:
+    with locked_directory(folder, described) as path, ExitStack() as stack:
         stack.callback(shutil.rmtree, path / "work", ignore_errors=True)
-        crew = stack.enter_context(hired(on, jobs, bundle))
+        crew = stack.enter_context(open_pool(on, jobs, bundle))
 
         def check_modules() -> None:
             """The driver runs the model too, so the rule for tasks applies to it."""
             bundle.must_cover(sys.modules.keys() - known)
             known.update(sys.modules)
 
-        report = OnDisk(space, load, path, crew, check_modules, limits, on_progress).run()
+        report = DiskSearch(space, load, path, crew, check_modules, limits, on_progress).run()
         report.cautions += crew.notes()
         return report
 
 
-class OnDisk(BreadthFirst):
+class DiskSearch(BreadthFirst):
     """The driver of a search."""
 
     def __init__(
@@ -117,12 +125,12 @@ class OnDisk(BreadthFirst):
         space: Space,
         load: Callable[[], Space],
         folder: Path,
-        crew: Crew,
+        crew: WorkerPool,
         check_modules: Callable[[], None],
         limits: Limits | None = None,
         on_progress: OnProgress | None = None,
     ) -> None:
-        self._teacher = Teacher(space, folder / "lessons")
+        self._teacher = NumberingLeader(space, folder / "lessons")
         super().__init__(cast(Space, self._teacher), limits, on_progress)
         self._load, self._folder, self._crew, self._width = load, folder, crew, width_of(space)
         self._check_modules = check_modules
@@ -189,16 +197,16 @@ class OnDisk(BreadthFirst):
 
     # ---- the three stages ----
 
-    def _expansions(self, arrived: list[Path]) -> Generator[tuple[range, Expanded], None, None]:
+    def _expansions(self, arrived: list[Path]) -> Generator[tuple[range, ExpandResult], None, None]:
         """Yield (keys, Expanded) for the pieces of the last level in their order, and add the files
         with their successors to `arrived`.
         """
         level = self._levels[-1]
-        if level.size <= ALONE:
-            if level.size > SMALLEST:  # the workers will probably be needed soon
+        if level.size <= MAX_LOCAL_LEVEL:
+            if level.size > MIN_TASK_STATES:  # the workers will probably be needed soon
                 self._crew.wake(with_space, self._course(), prepare)
             (keys,) = level.pieces()
-            yield keys, Expanded(0, 0, list(enumerate(level.states(keys)[1])))
+            yield keys, ExpandResult(0, 0, list(enumerate(level.states(keys)[1])))
             return
 
         def file(keys: range) -> Path:
@@ -208,8 +216,10 @@ class OnDisk(BreadthFirst):
             return with_space, self._course(), expand, level, keys, file(keys)
 
         # The driver has nothing to learn before the first piece is back, so that must be short.
-        pieces = level.pieces(self._crew.cut(level.size, SMALLEST, PIECE, rounds=8))
-        early: dict[int, tuple[range, Expanded]] = {}
+        pieces = level.pieces(
+            self._crew.cut(level.size, MIN_TASK_STATES, MAX_TASK_STATES, rounds=8)
+        )
+        early: dict[int, tuple[range, ExpandResult]] = {}
         due = 0
         with closing(self._crew.spread(pieces, task)) as answers:
             for keys, expanded in answers:
@@ -221,12 +231,12 @@ class OnDisk(BreadthFirst):
                     yield keys, expanded
 
     def _expand_left(
-        self, expanded: Expanded, arrived: list[Path]
+        self, expanded: ExpandResult, arrived: list[Path]
     ) -> tuple[int, State, Violation] | None:
         """Expand the states that a worker has left; return the first with a step that is wrong."""
         found, guilty, space = Successors(), None, self._teacher.space
         for count, (rank, state) in enumerate(expanded.left, 1):
-            if count % LOOK_EVERY == 0 and self.look(self.waiting() - rank):
+            if count % POLL_EVERY == 0 and self.look(self.waiting() - rank):
                 return None
             try:
                 found.add(rank, self._teacher.expand(state))
@@ -248,21 +258,21 @@ class OnDisk(BreadthFirst):
         shutil.rmtree(level.folder, ignore_errors=True)  # an interrupted run may have begun it
         level.folder.mkdir(parents=True)
 
-        def union(heads: range) -> Union:
+        def union(heads: range) -> MergeTask:
             seen = [path for earlier in self._levels for path in earlier.seen(heads)]
-            return Union(level, heads, arrived, seen, before, list(self.unseen))
+            return MergeTask(level, heads, arrived, seen, before, list(self.unseen))
 
         records = sum(path.stat().st_size for path in arrived) // (self._width + 8)
-        count = max(-(-records // ARRIVED), -(-self._count // SEEN), 1)
-        found: list[United] = []
-        if count == 1 and records <= ALONE * 4:
-            found += filter(None, unite(self._teacher.space, union(HEADS)))
+        count = max(-(-records // MAX_MERGE_SUCCESSORS), -(-self._count // MAX_MERGE_VISITED), 1)
+        found: list[MergeResult] = []
+        if count == 1 and records <= MAX_LOCAL_LEVEL * 4:
+            found += filter(None, merge(self._teacher.space, union(HEADS)))
         else:
-            smallest = len(HEADS) * 8 * SMALLEST // max(records, 1)
+            smallest = len(HEADS) * 8 * MIN_TASK_STATES // max(records, 1)
             bounds = self._crew.cut(len(HEADS), smallest, -(-len(HEADS) // count))
             answers = self._crew.spread(
                 [range(*pair) for pair in pairwise(bounds)],
-                lambda heads: (with_space, self._course(), unite, union(heads)),
+                lambda heads: (with_space, self._course(), merge, union(heads)),
             )
             found += [united for _, united in answers]
         for name in {name for united in found for name in united.shown}:
@@ -270,9 +280,9 @@ class OnDisk(BreadthFirst):
         broken = min((united.broken for united in found if united.broken), default=None)
         return replace(level, parts=sorted(united.part for united in found)), broken
 
-    def _course(self) -> Course:
+    def _course(self) -> SearchContext:
         lessons = self._teacher.publish()
-        return Course(self._crew.campaign, self._load, self._folder / "lessons", lessons)
+        return SearchContext(self._crew.campaign, self._load, self._folder / "lessons", lessons)
 
     def _written(self, found: Successors) -> Path:
         found.write(path := self._work / uuid.uuid4().hex, self._width)
@@ -295,7 +305,7 @@ class OnDisk(BreadthFirst):
         self._levels.append(level)
         self._count += level.size
         progress = {
-            **{name.lstrip("_"): getattr(self, name) for name in _KEPT},
+            **{name.lstrip("_"): getattr(self, name) for name in _CHECKPOINTED},
             "states": self._count,
             "seconds": time.monotonic() - self._began,
             "unseen": list(self.unseen),
@@ -309,7 +319,7 @@ class OnDisk(BreadthFirst):
 
     def _resume(self) -> None:
         progress = read_json(self._progress)
-        for name in _KEPT:
+        for name in _CHECKPOINTED:
             setattr(self, name, progress[name.lstrip("_")])
         self._count = progress["states"]
         self._began -= progress["seconds"]
@@ -318,7 +328,7 @@ class OnDisk(BreadthFirst):
             self.limits = replace(self.limits, seconds=seconds)
         self.unseen = {name: self.unseen[name] for name in progress["unseen"]}
         self._levels = [
-            replace(self._level(number), parts=[Part(*part) for part in parts])
+            replace(self._level(number), parts=[LevelPart(*part) for part in parts])
             for number, parts in enumerate(progress["levels"])
         ]
         for level in self._levels:
@@ -344,7 +354,7 @@ class OnDisk(BreadthFirst):
         except Violation as violation:
             violation.action = origin(key)[1]
             return self.broken(path[:-1], violation)
-        raise CampaignError(UNSTEADY)
+        raise CampaignError(NONDETERMINISTIC_MODEL)
 
     def _path(self, number: int, rank: int, state: State) -> list[State]:
         """Return the shortest run to `state`, which has `rank` in level `number`."""
@@ -357,7 +367,7 @@ class OnDisk(BreadthFirst):
             successors = self.space.expand(path[-1]) if path else self.space.initial()
             path += successors[step : step + 1]
         if len(path) != len(steps) or path[-1] != state:
-            raise CampaignError(UNSTEADY)
+            raise CampaignError(NONDETERMINISTIC_MODEL)
         return path
 
     def way(self, state: State) -> list[State]:
@@ -369,7 +379,7 @@ class OnDisk(BreadthFirst):
             yield from level.every_state()
 
     def goes_on(self, budget: int | None) -> bool | None:
-        return super().goes_on(min(budget or ENDS, ENDS))
+        return super().goes_on(min(budget or MAX_TERMINATION_STATES, MAX_TERMINATION_STATES))
 
     def deadlock(self, budget: int | None) -> Report | None:
         report = super().deadlock(budget)

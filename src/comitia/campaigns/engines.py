@@ -21,7 +21,7 @@ from comitia.campaigns.engine_defaults import PROCESSES
 from comitia.campaigns.errors import CampaignError
 from comitia.check.search.parallel import cores
 
-CONNECTING_S = 30
+CONNECT_TIMEOUT_S = 30
 
 _DASK = re.compile(r"(tcp|tls)://.+:\d+")
 _SPARK = re.compile(r"(spark|k8s)://.+|yarn|local\[.+\]")
@@ -73,7 +73,7 @@ def connected(on: str | Executor, jobs: int | None = None) -> Iterator[Engine]:
         )
 
 
-def needed(module: str, extra: str) -> Any:
+def import_extra(module: str, extra: str) -> Any:
     """Return a module that only an extra installs."""
     try:
         return import_module(module)
@@ -83,9 +83,9 @@ def needed(module: str, extra: str) -> Any:
 
 @contextmanager
 def _dask(address: str) -> Iterator[Any]:
-    distributed = needed("distributed", "dask")
+    distributed = import_extra("distributed", "dask")
     try:
-        client = distributed.Client(address, timeout=CONNECTING_S, set_as_default=False)
+        client = distributed.Client(address, timeout=CONNECT_TIMEOUT_S, set_as_default=False)
     except (OSError, RuntimeError, TypeError) as error:
         raise CampaignError(f"no Dask scheduler answers at {address}: {error}") from error
     with client:
@@ -94,7 +94,7 @@ def _dask(address: str) -> Iterator[Any]:
 
 @contextmanager
 def _spark(master: str) -> Iterator[Any]:
-    pyspark = needed("pyspark", "spark")
+    pyspark = import_extra("pyspark", "spark")
     settings = {
         "spark.master": master,
         "spark.app.name": "comitia",

@@ -24,9 +24,9 @@ from itertools import accumulate, pairwise
 from pathlib import Path
 from typing import Any
 
-from comitia.campaigns.directory import must_see, whole
+from comitia.campaigns.directory import atomic_write, require_visible
 from comitia.campaigns.errors import CampaignError
-from comitia.campaigns.stable_hash import steady
+from comitia.campaigns.stable_hash import stable_hash
 from comitia.history import Event, HistoryError, Model, Operation, operations
 from comitia.history.completions import kind_of
 from comitia.history.formats import edn
@@ -43,7 +43,7 @@ from comitia.kernel.message import replace
 
 LONGEST_LINE = 64 << 20
 
-Placed = tuple[int, Event]
+PositionedEvent = tuple[int, Event]
 """An event with its position."""
 
 
@@ -52,7 +52,7 @@ class Unsplittable(HistoryError):
 
 
 @dataclass(frozen=True)
-class Source:
+class HistorySource:
     """The file of a history, and how to read it."""
 
     file: Path
@@ -63,7 +63,7 @@ class Source:
 
     def bucket(self, part: Any) -> int:
         """Return the bucket of an object."""
-        return (steady(part) * 0x9E3779B97F4A7C15 >> 40) % self.buckets
+        return (stable_hash(part) * 0x9E3779B97F4A7C15 >> 40) % self.buckets
 
     def text(self, stretch: range) -> tuple[int, str]:
         """Return the place of the first line that begins in `stretch`, and all such lines."""
@@ -122,7 +122,7 @@ def is_json(file: Path) -> bool:
 
 
 @dataclass(frozen=True)
-class Stretch:
+class ChunkSummary:
     """The findings of the task that has read a stretch."""
 
     sizes: list[int]
@@ -130,16 +130,16 @@ class Stretch:
     calls: int
     echoes: bool
     notes: list[str]
-    border: list[Placed]
+    border: list[PositionedEvent]
     """The events whose partners may lie in other stretches."""
-    outline: list[Placed]
+    outline: list[PositionedEvent]
     witnesses: list[Operation]
 
 
-def split(source: Source, stretch: range, out: Path) -> Iterator[bool | None]:
+def split(source: HistorySource, stretch: range, out: Path) -> Iterator[bool | None]:
     """Write the operations of `stretch` to `out`, and its findings beside them."""
-    must_see(source.file)
-    must_see(out.parent)
+    require_visible(source.file)
+    require_visible(out.parent)
     yield None
     first, text = source.text(stretch)
     with source.placed(first):
@@ -150,14 +150,14 @@ def split(source: Source, stretch: range, out: Path) -> Iterator[bool | None]:
             raise Unsplittable(f"line {last}: an event does not end with its line")
         events = keyed(found.events, source.independent)
         placed = list(zip((first + place for place in found.places), events, strict=True))
-        border, inner = _apart(placed)
+        border, inner = _split_boundary(placed)
         try:
             paired = _paired(inner)
         except EventError as error:
             line = edn.line_of(text, error.position - first)
             raise HistoryError(f"line {line}: {error.why}") from error
     model = source.load()
-    findings = Stretch(
+    findings = ChunkSummary(
         _write_buckets(source, model, paired, out),
         sum(event.type == "invoke" for event in events),
         found.echoes,
@@ -170,14 +170,16 @@ def split(source: Source, stretch: range, out: Path) -> Iterator[bool | None]:
     yield True
 
 
-def _apart(placed: Sequence[Placed]) -> tuple[list[Placed], list[Placed]]:
+def _split_boundary(
+    placed: Sequence[PositionedEvent],
+) -> tuple[list[PositionedEvent], list[PositionedEvent]]:
     """Return the events at the border, and the others.
 
     The border has the events of each process up to the return of its first call, which show whether
     an earlier call was still open, and its last call if that stays open.
     """
-    border: list[Placed] = []
-    inner: list[Placed] = []
+    border: list[PositionedEvent] = []
+    inner: list[PositionedEvent] = []
     last = {event.process: position for position, event in placed}
     before: dict[Any, str] = {}
     """For each process, the type of its previous event."""
@@ -197,7 +199,7 @@ def _apart(placed: Sequence[Placed]) -> tuple[list[Placed], list[Placed]]:
     return border, inner
 
 
-def _paired(placed: Sequence[Placed]) -> list[Operation]:
+def _paired(placed: Sequence[PositionedEvent]) -> list[Operation]:
     """Return the operations of these events; they and an EventError have positions in the file."""
     try:
         found = operations(event for _, event in placed)
@@ -217,7 +219,7 @@ def _witnesses(found: Iterable[Operation], model: Model) -> list[Operation]:
     return [operation for alike in kinds.values() for operation in alike]
 
 
-def _outline(placed: Sequence[Placed]) -> list[Placed]:
+def _outline(placed: Sequence[PositionedEvent]) -> list[PositionedEvent]:
     """Return the events that `history.formats.merging` needs to see.
 
     They are the first and last of each process, the latest before each first one, the earliest and
@@ -249,12 +251,12 @@ def _outline(placed: Sequence[Placed]) -> list[Placed]:
 
 
 def store(path: Path, value: Any) -> None:
-    """Write a value that `stored` reads."""
-    with whole(path) as file:
+    """Write a value that `load_stored` reads."""
+    with atomic_write(path) as file:
         file.write(_pickled(value))
 
 
-def stored(path: Path) -> Any:
+def load_stored(path: Path) -> Any:
     """Return the value that `store` has written."""
     return _unpickled(path.read_bytes(), path)
 
@@ -271,14 +273,16 @@ def _unpickled(data: bytes, path: Path) -> Any:
     return pickle.loads(data[4:])  # noqa: S301 - the folder is the campaign's own
 
 
-def _write_buckets(source: Source, model: Model, found: list[Operation], out: Path) -> list[int]:
+def _write_buckets(
+    source: HistorySource, model: Model, found: list[Operation], out: Path
+) -> list[int]:
     """Write a table of places, and then the buckets; return their sizes."""
     buckets: list[list[Operation]] = [[] for _ in range(source.buckets)]
     for part, some in model.parts(found).items():
         buckets[source.bucket(part)] += some
     pickled = [_pickled(bucket) for bucket in buckets]
     places = accumulate(map(len, pickled), initial=8 * (source.buckets + 1))
-    with whole(out) as file:
+    with atomic_write(out) as file:
         file.writelines([array("q", places).tobytes(), *pickled])
     return [len(bucket) for bucket in buckets]
 
@@ -297,10 +301,10 @@ def read_buckets(path: Path, buckets: range) -> Iterator[Operation]:
 # ---- in the driver ----
 
 
-class Joined(ParsedHistory):
+class JoinedHistory(ParsedHistory):
     """The findings about the whole file; its events are only the outline."""
 
-    def __init__(self, source: Source, stretches: Sequence[tuple[range, Path]]) -> None:
+    def __init__(self, source: HistorySource, stretches: Sequence[tuple[range, Path]]) -> None:
         """Pair the events at the borders, and write their operations beside those of the tasks."""
         super().__init__("")
         self._source, self._stretches = source, [stretch for stretch, _ in stretches]
@@ -309,9 +313,9 @@ class Joined(ParsedHistory):
         """All files with buckets."""
         self.sizes = [0] * source.buckets
         self.witnesses: list[Operation] = []
-        calls, waiting, paired = 0, list[Placed](), list[Operation]()
+        calls, waiting, paired = 0, list[PositionedEvent](), list[Operation]()
         for _, out in stretches:
-            found: Stretch = stored(out.with_suffix(".found"))
+            found: ChunkSummary = load_stored(out.with_suffix(".found"))
             self._count(found.sizes, found.witnesses)
             self.places += [position for position, _ in found.outline]
             self.events += [event for _, event in found.outline]
@@ -349,7 +353,7 @@ class Joined(ParsedHistory):
                 return self._source.lines_before(first) + edn.line_of(text, position - first)
         raise AssertionError("every event lies in a stretch")
 
-    def _paired(self, placed: Sequence[Placed]) -> list[Operation]:
+    def _paired(self, placed: Sequence[PositionedEvent]) -> list[Operation]:
         try:
             return _paired(placed)
         except EventError as error:

@@ -18,29 +18,34 @@ from pathlib import Path
 from typing import Any
 
 from comitia.campaigns.code_bundle import Bundle
-from comitia.campaigns.directory import claimed, must_see, named, whole
+from comitia.campaigns.directory import (
+    atomic_write,
+    describe_callable,
+    locked_directory,
+    require_visible,
+)
 from comitia.campaigns.engine_defaults import PROCESSES
 from comitia.campaigns.history_buckets import (
-    Joined,
-    Source,
+    HistorySource,
+    JoinedHistory,
     Unsplittable,
     is_json,
+    load_stored,
     read_buckets,
     split,
     store,
-    stored,
 )
 from comitia.campaigns.seed_ranges import Ranges
-from comitia.campaigns.worker_pool import Crew, hired
+from comitia.campaigns.worker_pool import WorkerPool, open_pool
 from comitia.history import Contradiction, HistoryError, Model, Operation, Part, Verdict
 from comitia.history.checker import check_part
 from comitia.history.completions import normalize_history, resolve_echoes
 from comitia.history.verdict import FEW, given
 from comitia.kernel.message import replace as replace_fields
 
-STRETCH = 16 << 20
+MAX_CHUNK_BYTES = 16 << 20
 """The most bytes that one task reads."""
-GROUP = 200_000
+MAX_TASK_OPERATIONS = 200_000
 """The number of operations that one task judges, unless a single bucket has more."""
 BUCKETS = range(64, 1 << 16)
 """The possible numbers of buckets; there is one for each MiB of the file."""
@@ -72,10 +77,10 @@ class SplitVerdict(Verdict):
 
 
 @dataclass(frozen=True)
-class _Question:
+class _CheckRequest:
     """All that a task needs to judge some buckets."""
 
-    source: Source
+    source: HistorySource
     files: Sequence[Path]
     witnesses: Sequence[Operation]
     echoes: bool
@@ -85,7 +90,7 @@ class _Question:
 
 
 @dataclass(frozen=True)
-class _Judged:
+class _BucketResult:
     """The result for some buckets."""
 
     operations: int
@@ -134,15 +139,15 @@ def histories(
         "model": [type(model).__qualname__, _plain(vars(model))],
         "independent": independent,
         "echo": echo,
-        "loader": named(load),
+        "loader": describe_callable(load),
         "source files": bundle.digest,
     }
-    with claimed(folder, described) as path:
+    with locked_directory(folder, described) as path:
         plain, notes = _unpacked(file, path)
         buckets = min(max(plain.stat().st_size >> 20, BUCKETS.start), BUCKETS.stop)
-        source = Source(plain, is_json(plain), independent, load, buckets)
-        with hired(on, jobs, bundle) as crew:
-            joined = Joined(source, _split(crew, source, path))
+        source = HistorySource(plain, is_json(plain), independent, load, buckets)
+        with open_pool(on, jobs, bundle) as crew:
+            joined = JoinedHistory(source, _split(crew, source, path))
             if _stamp(file) != stamp:
                 raise HistoryError("the file has changed while it was read: judge a copy")
             if largest is not None and max(joined.sizes) > largest:
@@ -152,10 +157,10 @@ def histories(
                     "may take effect at any moment before its return: record more keys, each with "
                     "a shorter history"
                 )
-            asked = _Question(
+            asked = _CheckRequest(
                 source, joined.files, joined.witnesses, joined.echoes, echo, timeout_s, remarks
             )
-            verdict = _verdict(model, _judge_all(crew, asked, joined.sizes, path))
+            verdict = _verdict(model, _check_all(crew, asked, joined.sizes, path))
             return replace(verdict, notes=(*notes, *joined.notes, *crew.notes(), *verdict.notes))
 
 
@@ -177,7 +182,7 @@ def _unpacked(file: Path, folder: Path) -> tuple[Path, list[str]]:
         if opened.read(2) != b"\x1f\x8b":
             return file, []
     notes = []
-    with gzip.open(file) as packed, whole(folder / "unpacked") as plain:
+    with gzip.open(file) as packed, atomic_write(folder / "unpacked") as plain:
         try:
             while block := packed.read1(1 << 20):
                 plain.write(block)
@@ -203,10 +208,10 @@ def _finished(folder: Path, suffix: str) -> tuple[list[range], Ranges]:
     return pieces, done
 
 
-def _split(crew: Crew, source: Source, folder: Path) -> list[tuple[range, Path]]:
+def _split(crew: WorkerPool, source: HistorySource, folder: Path) -> list[tuple[range, Path]]:
     """Have the whole file split; return the stretches in their order, each with its buckets."""
     size = source.file.stat().st_size
-    length = min(STRETCH, size // (2 * crew.slots) + 1)
+    length = min(MAX_CHUNK_BYTES, size // (2 * crew.slots) + 1)
     pieces, done = _finished(folder, ".found")
     gaps = done.gaps(range(size))
     missing = [gap[at : at + length] for gap in gaps for at in range(0, len(gap), length)]
@@ -215,18 +220,24 @@ def _split(crew: Crew, source: Source, folder: Path) -> list[tuple[range, Path]]
     return [(piece, folder / _name(piece)) for piece in sorted(pieces, key=lambda it: it.start)]
 
 
-def _judge_all(crew: Crew, asked: _Question, sizes: list[int], folder: Path) -> Iterator[_Judged]:
-    def undecided(buckets: range, why: str) -> _Judged:
+def _check_all(
+    crew: WorkerPool, asked: _CheckRequest, sizes: list[int], folder: Path
+) -> Iterator[_BucketResult]:
+    def undecided(buckets: range, why: str) -> _BucketResult:
         count = sum(sizes[buckets.start : buckets.stop])
         note = f"{count:,} operations are not judged: their task {why}"
-        return _Judged(count, 0, [(0, Part(None, None, "search", count))] if count else [], [note])
+        return _BucketResult(
+            count, 0, [(0, Part(None, None, "search", count))] if count else [], [note]
+        )
 
     pieces, done = _finished(folder, ".judged")
-    yield from (stored(folder / f"{_name(piece)}.judged") for piece in pieces)
-    most = min(GROUP, sum(sizes) // (2 * crew.slots) + 1)
+    yield from (load_stored(folder / f"{_name(piece)}.judged") for piece in pieces)
+    most = min(MAX_TASK_OPERATIONS, sum(sizes) // (2 * crew.slots) + 1)
     groups = [group for gap in done.gaps(range(len(sizes))) for group in _groups(gap, sizes, most)]
     patience_s = asked.timeout_s + GRACE_S
-    for piece, judged in crew.spread(groups, lambda it: (_judge, asked, it), patience_s, undecided):
+    for piece, judged in crew.spread(
+        groups, lambda it: (_check_buckets, asked, it), patience_s, undecided
+    ):
         if all(part.ok is not None for _, part in judged.parts):
             store(folder / f"{_name(piece)}.judged", judged)
         yield judged
@@ -243,7 +254,7 @@ def _groups(buckets: range, sizes: list[int], most: int) -> Iterator[range]:
         yield range(start, buckets.stop)
 
 
-def _verdict(model: Model, found: Iterable[_Judged]) -> SplitVerdict:
+def _verdict(model: Model, found: Iterable[_BucketResult]) -> SplitVerdict:
     notes: list[str] = []
     operations = objects = 0
     placed: list[tuple[int, Part]] = []
@@ -265,12 +276,12 @@ def _verdict(model: Model, found: Iterable[_Judged]) -> SplitVerdict:
 # ---- in a worker ----
 
 
-def _judge(asked: _Question, buckets: range) -> Iterator[_Judged | None]:
+def _check_buckets(asked: _CheckRequest, buckets: range) -> Iterator[_BucketResult | None]:
     """Judge the objects in these buckets."""
     source, model = asked.source, asked.source.load()
     found: list[Operation] = []
     for file in asked.files:
-        must_see(file)
+        require_visible(file)
         found += read_buckets(file, buckets)
         yield None
     found.sort(key=lambda operation: operation.call)
@@ -301,4 +312,4 @@ def _judge(asked: _Question, buckets: range) -> Iterator[_Judged | None]:
         if not part.ok or id(part) in examples
     ]
     notes = list(asked.remarks(verdict)) if asked.remarks else []
-    yield _Judged(len(history), len(objects), told, notes, wrong)
+    yield _BucketResult(len(history), len(objects), told, notes, wrong)

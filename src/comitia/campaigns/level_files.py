@@ -31,7 +31,7 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
-from comitia.campaigns.directory import whole
+from comitia.campaigns.directory import atomic_write
 from comitia.campaigns.errors import CampaignError
 from comitia.check.state_space import Space, State
 
@@ -112,7 +112,7 @@ def _sorted(rows: Array) -> Array:
 
 
 def _write(path: Path, array: Array, *, durable: bool = True) -> None:
-    with whole(path, durable=durable) as file:
+    with atomic_write(path, durable=durable) as file:
         file.write(array.tobytes())
 
 
@@ -160,7 +160,7 @@ class Successors:
         _write(path, _sorted(records), durable=False)
 
 
-class Part(NamedTuple):
+class LevelPart(NamedTuple):
     """The states of a level whose heads lie between `start` and `stop`."""
 
     start: int
@@ -176,7 +176,7 @@ class Level:
 
     folder: Path
     width: int
-    parts: Sequence[Part] = ()
+    parts: Sequence[LevelPart] = ()
 
     @property
     def size(self) -> int:
@@ -188,9 +188,9 @@ class Level:
         parts = (p for p in self.parts if p.size and p.start < heads.stop and heads.start < p.stop)
         return [self._file(part, "seen") for part in parts]
 
-    def write(self, heads: range, rows: Array, keys: Array) -> Part:
+    def write(self, heads: range, rows: Array, keys: Array) -> LevelPart:
         """Write a part from its sorted rows and their keys."""
-        part, order = Part(heads.start, heads.stop, len(rows)), keys.argsort()
+        part, order = LevelPart(heads.start, heads.stop, len(rows)), keys.argsort()
         if not part.size:
             return part
         contents = np.ascontiguousarray(rows), keys[order].astype("<i8"), rows[order]
@@ -248,13 +248,13 @@ class Level:
     def _last_key(self) -> int:
         return max(int(self._keys(part)[-1]) for part in self._filled())
 
-    def _filled(self) -> list[Part]:
+    def _filled(self) -> list[LevelPart]:
         return [part for part in self.parts if part.size]
 
-    def _keys(self, part: Part) -> Array:
+    def _keys(self, part: LevelPart) -> Array:
         return np.memmap(self._file(part, "keys"), "<i8", "r")
 
-    def _file(self, part: Part, kind: str) -> Path:
+    def _file(self, part: LevelPart, kind: str) -> Path:
         return self.folder / f"{part.start:08x}-{part.stop - 1:08x}.{kind}"
 
 
@@ -278,7 +278,7 @@ def new_states(
     first = np.ones(len(records), bool)
     first[1:] = words[1:] != words[:-1]
     rows, keys = records[first, :width], _column(records, width, ">i8")[first]
-    new = (keys > 0) & ~_surpassed(space, rows, keys)
+    new = (keys > 0) & ~_subsumed(space, rows, keys)
     return rows[new], keys[new]
 
 
@@ -295,7 +295,7 @@ def _near(records: Array, heads: range, seen: Iterable[Path]) -> Iterator[Array]
             yield np.hstack((near, np.zeros((len(near), _KEY), np.uint8)))
 
 
-def _surpassed(space: Space, rows: Array, keys: Array) -> Array:
+def _subsumed(space: Space, rows: Array, keys: Array) -> Array:
     """Return for each of the sorted rows whether a richer state has a smaller key."""
     body = rows.shape[1] - 2
     tails = _column(rows, body, "<u2").astype(np.int64)

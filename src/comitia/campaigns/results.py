@@ -17,11 +17,11 @@ from comitia.campaigns.seed_ranges import Ranges
 from comitia.sim.seed_summary import Tally
 from comitia.system.fsync import sync
 
-LINE_S = 10.0
+FLUSH_INTERVAL_S = 10.0
 """The longest time between two lines, and so the most work that a killed driver loses."""
 
 
-class Line(msgspec.Struct, omit_defaults=True):
+class ResultBatch(msgspec.Struct, omit_defaults=True):
     """The results of some seeds."""
 
     ranges: list[tuple[int, int]]
@@ -41,7 +41,7 @@ class Results:
     lost: dict[int, str] = field(default_factory=dict)
     """The seeds that hung or killed their process, each with the reason."""
 
-    def add(self, line: Line) -> None:
+    def add(self, line: ResultBatch) -> None:
         """Count the seeds of `line`.  Raises ValueError if one of them has ended before."""
         for first, stop in line.ranges:
             start = first
@@ -72,7 +72,7 @@ class ResultFile:
                     file.truncate(end)
                     break
                 try:
-                    results.add(msgspec.json.decode(text, type=Line))
+                    results.add(msgspec.json.decode(text, type=ResultBatch))
                 except (ValueError, msgspec.DecodeError) as error:
                     raise CampaignError(
                         f"{self._path}, line {number}: {error}; "
@@ -81,11 +81,11 @@ class ResultFile:
                 end += len(text)
         return results
 
-    def add(self, line: Line) -> None:
+    def add(self, line: ResultBatch) -> None:
         """Take the results of a task, and write them when a line is due."""
         self._waiting.add(line)
         now = time.monotonic()
-        if now - self._written >= min(LINE_S, (now - self._began) / 10):
+        if now - self._written >= min(FLUSH_INTERVAL_S, (now - self._began) / 10):
             self.flush()
 
     def flush(self) -> None:
@@ -93,6 +93,8 @@ class ResultFile:
         waiting, self._waiting, self._written = self._waiting, Results(), time.monotonic()
         if ranges := [(done.start, done.stop) for done in waiting.done]:
             with self._path.open("ab") as file:
-                file.write(msgspec.json.encode(Line(ranges, waiting.tally, waiting.lost)) + b"\n")
+                file.write(
+                    msgspec.json.encode(ResultBatch(ranges, waiting.tally, waiting.lost)) + b"\n"
+                )
                 file.flush()
                 sync(file.fileno())

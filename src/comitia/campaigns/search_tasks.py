@@ -6,17 +6,17 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from comitia.campaigns.directory import must_see
-from comitia.campaigns.level_files import Level, Part, Successors, new_states, states_of
-from comitia.campaigns.shared_numbering import Pupil, not_learning
+from comitia.campaigns.directory import require_visible
+from comitia.campaigns.level_files import Level, LevelPart, Successors, new_states, states_of
+from comitia.campaigns.shared_numbering import NumberingReplica, frozen_numbering
 from comitia.check.nodes.world import World
-from comitia.check.search.algorithm import LOOK_EVERY
-from comitia.check.state_encoding import Unlearnt
+from comitia.check.search.algorithm import POLL_EVERY
+from comitia.check.state_encoding import NumberingFrozenError
 from comitia.check.state_space import Space, State, Violation
 
 
 @dataclass(frozen=True)
-class Course:
+class SearchContext:
     """All that a worker needs to build the same space as the driver."""
 
     campaign: str
@@ -26,7 +26,7 @@ class Course:
 
 
 @dataclass(frozen=True)
-class Expanded:
+class ExpandResult:
     """The result of `expand`."""
 
     first: int
@@ -37,7 +37,7 @@ class Expanded:
 
 
 @dataclass(frozen=True)
-class Union:
+class MergeTask:
     """The description of a part that is to be made."""
 
     level: Level
@@ -51,27 +51,27 @@ class Union:
 
 
 @dataclass(frozen=True)
-class United:
-    """The result of `unite`."""
+class MergeResult:
+    """The result of `merge`."""
 
-    part: Part
+    part: LevelPart
     shown: list[str]
     broken: tuple[int, State] | None
     """The first new state that breaks an invariant, with its key."""
 
 
-_pupils: dict[str, Pupil] = {}
+_replicas: dict[str, NumberingReplica] = {}
 """In a child: the space of its campaign."""
 
 
 def with_space(
-    course: Course, task: Callable[..., Iterator[object]], *arguments: object
+    course: SearchContext, task: Callable[..., Iterator[object]], *arguments: object
 ) -> Iterator[object]:
     """Catch up with the driver's lessons, and run `task` with the space as its first argument."""
-    must_see(course.folder)
-    if course.campaign not in _pupils:
-        _pupils[course.campaign] = Pupil(course.load(), course.folder)
-    pupil = _pupils[course.campaign]
+    require_visible(course.folder)
+    if course.campaign not in _replicas:
+        _replicas[course.campaign] = NumberingReplica(course.load(), course.folder)
+    pupil = _replicas[course.campaign]
     yield from pupil.catch_up(course.lessons)
     yield from task(pupil.space, *arguments)
 
@@ -81,37 +81,37 @@ def prepare(space: Space) -> Iterator[None]:
     yield None
 
 
-def expand(space: Space, level: Level, keys: range, out: Path) -> Iterator[Expanded | None]:
+def expand(space: Space, level: Level, keys: range, out: Path) -> Iterator[ExpandResult | None]:
     """Write the successors of the states with these keys to `out`."""
     first, states = level.states(keys)
     found, left = Successors(), []
-    with not_learning():
+    with frozen_numbering():
         for rank, state in enumerate(states, first):
-            if rank % LOOK_EVERY == 0:
+            if rank % POLL_EVERY == 0:
                 yield None
             try:
                 found.add(rank, space.expand(state))
-            except Unlearnt:
+            except NumberingFrozenError:
                 left.append((rank, state))
             except Violation:  # the driver repeats the step, and no later state matters
                 left.append((rank, state))
                 break
     found.write(out, level.width)
-    yield Expanded(first, len(found.states), left)
+    yield ExpandResult(first, len(found.states), left)
 
 
-def unite(space: Space, union: Union) -> Iterator[United | None]:
+def merge(space: Space, union: MergeTask) -> Iterator[MergeResult | None]:
     """Write a part of the next level, and look at each of its states once."""
     rows, keys = new_states(space, union.heads, union.arrived, union.seen, union.before)
     part = union.level.write(union.heads, rows, keys)
     unseen, broken = list(union.unseen), None
     inspects = not isinstance(space, World)  # a world checks its invariants in the steps
     order = keys.argsort()
-    for at in range(0, len(order), LOOK_EVERY):
+    for at in range(0, len(order), POLL_EVERY):
         if broken is not None or not (inspects or unseen):
             break
         yield None
-        some = order[at : at + LOOK_EVERY]
+        some = order[at : at + POLL_EVERY]
         for key, state in zip(keys[some].tolist(), states_of(rows[some]), strict=True):
             try:
                 space.inspect(state)
@@ -120,4 +120,4 @@ def unite(space: Space, union: Union) -> Iterator[United | None]:
                 break
             if unseen:
                 unseen = [it for it in unseen if not space.holds(space.sometimes[it], state)]
-    yield United(part, [name for name in union.unseen if name not in unseen], broken)
+    yield MergeResult(part, [name for name in union.unseen if name not in unseen], broken)

@@ -12,16 +12,16 @@ from concurrent.futures import Executor
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-from comitia.campaigns.child_process import Answer
+from comitia.campaigns.child_process import TaskResult
 from comitia.campaigns.code_bundle import Bundle
 from comitia.campaigns.code_version import hash_seed
-from comitia.campaigns.directory import claimed, named
+from comitia.campaigns.directory import describe_callable, locked_directory
 from comitia.campaigns.engine_defaults import PROCESSES
 from comitia.campaigns.errors import CampaignError
-from comitia.campaigns.results import Line, ResultFile, Results
-from comitia.campaigns.worker_pool import Crew, halves, hired
+from comitia.campaigns.results import ResultBatch, ResultFile, Results
+from comitia.campaigns.worker_pool import WorkerPool, halves, open_pool
 from comitia.kernel import Protocol
-from comitia.sim.determinism import certain
+from comitia.sim.determinism import simulate_checked
 from comitia.sim.run import DEFAULT_STEPS, Outcome, Settings
 
 TASK_S = {True: 0.5, False: 15.0}
@@ -30,9 +30,9 @@ FIRST_TASK = 4
 """The seeds in a task while the driver does not know how long a seed takes."""
 LAST_TASKS = 30
 """The last tasks are this many times smaller than the usual ones; no task is smaller."""
-SEED_S = 60.0
+SEED_TIMEOUT_S = 60.0
 """The time that a seed of the usual number of steps may take: a thousand times the usual time."""
-HOPELESS = 10
+MAX_LOST_SEEDS = 10
 """The driver gives up when it has lost this many seeds, and more than have ended."""
 
 
@@ -46,7 +46,7 @@ def seeds(
     out: str | Path | None = None,
     timeout_s: float | None = None,
     bundle: Bundle | None = None,
-    on_progress: Callable[[Results, Line], None] | None = None,
+    on_progress: Callable[[Results, ResultBatch], None] | None = None,
 ) -> Results:
     """Simulate the protocol that `load` returns, once for each seed of `span`.
 
@@ -61,27 +61,27 @@ def seeds(
         raise ValueError(f"the seeds of a campaign follow each other, unlike those of {span}")
     settings = settings or Settings()
     bundle = Bundle.around(load, settings.workload) if bundle is None else bundle
-    timeout_s = timeout_s or SEED_S * max(1, settings.steps / DEFAULT_STEPS)
+    timeout_s = timeout_s or SEED_TIMEOUT_S * max(1, settings.steps / DEFAULT_STEPS)
     with ExitStack() as stack:
         results, file = Results(), None
         if out is not None:
-            folder = stack.enter_context(claimed(out, _described(load, settings, bundle)))
+            folder = stack.enter_context(locked_directory(out, _described(load, settings, bundle)))
             file = ResultFile(folder)
             results = file.read()
             stack.callback(file.flush)
         if on_progress is not None:
-            on_progress(results, Line([]))
+            on_progress(results, ResultBatch([]))
         lost = [range(seed, seed + 1) for seed in results.lost if seed in span]
         if gaps := results.done.gaps(span) + lost:
-            crew = stack.enter_context(hired(on, jobs, bundle, kept=out is not None))
-            for line in _Dealer(crew, gaps).run(timeout_s, load, settings):
-                with _undisturbed():
+            crew = stack.enter_context(open_pool(on, jobs, bundle, kept=out is not None))
+            for line in _SeedScheduler(crew, gaps).run(timeout_s, load, settings):
+                with _defer_interrupt():
                     results.add(line)
                     if file is not None:
                         file.add(line)
                 if on_progress is not None:
                     on_progress(results, line)
-                if line.lost and len(results.lost) >= max(HOPELESS, results.tally.seeds + 1):
+                if line.lost and len(results.lost) >= max(MAX_LOST_SEEDS, results.tally.seeds + 1):
                     raise CampaignError(f"{len(results.lost)} seeds are lost, and fewer have ended")
         return results
 
@@ -93,18 +93,18 @@ def _described(
     return {
         "protocol": settings.target or load().name,
         **settings.told(),
-        "workload": named(settings.workload),
+        "workload": describe_callable(settings.workload),
         "liveness": settings.liveness,
         "twice": settings.twice,
         "refines": settings.refines,
-        "loader": named(load),
+        "loader": describe_callable(load),
         "source files": bundle.digest,
         "PYTHONHASHSEED": hash_seed() if bundle.modules else None,
     }
 
 
 @contextmanager
-def _undisturbed() -> Iterator[None]:
+def _defer_interrupt() -> Iterator[None]:
     """Postpone Ctrl-C to the end of the block, so that no line is counted by half."""
     if threading.current_thread() is not threading.main_thread():
         yield
@@ -119,16 +119,16 @@ def _undisturbed() -> Iterator[None]:
         signal.raise_signal(signal.SIGINT)
 
 
-class _Dealer:
+class _SeedScheduler:
     """Cuts the missing seeds into tasks."""
 
-    def __init__(self, crew: Crew, gaps: list[range]) -> None:
+    def __init__(self, crew: WorkerPool, gaps: list[range]) -> None:
         self._crew, self._waiting = crew, deque(gaps)
         self._suspects: set[int] = set()
         """Seeds that were lost once.  The cause may lie elsewhere, so each gets a second try."""
         self._began, self._ended = time.monotonic(), 0
 
-    def run(self, timeout_s: float, *arguments: object) -> Iterator[Line]:
+    def run(self, timeout_s: float, *arguments: object) -> Iterator[ResultBatch]:
         """Yield the results of the tasks as they end."""
         crew = self._crew
         while self._waiting or crew.busy:
@@ -151,10 +151,10 @@ class _Dealer:
     def _again(self, *pieces: range) -> None:
         self._waiting.extendleft(piece for piece in reversed(pieces) if piece)
 
-    def _taken(self, piece: range, answer: Answer) -> Line:
+    def _taken(self, piece: range, answer: TaskResult) -> ResultBatch:
         """Return the results in `answer`, and put the seeds without a result back."""
         outcomes: list[Outcome] = answer.items()
-        line = Line([(piece.start, piece.start + len(outcomes))])
+        line = ResultBatch([(piece.start, piece.start + len(outcomes))])
         for outcome in outcomes:
             line.tally.add(outcome)
         self._ended += len(outcomes)
@@ -183,4 +183,4 @@ def _simulate(
         gc.freeze()
     yield None  # the time of the first seed begins now
     for seed in piece:
-        yield certain(_loaded[campaign], seed, settings)
+        yield simulate_checked(_loaded[campaign], seed, settings)

@@ -21,32 +21,32 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from comitia.campaigns.directory import whole
+from comitia.campaigns.directory import atomic_write
 from comitia.campaigns.errors import CampaignError
-from comitia.campaigns.stable_hash import steady
+from comitia.campaigns.stable_hash import stable_hash
 from comitia.check.nodes.local_states import Seat
-from comitia.check.nodes.step_cache import Notebook, Notes
+from comitia.check.nodes.step_cache import CacheDelta, CacheDeltaWriter
 from comitia.check.nodes.world import World
-from comitia.check.state_encoding import Learning, Source, Unlearnt
+from comitia.check.state_encoding import Numbering, NumberingCall, NumberingFrozenError
 from comitia.check.state_space import Space, State, Violation
 
-UNSTEADY = (
+NONDETERMINISTIC_MODEL = (
     "the model takes other steps, or takes them in another order, in another process: a step may "
     "not depend on random numbers, a clock or the order of a set, so sort a set before you walk it"
 )
 
 
 @contextmanager
-def not_learning() -> Iterator[None]:
+def frozen_numbering() -> Iterator[None]:
     """Within the block, a space raises Unlearnt instead of giving out a number."""
-    Learning.allowed = False
+    Numbering.allowed = False
     try:
         yield
     finally:
-        Learning.allowed = True
+        Numbering.allowed = True
 
 
-class _Plain(pickle.Pickler):
+class _PlainStringPickler(pickle.Pickler):
     """Writes the names of timers as text: other processes may not find the class of an enum."""
 
     def reducer_override(self, value: object) -> Any:
@@ -54,31 +54,31 @@ class _Plain(pickle.Pickler):
 
 
 @dataclass(frozen=True)
-class Lesson:
+class NumberingUpdate:
     """All that the teacher has learned between two tasks."""
 
     calls: list[tuple[Any, ...]]
     hash: int
     """The hash of the values that get their numbers from the calls."""
-    notes: Notes | None
+    notes: CacheDelta | None
     notes_hash: int
     """The hash of the values that get their numbers from the notes."""
 
     def write(self, path: Path) -> None:
         """Write the lesson behind its checksum."""
         buffer = io.BytesIO()
-        _Plain(buffer).dump(self)
+        _PlainStringPickler(buffer).dump(self)
         data = buffer.getvalue()
-        with whole(path) as file:
+        with atomic_write(path) as file:
             file.write(_checksum(data) + data)
 
     @staticmethod
-    def read(path: Path) -> Lesson:
+    def read(path: Path) -> NumberingUpdate:
         """Raise CampaignError if the file has changed: the search would take wrong steps."""
         data = path.read_bytes()
         if data[:4] != _checksum(data[4:]):
             raise CampaignError(f"{path} is damaged: begin again in an empty folder")
-        lesson: Lesson = pickle.loads(data[4:])  # noqa: S301 - from the driver of this search
+        lesson: NumberingUpdate = pickle.loads(data[4:])  # noqa: S301 - from the driver of this search
         return lesson
 
 
@@ -86,18 +86,18 @@ def _checksum(data: bytes) -> bytes:
     return zlib.crc32(data).to_bytes(4, "big")
 
 
-class Pupil:
+class NumberingReplica:
     """A space that has learned the first `lessons` in `folder`."""
 
     def __init__(self, space: Space, folder: Path) -> None:
         self.space, self._folder, self.lessons = space, folder, 0
         self._numbered: list[Any] = []
-        self._sources: list[Source] = []
+        self._sources: list[NumberingCall] = []
 
     def catch_up(self, lessons: int) -> Iterator[None]:
         """Learn the lessons that are missing; yield now and then, as a sign of life."""
         while self.lessons < lessons:
-            for count, _ in enumerate(self._study(Lesson.read(self._next_file())), 1):
+            for count, _ in enumerate(self._study(NumberingUpdate.read(self._next_file())), 1):
                 if count % 256 == 0:
                     yield None
             self.lessons += 1
@@ -106,50 +106,52 @@ class Pupil:
     def _next_file(self) -> Path:
         return self._folder / f"{self.lessons}.lesson"
 
-    def _study(self, lesson: Lesson) -> Iterator[None]:
+    def _study(self, lesson: NumberingUpdate) -> Iterator[None]:
         if lesson.notes is None or not isinstance(self.space, World):
             yield from self._repeat(lesson)
             return
-        Learning.numbered = self._numbered
+        Numbering.numbered = self._numbered
         try:
             yield from lesson.notes.read(self.space)
         finally:
-            Learning.numbered = None
+            Numbering.numbered = None
         if hash(self._hashes()) != lesson.notes_hash or not lesson.notes.fit(self.space):
-            raise CampaignError(UNSTEADY)
+            raise CampaignError(NONDETERMINISTIC_MODEL)
 
-    def _repeat(self, lesson: Lesson) -> Iterator[None]:
+    def _repeat(self, lesson: NumberingUpdate) -> Iterator[None]:
         for call in lesson.calls:
             with suppress(Violation):  # the teacher has met it too, and deals with it
                 self._learn(*call)
             yield None
         if hash(self._hashes()) != lesson.hash:
-            raise CampaignError(UNSTEADY)
+            raise CampaignError(NONDETERMINISTIC_MODEL)
 
     def _learn(self, method: str, *arguments: Any) -> Any:
-        Learning.numbered, Learning.sources = self._numbered, self._sources
+        Numbering.numbered, Numbering.sources = self._numbered, self._sources
         try:
             if method == "story":
                 return self.space.story(arguments[0], Violation(*arguments[1:]))
             return getattr(self.space, method)(*arguments)
         finally:
-            Learning.numbered = Learning.sources = None
+            Numbering.numbered = Numbering.sources = None
 
     def _hashes(self) -> tuple[int, ...]:
         """Return the hashes of the values that have got their numbers in this lesson."""
         values, self._numbered = self._numbered, []
         # Most are seats, which hold only integers.
-        return tuple(hash(it) if type(it) is Seat else steady(it, fields=True) for it in values)
+        return tuple(
+            hash(it) if type(it) is Seat else stable_hash(it, fields=True) for it in values
+        )
 
 
-class Teacher(Pupil):
+class NumberingLeader(NumberingReplica):
     """Stands in for the space of the driver, and notes the calls from which it learns."""
 
     def __init__(self, space: Space, folder: Path) -> None:
         super().__init__(space, folder)
         self._calls: list[tuple[Any, ...]] = []
         # A subclass may need more than the notes hold.
-        self._notebook = Notebook(space) if type(space) is World else None
+        self._notebook = CacheDeltaWriter(space) if type(space) is World else None
         folder.mkdir(exist_ok=True)
 
     def __getattr__(self, name: str) -> Any:
@@ -161,15 +163,17 @@ class Teacher(Pupil):
         if self._calls:
             hashes = self._hashes()
             noted = tuple(hashes[at] for source in self._sources for at in source.numbered)
-            Lesson(self._calls, hash(hashes), self._notes(), hash(noted)).write(self._next_file())
+            NumberingUpdate(self._calls, hash(hashes), self._notes(), hash(noted)).write(
+                self._next_file()
+            )
             self._calls, self.lessons = [], self.lessons + 1
         return self.lessons
 
-    def _study(self, lesson: Lesson) -> Iterator[None]:
+    def _study(self, lesson: NumberingUpdate) -> Iterator[None]:
         yield from self._repeat(lesson)
         self._notes()  # the lesson has them already
 
-    def _notes(self) -> Notes | None:
+    def _notes(self) -> CacheDelta | None:
         sources, self._sources = self._sources, []
         return None if self._notebook is None else self._notebook.notes(sources)
 
@@ -194,14 +198,14 @@ class Teacher(Pupil):
         return self._teach_if_new("edges", state)
 
     def _teach_if_new(self, method: str, state: State) -> Any:
-        Learning.allowed = False
+        Numbering.allowed = False
         try:
             return getattr(self.space, method)(state)
-        except Unlearnt:
-            Learning.allowed = True
+        except NumberingFrozenError:
+            Numbering.allowed = True
             return self._teach(method, state)
         finally:
-            Learning.allowed = True
+            Numbering.allowed = True
 
     def _teach(self, *call: Any) -> Any:
         self._calls.append(call)

@@ -13,7 +13,7 @@ import msgspec
 from comitia.kernel import Log, Table
 
 
-def steady(value: Any, *, fields: bool = False) -> int:
+def stable_hash(value: Any, *, fields: bool = False) -> int:
     """Return a hash that equal values share, whatever the order of their sets.
 
     Objects of other classes may define equality as they like, so they all have one hash.  With
@@ -26,19 +26,19 @@ def steady(value: Any, *, fields: bool = False) -> int:
     if isinstance(value, bytes):
         return crc32(value)
     if isinstance(value, tuple | Log):
-        return hash(tuple([steady(item, fields=fields) for item in value]))
+        return hash(tuple([stable_hash(item, fields=fields) for item in value]))
     if isinstance(value, frozenset):
-        return hash(frozenset([steady(item, fields=fields) for item in value]))
+        return hash(frozenset([stable_hash(item, fields=fields) for item in value]))
     if value is None or not fields:
         return -7
-    return steady((type(value).__name__, _fields(value)), fields=True)
+    return stable_hash((type(value).__name__, _fields(value)), fields=True)
 
 
 def _fields(value: Any) -> Any:
     if isinstance(value, msgspec.Struct):
         return msgspec.structs.astuple(value)
     if isinstance(value, Mapping | Table):
-        return frozenset(steady(pair, fields=True) for pair in value.items())
+        return frozenset(stable_hash(pair, fields=True) for pair in value.items())
     if isinstance(value, Enum):
         return value.name
     if isinstance(value, type):

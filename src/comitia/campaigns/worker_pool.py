@@ -12,8 +12,8 @@ from concurrent.futures import FIRST_COMPLETED, CancelledError, Executor, Future
 from contextlib import contextmanager, suppress
 from typing import Any
 
-from comitia.campaigns.child_process import Answer, Setup, attend, dismiss
-from comitia.campaigns.code_bundle import LARGEST, Bundle
+from comitia.campaigns.child_process import TaskEnvironment, TaskResult, run_in_child, stop_children
+from comitia.campaigns.code_bundle import MAX_BUNDLE_BYTES, Bundle
 from comitia.campaigns.code_version import hash_seed, versions
 from comitia.campaigns.engines import Engine, connected, first_line
 from comitia.campaigns.errors import CampaignError
@@ -21,28 +21,28 @@ from comitia.campaigns.errors import CampaignError
 Task = Callable[..., Iterator[Any]]
 """A generator function that a child can import; see `child_process.py`."""
 
-PATIENCE_S = 600.0
+TASK_TIMEOUT_S = 600.0
 """The usual time that a task may run without a sign of life."""
 PER_SLOT = 2
 """The most tasks per slot that the engine holds: one runs, and the next is at hand."""
-HALVINGS = 4
+MAX_HALVINGS = 4
 """The number of times that the driver halves a lost piece of work before it gives up."""
 TAPER = 8
 """The last pieces of some work are at most this many times smaller than the first."""
 RECOUNT_S = 10.0
 """The driver asks this often how many slots the engine has."""
-LOOK_S = 1.0
+POLL_S = 1.0
 """While it waits for answers, the driver looks this often whether the engine is still there."""
 
 
-class Crew:
+class WorkerPool:
     """The workers of one campaign."""
 
     def __init__(self, engine: Engine, bundle: Bundle, kept: bool = True) -> None:
-        if not engine.local and len(bundle.archive) > LARGEST:
+        if not engine.local and len(bundle.archive) > MAX_BUNDLE_BYTES:
             raise CampaignError(
                 f"{', '.join(bundle.modules)} and the modules imported there take more than "
-                f"{LARGEST >> 20} MiB, too much for every task: install them on the workers"
+                f"{MAX_BUNDLE_BYTES >> 20} MiB, too much for every task: install them on the workers"
             )
         self._engine, self.local = engine, engine.local
         self.campaign = uuid.uuid4().hex[:12]
@@ -51,9 +51,9 @@ class Crew:
             if engine.local
             else (bundle, ())
         )
-        self._setup = Setup(self.campaign, versions(), hash_seed(), *here, kept)
-        self._out: dict[Future[Answer], Any] = {}
-        self._woken: list[Future[Answer]] = []
+        self._setup = TaskEnvironment(self.campaign, versions(), hash_seed(), *here, kept)
+        self._out: dict[Future[TaskResult], Any] = {}
+        self._woken: list[Future[TaskResult]] = []
         self._slots, self._recount = 1, 0.0
         self.losses: list[str] = []
         """The reasons for which `spread` has lost tasks."""
@@ -81,7 +81,7 @@ class Crew:
         """Hand over a task; `take` returns its answer with `tag`."""
         self._out[self._submit(patience_s, task, arguments)] = tag
 
-    def take(self) -> tuple[Any, Answer]:
+    def take(self) -> tuple[Any, TaskResult]:
         """Wait for the next answer."""
         done = self._some_of(self._out)
         future = next(future for future in self._out if future in done)
@@ -90,13 +90,13 @@ class Crew:
             return tag, future.result()
         except (Exception, CancelledError) as error:  # noqa: BLE001 - each engine has its own
             self.greet()  # a task is not to blame if no other task runs either
-            return tag, Answer(lost=f"lost its worker ({first_line(error)})", with_worker=True)
+            return tag, TaskResult(lost=f"lost its worker ({first_line(error)})", with_worker=True)
 
     def greet(self) -> None:
         """Raise CampaignError unless the engine can run a task with the driver's code."""
         why = ""
         for _ in range(3):
-            future = self._submit(PATIENCE_S, iter, ((),))
+            future = self._submit(TASK_TIMEOUT_S, iter, ((),))
             self._some_of([future])
             try:
                 answer = future.result()
@@ -117,7 +117,7 @@ class Crew:
         later tasks repeat if it has failed.
         """
         if not self._woken:
-            self._woken = [self._submit(PATIENCE_S, task, arguments) for _ in range(self.slots)]
+            self._woken = [self._submit(TASK_TIMEOUT_S, task, arguments) for _ in range(self.slots)]
 
     def cut(self, total: int, smallest: int, largest: int, rounds: int = 2) -> list[int]:
         """Return the bounds of pieces of `range(total)`, from 0 to `total`.
@@ -140,7 +140,7 @@ class Crew:
         self,
         pieces: Iterable[range],
         task: Callable[[range], tuple[Any, ...]],
-        patience_s: float = PATIENCE_S,
+        patience_s: float = TASK_TIMEOUT_S,
         hopeless: Callable[[range, str], Any] | None = None,
     ) -> Generator[tuple[range, Any], None, None]:
         """Run `task(piece)`, a generator function with its arguments, for every piece; yield each
@@ -159,7 +159,7 @@ class Crew:
                 items = answer.items()
                 if not answer.lost:
                     yield piece, items[-1]
-                elif losses < HALVINGS:
+                elif losses < MAX_HALVINGS:
                     self.losses.append(answer.lost)
                     waiting.extendleft((half, losses + 1) for half in halves(piece)[::-1])
                 elif hopeless is not None:
@@ -181,16 +181,16 @@ class Crew:
         for future in self._woken:
             future.cancel()
         if self.local:
-            dismiss(self.campaign)
+            stop_children(self.campaign)
             return
         # No engine addresses single workers.  A child that gets no word ends when it is idle.
         with suppress(CampaignError), self._reaching():
             submit = self._engine.executor.submit
-            wait([submit(dismiss, self.campaign) for _ in range(self._slots)], timeout=2)
+            wait([submit(stop_children, self.campaign) for _ in range(self._slots)], timeout=2)
 
-    def _some_of(self, futures: Collection[Future[Answer]]) -> set[Future[Answer]]:
+    def _some_of(self, futures: Collection[Future[TaskResult]]) -> set[Future[TaskResult]]:
         """Wait until some of `futures` are done, and return those."""
-        while not (done := wait(futures, LOOK_S, FIRST_COMPLETED).done):
+        while not (done := wait(futures, POLL_S, FIRST_COMPLETED).done):
             if self._engine.gone():
                 raise CampaignError("the connection to the cluster is lost")
         return done
@@ -200,7 +200,9 @@ class Crew:
             future.cancel()
         self._out.clear()
 
-    def _submit(self, patience_s: float, task: Task, arguments: tuple[Any, ...]) -> Future[Answer]:
+    def _submit(
+        self, patience_s: float, task: Task, arguments: tuple[Any, ...]
+    ) -> Future[TaskResult]:
         try:
             pickled = pickle.dumps((task, arguments))
         except (pickle.PicklingError, AttributeError, TypeError) as error:
@@ -208,7 +210,7 @@ class Crew:
                 f"workers need functions that they can import, from the top of a module: {error}"
             ) from error
         with self._reaching():
-            return self._engine.executor.submit(attend, self._setup, pickled, patience_s)
+            return self._engine.executor.submit(run_in_child, self._setup, pickled, patience_s)
 
     @contextmanager
     def _reaching(self) -> Iterator[None]:
@@ -219,15 +221,15 @@ class Crew:
 
 
 @contextmanager
-def hired(
+def open_pool(
     on: str | Executor, jobs: int | None, bundle: Bundle, kept: bool = True
-) -> Iterator[Crew]:
+) -> Iterator[WorkerPool]:
     """Provide the workers of the engine `on`, which run the modules of `bundle`.
 
     `kept`: whether the results go to a folder.
     """
     with connected(on, jobs) as engine:
-        crew = Crew(engine, bundle, kept)
+        crew = WorkerPool(engine, bundle, kept)
         try:
             if not engine.local:
                 crew.greet()

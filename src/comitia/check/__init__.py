@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from comitia._deprecated.members import old_keywords
-from comitia.check.counterexample import Beat, Story
+from comitia.check.counterexample import Counterexample, TraceStep
 from comitia.check.nodes.world import World
 from comitia.check.reductions.sleep_sets import SleepSets, with_sleep_sets
 from comitia.check.report import Limits, OnProgress, Outcome, Progress, Report
@@ -26,8 +26,8 @@ from comitia.check.transition_system import System, SystemSpace
 from comitia.kernel import Codec, Invariant, Model
 
 __all__ = [
-    "Beat",
     "BreadthFirst",
+    "Counterexample",
     "DepthFirst",
     "Limits",
     "OnProgress",
@@ -38,9 +38,9 @@ __all__ = [
     "Report",
     "SleepSets",
     "Space",
-    "Story",
     "System",
     "SystemSpace",
+    "TraceStep",
     "Violation",
     "World",
     "WrongModel",

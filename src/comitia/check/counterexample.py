@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 from msgspec import UNSET
 
-from comitia.check.nodes.local_states import DOWN, Event, Step
+from comitia.check.nodes.local_states import DOWN, NodeEvent, StepResult
 from comitia.check.nodes.output_recorder import Choice, Envelope
 from comitia.check.reductions.symmetry import NotSymmetric
 from comitia.check.state_encoding import alike
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 
 @dataclass(frozen=True)
-class Beat:
+class TraceStep:
     """One step of a run."""
 
     node: NodeId
@@ -78,7 +78,7 @@ class Beat:
             case "crash", None:
                 return "crashes and starts again"
             case "crash", (kind, what, written):
-                inner = Beat(self.node, kind, what, (), (), None, None)._happening()
+                inner = TraceStep(self.node, kind, what, (), (), None, None)._happening()
                 disk = f"when the disk has only {', '.join(written)}" if written else ""
                 return f"{inner}, crashes {disk or 'before the disk has it'}, and starts again"
             case kind, _:
@@ -113,13 +113,13 @@ def show(value: Any, top: bool = True) -> str:
 
 
 @dataclass(frozen=True)
-class Story:
+class Counterexample:
     """A run from the start; `broken` names the property that its last step breaks, if any.
 
     `again`, for a run that never ends: the beat from which it repeats for ever.
     """
 
-    beats: tuple[Beat, ...]
+    beats: tuple[TraceStep, ...]
     broken: str = ""
     again: int | None = None
 
@@ -135,85 +135,90 @@ class Story:
         return len(self.beats)
 
 
-def tell(
+def build_counterexample(
     world: World, path: Sequence[State], violation: Violation, again: int | None = None
-) -> Story:
+) -> Counterexample:
     """Return the run through the states of `path`, and the step that commits `violation`.
 
     `again`: the run repeats for ever, from the step that leads to path[again].
     """
     broken = f"{violation.property}: {violation.reason}"
     if not path:
-        return Story(tuple(_starts(world, world.tried)), broken)
+        return Counterexample(tuple(_starts(world, world.tried)), broken)
     starts, steps, state = next(
         it for it in world.openings() if world.representative(it.state) == path[0]
     )
-    beats = _starts(world, starts) + [_beat(world, *step) for step in steps]
+    beats = _starts(world, starts) + [_step_of_move(world, *step) for step in steps]
     told = len(beats)
     for target in path[1:]:
         # With symmetry the path holds representatives: follow a real run alongside.
         for index, move, after in world.steps(state):
             if after is not None and world.representative(after) == target:
-                beats.append(_beat(world, state, index, move))
+                beats.append(_step_of_move(world, state, index, move))
                 state = after
                 break
         else:
             assert world.symmetric, "the path is no run of this model"
             raise NotSymmetric("the nodes of its `symmetry` do not behave alike")
     if violation.action is not None:
-        beats.append(_guilty(world, path[-1], state, violation))
+        beats.append(_violating_step(world, path[-1], state, violation))
     # The starts and the prologue come first, and path[0] has no beat of its own.
-    return Story(tuple(beats), broken, None if again is None else told + again - 1)
+    return Counterexample(tuple(beats), broken, None if again is None else told + again - 1)
 
 
-def _guilty(world: World, last: State, state: State, violation: Violation) -> Beat:
+def _violating_step(world: World, last: State, state: State, violation: Violation) -> TraceStep:
     """Return the beat that commits `violation`: the same step as its representative takes."""
     assert violation.action is not None
     if last == state:
         index, move, _ = world.steps(state)[violation.action]
-        return _beat(world, state, index, move)
+        return _step_of_move(world, state, index, move)
     for index, move, after in world.steps(state):
         if after is None:
-            return _beat(world, state, index, move)
+            return _step_of_move(world, state, index, move)
     raise NotSymmetric("its invariants tell apart the nodes of its `symmetry`")
 
 
-def _starts(world: World, events: Sequence[Event]) -> list[Beat]:
+def _starts(world: World, events: Sequence[NodeEvent]) -> list[TraceStep]:
     beats = []
     for index, (place, event) in enumerate(zip(world.places, events, strict=True)):
         step = place.start(event.chosen)
         node = place.nodes[place.locals.values[step.local].face]
-        beats.append(_told(world, index, event, step, None, node))
+        beats.append(_trace_step(world, index, event, step, None, node))
     return beats
 
 
-def _beat(world: World, state: State, index: int, move: Move) -> Beat:
+def _step_of_move(world: World, state: State, index: int, move: Move) -> TraceStep:
     place = world.places[index]
     local = place.seats.values[world.seats(state)[index]].local
     before = place.nodes[place.locals.values[local].face]
     if move.event.kind == "lose":
-        nothing = Step(local, (), (), (), 0, True, "")
-        return _told(world, index, move.event, nothing, before, before)
+        nothing = StepResult(local, (), (), (), 0, True, "")
+        return _trace_step(world, index, move.event, nothing, before, before)
     step = place.step(local, move.event)
     face = place.locals.values[step.local].face
     after = None if face == DOWN else place.nodes[face]
     if move.event.kind == "crash" and move.event.what is not None:  # the lost step chose first
         step = step._replace(choices=place.step(local, move.event.what).choices + step.choices)
-    return _told(world, index, move.event, step, before, after)
+    return _trace_step(world, index, move.event, step, before, after)
 
 
-def _told(
-    world: World, index: int, event: Event, step: Step, before: Node | None, after: Node | None
-) -> Beat:
+def _trace_step(
+    world: World,
+    index: int,
+    event: NodeEvent,
+    step: StepResult,
+    before: Node | None,
+    after: Node | None,
+) -> TraceStep:
     envelopes = world.envelopes.values
     sent = tuple((to, envelopes[number]) for to, number in step.sent)
     what = _what(world, index, event)
-    return Beat(
+    return TraceStep(
         world.ids[index], event.kind, what, sent, step.ends, before, after, step.error, step.choices
     )
 
 
-def _what(world: World, index: int, event: Event) -> Any:
+def _what(world: World, index: int, event: NodeEvent) -> Any:
     match event.kind:
         case "deliver" | "lose":
             return world.envelopes.values[event.what]

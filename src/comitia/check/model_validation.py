@@ -35,7 +35,7 @@ def _makes_a_node(value: Any) -> bool:
     return callable(value) and not isinstance(value, Node)
 
 
-def _asks(line: Any) -> bool:
+def _is_client_request(line: Any) -> bool:
     return (
         isinstance(line, tuple | list)
         and len(line) == 2
@@ -44,7 +44,7 @@ def _asks(line: Any) -> bool:
     )
 
 
-def _tells(line: Any) -> bool:
+def _is_prologue_line(line: Any) -> bool:
     return isinstance(line, tuple | list) and len(line) in (2, 3) and isinstance(line[0], int)
 
 
@@ -56,14 +56,14 @@ _NAMED: Final = _table(str, callable)
 
 FORMS: Final[dict[str, tuple[Test, str]]] = {
     "nodes": (_table(int, _makes_a_node), "{1: partial(Echo, 1), 2: partial(Echo, 2)}"),
-    "clients": (_many(_many(_asks)), '(((1, Propose(b"x")),),)'),
+    "clients": (_many(_many(_is_client_request)), '(((1, Propose(b"x")),),)'),
     "within": (callable, "lambda node: node.term <= 2"),
     "crashes": (_count, "1"),
     "stops": (_count, "1"),
     "invariants": (lambda value: isinstance(value, tuple | list), "(Agreement,)"),
     "sometimes": (_NAMED, '{"somebody leads": lambda nodes: ...}'),
     "eventually": (_NAMED, '{"somebody leads": lambda nodes: ...}'),
-    "prologue": (_many(_tells), '((1, "election"), (2, RequestVote))'),
+    "prologue": (_many(_is_prologue_line), '((1, "election"), (2, RequestVote))'),
     "symmetry": (lambda value: isinstance(value, Symmetry | None), "Symmetry(frozenset({1, 2}))"),
     "dead": (_table(type, callable), '{Voter: lambda node: {"votes": frozenset()}}'),
     "leads_to": (

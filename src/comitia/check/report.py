@@ -66,8 +66,8 @@ class Report:
     """The property that fails, when one does."""
     reason: str = ""
     story: Any = None
-    """The run that breaks it: a `comitia.check.counterexample.Story`, or labels and states of a
-    `System`."""
+    """The run that breaks it: a `comitia.check.counterexample.Counterexample`, or labels and states
+    of a `System`."""
     cut: str = ""
     """The limit that ended the search, when one did."""
     cautions: list[str] = field(default_factory=list)

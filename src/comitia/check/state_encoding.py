@@ -18,31 +18,32 @@ BITS = 24
 MASK = (1 << BITS) - 1
 
 
-class Unlearnt(Exception):
+class NumberingFrozenError(Exception):
     """A new value appeared where none may be learned."""
 
 
-class Source(NamedTuple):
+class NumberingCall(NamedTuple):
     """A call that has given numbers to values."""
 
     owner: object
     method: str
     arguments: tuple[Any, ...]
     numbered: range
-    """The positions of these values in `Learning.numbered`."""
+    """The positions of these values in `Numbering.numbered`."""
 
 
-class Learning:
+class Numbering:
     """Whether new numbers may be given and new steps made: not in a child of a parallel search."""
 
     allowed: ClassVar[bool] = True
     numbered: ClassVar[list[Any] | None] = None
     """If set, it receives each value that gets a number, so that processes can be compared."""
-    sources: ClassVar[list[Source] | None] = None
-    """If set as well, it receives each outermost call of a `source` that gives out a number."""
+    sources: ClassVar[list[NumberingCall] | None] = None
+    """If set as well, it receives each outermost call of a `assigns_numbers` that gives out a
+    number."""
 
 
-def source(method: Method) -> Method:
+def assigns_numbers(method: Method) -> Method:
     """Mark a method that may give numbers to a model's own values; see
     `comitia.check.nodes.step_cache`.
 
@@ -51,21 +52,21 @@ def source(method: Method) -> Method:
 
     @wraps(method)
     def noted(owner: object, *arguments: Any) -> Any:
-        sources, numbered = Learning.sources, Learning.numbered
+        sources, numbered = Numbering.sources, Numbering.numbered
         if sources is None or numbered is None:
             return method(owner, *arguments)
-        Learning.sources, before = None, len(numbered)
+        Numbering.sources, before = None, len(numbered)
         try:
             return method(owner, *arguments)
         finally:
-            Learning.sources = sources
+            Numbering.sources = sources
             if new := range(before, len(numbered)):
-                sources.append(Source(owner, method.__name__, arguments, new))
+                sources.append(NumberingCall(owner, method.__name__, arguments, new))
 
     return cast(Method, noted)
 
 
-class Numbers(Generic[T]):
+class Interner(Generic[T]):
     """Gives distinct values the numbers 0, 1, 2, ... in the order in which they first appear."""
 
     __slots__ = ("of", "values")
@@ -86,18 +87,18 @@ class Numbers(Generic[T]):
         return found
 
     def _add(self, value: T) -> int:
-        if not Learning.allowed:
-            raise Unlearnt
+        if not Numbering.allowed:
+            raise NumberingFrozenError
         number = len(self.values)
         if number > MASK:
             raise OverflowError(f"more than {MASK + 1} distinct values of one part of a state")
         self.values.append(value)
-        if Learning.numbered is not None:
-            Learning.numbered.append(value)
+        if Numbering.numbered is not None:
+            Numbering.numbered.append(value)
         return number
 
 
-class Exact(Numbers[T]):
+class ExactInterner(Interner[T]):
     """Also tells apart values that Python considers equal although they behave differently: 1, 1.0
     and True.
 

@@ -33,7 +33,7 @@ class WrongModel(ValueError):
     """A model makes a false claim; its author must correct it before any verdict is possible."""
 
 
-def ask(name: str, question: Callable[[Any], Any], value: Any) -> bool:
+def evaluate_predicate(name: str, question: Callable[[Any], Any], value: Any) -> bool:
     """Return a model's answer to a question; raise WrongModel when the model fails to give one."""
     try:
         return bool(question(value))

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from comitia.check.counterexample import Beat, Story
+from comitia.check.counterexample import Counterexample, TraceStep
 from comitia.check.nodes.output_recorder import Envelope
 from comitia.history.trace import Header, TraceEvent, patch, plain
 from comitia.kernel import NodeId, View
@@ -17,7 +17,7 @@ STEP_US = 1_000
 """Steps of a model take no time; a trace shows them a millisecond apart, to keep them visible."""
 
 
-class _Telling:
+class _TraceBuilder:
     """Turns beats into events."""
 
     def __init__(self, view: Callable[[Any], View] | None) -> None:
@@ -32,11 +32,11 @@ class _Telling:
         self.events.append(event)
         return event
 
-    def beat(self, beat: Beat) -> None:
+    def beat(self, beat: TraceStep) -> None:
         me = beat.node
         if beat.kind == "crash" and beat.what is not None:
             kind, what, _ = beat.what
-            self._happening(Beat(me, kind, what, (), (), None, None))
+            self._happening(TraceStep(me, kind, what, (), (), None, None))
         event = self._happening(beat)
         if beat.after is not None:
             before = attributes_of(beat.before) if beat.before else {}
@@ -55,7 +55,7 @@ class _Telling:
             self.tell("note", me, event.i, text=beat.error)
         self._time += STEP_US
 
-    def _happening(self, beat: Beat) -> TraceEvent:
+    def _happening(self, beat: TraceStep) -> TraceEvent:
         me = beat.node
         match beat.kind, beat.what:
             case "deliver" | "lose" as kind, Envelope(src, message, snapshot) as envelope:
@@ -71,7 +71,7 @@ class _Telling:
             case kind, what:
                 return self.tell(kind, me, None, what=plain(what))
 
-    def _look(self, event: TraceEvent, beat: Beat) -> None:
+    def _look(self, event: TraceEvent, beat: TraceStep) -> None:
         if self._view is not None:
             was, now = self._views.get(beat.node, {}), plain(self._view(beat.after))
             event.view = {k: now[k] for k in SHOWN if now[k] != was.get(k)} or None
@@ -79,7 +79,7 @@ class _Telling:
 
 
 def trace_of(
-    story: Story,
+    story: Counterexample,
     protocol: str,
     property: str,
     *,
@@ -87,7 +87,7 @@ def trace_of(
     view: Callable[[Any], View] | None = None,
 ) -> tuple[Header, list[TraceEvent]]:
     """Return `story` as a trace.  `replay`: the command that finds the story again."""
-    telling = _Telling(view)
+    telling = _TraceBuilder(view)
     for number, beat in enumerate(story.beats):
         if number == story.again:
             telling.tell("note", None, None, text="from here on, for ever")

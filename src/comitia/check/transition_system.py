@@ -21,9 +21,9 @@ from random import Random
 from typing import Any
 
 from comitia.check.model_validation import check_forms
-from comitia.check.search.deadlocks import asks_of_runs, is_expected
-from comitia.check.state_encoding import BITS, MASK, Learning, Numbers, Unlearnt
-from comitia.check.state_space import State, Violation, WrongModel, ask
+from comitia.check.search.deadlocks import has_liveness_properties, is_expected
+from comitia.check.state_encoding import BITS, MASK, Interner, Numbering, NumberingFrozenError
+from comitia.check.state_space import State, Violation, WrongModel, evaluate_predicate
 from comitia.kernel.error_origin import USER_ERRORS, locate_error
 from comitia.kernel.node_contract import describe_mutable
 
@@ -63,7 +63,7 @@ class System:
     """
 
 
-class Run(list[tuple[Any, Any]]):
+class SystemCounterexample(list[tuple[Any, Any]]):
     """(label, state) of every state of a run; the first has the label None."""
 
     def __str__(self) -> str:
@@ -89,9 +89,9 @@ class SystemSpace:
             raise WrongModel(
                 "no state to begin with: `initial` has none that is `within` the bound"
             )
-        self._canonical = None if asks_of_runs(system) else system.canonical
+        self._canonical = None if has_liveness_properties(system) else system.canonical
         if self._canonical is not None:
-            refute(system, self._canonical)
+            check_symmetry(system, self._canonical)
         kind = self._kind = type(self._first[0])
         self._make: Callable[[Iterable[Any]], Any] | None = (
             getattr(kind, "_make", tuple) if issubclass(kind, tuple) else None
@@ -100,8 +100,8 @@ class SystemSpace:
         self.width = BITS // 8 * parts + 1
         self._strange = 1 << BITS * parts
         """The numbers of states of another shape than the first."""
-        self._numbers: list[Numbers[Any]] = [Numbers() for _ in range(parts)]
-        self._others: Numbers[Any] = Numbers()
+        self._numbers: list[Interner[Any]] = [Interner() for _ in range(parts)]
+        self._others: Interner[Any] = Interner()
         self.columns = [(n.of, n.number, BITS * i) for i, n in enumerate(self._numbers)]
         self.rows = [(n.values, BITS * i) for i, n in enumerate(self._numbers)]
 
@@ -141,8 +141,8 @@ class SystemSpace:
         pack, within, value = self.pack, self.system.within, self.unpack(state)
         steps = self._next(value)
         if not steps and not is_expected(self.system, value) and self.dead_end is None:
-            if not Learning.allowed:
-                raise Unlearnt
+            if not Numbering.allowed:
+                raise NumberingFrozenError
             self.dead_end = state
         if within is _anything:
             return [pack(after) for _, after in steps]
@@ -177,7 +177,7 @@ class SystemSpace:
                     raise Violation(name, f"it is false in {value!r}")
 
     def holds(self, property: Predicate, state: State) -> bool:
-        return ask("sometimes, eventually or leads_to", property, self.unpack(state))
+        return evaluate_predicate("sometimes, eventually or leads_to", property, self.unpack(state))
 
     def doubtful(self) -> bool:
         return False
@@ -203,12 +203,14 @@ class SystemSpace:
     def cautions(self) -> list[str]:
         return []
 
-    def story(self, path: list[State], violation: Violation, again: int | None = None) -> Run:
+    def story(
+        self, path: list[State], violation: Violation, again: int | None = None
+    ) -> SystemCounterexample:
         if not path:
             assert violation.action is not None
-            return Run([(None, self._first[violation.action])])
+            return SystemCounterexample([(None, self._first[violation.action])])
         state = next(first for first in self._first if self.pack(first) == path[0])
-        told = Run([(None, state)])
+        told = SystemCounterexample([(None, state)])
         for key in path[1:]:
             # With symmetry the path holds representatives: follow a real run alongside.
             told.append(self._step_to(key, state))
@@ -225,7 +227,7 @@ class SystemSpace:
         raise WrongModel(f"`next` says one thing now and another thing later of {state!r}")
 
 
-def refute(system: System, canonical: Callable[[Any], Any], states: int = 300) -> None:
+def check_symmetry(system: System, canonical: Callable[[Any], Any], states: int = 300) -> None:
     """Raise WrongModel when `canonical` is no symmetry for some states of `system`: the first ones,
     and as many again on random runs.
 

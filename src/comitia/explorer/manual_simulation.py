@@ -19,14 +19,14 @@ from comitia.history import Register, Verdict, check, operations
 from comitia.history.trace import plain
 from comitia.kernel import ByzantineFaults, NodeId, Protocol, Request
 from comitia.kernel.error_origin import USER_ERRORS
-from comitia.sim.client import Client
+from comitia.sim.client import SimulatedClient
 from comitia.sim.events import CLIENT, FORWARD, MESSAGE, SNAPSHOT, SYNC, TIMER
 from comitia.sim.host import Host, Received
 from comitia.sim.log_invariants import Violation
-from comitia.sim.rng import Dice, threshold
+from comitia.sim.rng import Rng, threshold
 from comitia.sim.run import Settings, build, corrupt
 from comitia.sim.simulation import Simulation
-from comitia.sim.tracing import Telling
+from comitia.sim.tracing import TracingCluster
 from comitia.sim.workload import Op
 
 FOREVER: Final = 1 << 60
@@ -42,7 +42,7 @@ class ImpossibleAction(ValueError):
     """The user's action is impossible at this moment; the message gives the reason."""
 
 
-class CopyableRng(Dice):
+class CopyableRng(Rng):
     """A counter-based random generator, so that a copy of a run draws the same numbers."""
 
     __slots__ = ("drawn", "text")
@@ -73,7 +73,7 @@ class EnabledEvent:
     """For a delivery, the number of the trace event that sent the message."""
 
 
-class ManualSimulation(Telling, Simulation):
+class ManualSimulation(TracingCluster, Simulation):
     """A simulated cluster that advances one moment at a time and accepts the user's actions."""
 
     def __init__(self, *arguments: Any) -> None:
@@ -211,13 +211,13 @@ class ManualSimulation(Telling, Simulation):
     def completed(self, op: Op) -> None:
         self.by_process.pop(op.client).attempt += 1
 
-    def give_up(self, client: Client, op: Op) -> None:
+    def give_up(self, client: SimulatedClient, op: Op) -> None:
         self.end(op, "info")
         del self.by_process[client.process]
 
     def start_operation(self, host: Host, f: str, key: str, protocol: Protocol) -> None:
         """Start a client that sends operation `f` to `host`, and to other hosts on a timeout."""
-        client = Client(len(self.clients) + 1)
+        client = SimulatedClient(len(self.clients) + 1)
         self.clients.append(client)
         self.by_process[client.process] = client
         self.written += f == "write"

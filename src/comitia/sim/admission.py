@@ -17,25 +17,25 @@ from typing import TYPE_CHECKING, Final
 from comitia.kernel import NodeId
 from comitia.kernel.admission import Admission, Disk, DiskIdentity, Introduction, without_marks
 from comitia.sim.host import Host
-from comitia.sim.rng import Dice
+from comitia.sim.rng import Rng
 
 if TYPE_CHECKING:
     from comitia.sim.simulation import Simulation
 
-DIAL: Final = 50
+DIAL_INTERVAL: Final = 50
 """How often hosts that have not met dial each other, in parts of the cluster's patience / 1,000."""
-TELL: Final = 6
+REPORT_EVERY: Final = 6
 """Every this many rounds, hosts tell those they have met how far their logs have come."""
-SAVE: Final = 5
+SAVE_EVERY: Final = 5
 """Each time this many such reports were sent, the hosts write down what they heard."""
 
 
-class Meetings:
+class SimulatedAdmission:
     """The papers of all hosts, and which hosts have met."""
 
     def __init__(self, sim: Simulation, founders: Iterable[NodeId]) -> None:
         self.sim, self.founders = sim, tuple(founders)
-        self.dice = Dice(sim.seed, "meetings")
+        self.dice = Rng(sim.seed, "meetings")
         self.drawn = self.rounds = 0
         self.papers = {id: self.blank(id) for id in sim.hosts}
         """The papers on each host's disk."""
@@ -99,16 +99,16 @@ class Meetings:
             if self.awake(src) and self.awake(to) and self.reaches(src, to):
                 self.greet(src, to)
         for id in sorted(self.running):
-            if self.rounds % TELL == 0 and self.awake(id):
+            if self.rounds % REPORT_EVERY == 0 and self.awake(id):
                 self.tell(id)
-            if self.rounds % (TELL * SAVE) == 0 and self.awake(id):
+            if self.rounds % (REPORT_EVERY * SAVE_EVERY) == 0 and self.awake(id):
                 self.save(id)
         for id, admission in sorted(self.running.items()):
             if self.sim.hosts[id].node is None and not admission.founding:
                 self.sim.start(self.sim.hosts[id])  # the host was waiting for that
         # When no more goes wrong, and all have met, nothing new can be learnt.
         if self.sim.chaos_on or any({*pair} <= self.running.keys() for pair in self.strange):
-            self.sim.later(DIAL, self.round, None, self.dice)
+            self.sim.later(DIAL_INTERVAL, self.round, None, self.dice)
 
     def reaches(self, src: NodeId, to: NodeId) -> bool:
         """Return whether the two can shake hands, which needs both directions."""

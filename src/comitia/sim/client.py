@@ -5,7 +5,7 @@ from __future__ import annotations
 from comitia.sim.workload import Op
 
 
-class Client:
+class SimulatedClient:
     """One client: it has one operation open at a time, and repeats it until it is answered."""
 
     __slots__ = ("attempt", "content", "op", "process", "refused", "seq", "tries")

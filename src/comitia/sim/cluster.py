@@ -41,11 +41,11 @@ from comitia.sim.host import (
     SEND_SNAPSHOT,
     STEP,
     Host,
+    Outputs,
     Received,
-    Words,
 )
-from comitia.sim.invariants import Watch
-from comitia.sim.log_invariants import Ledger, Violation
+from comitia.sim.invariants import InvariantMonitor
+from comitia.sim.log_invariants import LogChecker, Violation
 from comitia.sim.workload import Op, Workload
 
 Make = Callable[[NodeId, Mapping[str, Any]], Node]
@@ -78,13 +78,13 @@ class Cluster:
         self.time = 0
         """True time in microseconds."""
         self.make, self.workload, self.laws, self.liars = make, workload, laws, liars
-        self.ledger = Ledger(has_clients=not workload.alone)
+        self.ledger = LogChecker(has_clients=not workload.alone)
         self.votes: dict[tuple[bytes, Slot, bytes], set[NodeId]] = {}
         """The nodes that have promised a client its operation, by value, slot and vote."""
         self.hosts = {id: Host(self, id, workload.machine()) for id in ids}
         self.nodes: dict[NodeId, Node] = {}
         """The honest nodes that are up."""
-        self.watch = Watch(promises)
+        self.watch = InvariantMonitor(promises)
         self.tokens = 0
         """The number of requests so far.  Operators' requests have negative numbers, as in real
         hosts: when a shortened run is replayed, an answer to an operator is not mistaken for an
@@ -339,7 +339,7 @@ class Cluster:
         for _, said in done:
             self._release(host, said)
 
-    def _release(self, host: Host, said: Words) -> None:
+    def _release(self, host: Host, said: Outputs) -> None:
         for what, subject, object in said:
             if what == SEND:
                 if type(object) not in self.met or subject not in self.hosts:

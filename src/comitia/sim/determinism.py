@@ -18,7 +18,7 @@ from comitia.kernel.node_attributes import attributes_of
 from comitia.kernel.node_contract import seal
 from comitia.sim.host import STEP, Host
 from comitia.sim.replay.tape import Input, Recording
-from comitia.sim.run import Failure, Outcome, Settings, build, conduct, simulate
+from comitia.sim.run import Failure, Outcome, Settings, build, run_to_end, simulate
 
 DETERMINISM = "Determinism"
 LAWS = ("LawOfValues", "Codec", "Timers", DETERMINISM)
@@ -30,7 +30,7 @@ BECAUSE = (
 )
 
 
-class Step(NamedTuple):
+class StepSnapshot(NamedTuple):
     """The state after a step."""
 
     input: Input
@@ -40,20 +40,20 @@ class Step(NamedTuple):
     said: tuple[Any, ...]
 
 
-class Noting(Recording):
+class StepRecording(Recording):
     """A recording that also notes the node after every step."""
 
     def __init__(self, *arguments: Any) -> None:
-        self.noted: list[Step] = []
+        self.noted: list[StepSnapshot] = []
         super().__init__(*arguments)
 
     def look(self, host: Host, node: Node) -> None:
         state, said = attributes_of(node), tuple(w for w in host.said if w[0] != STEP)
-        self.noted.append(Step(self.tape[-1], host.id, type(node).__name__, state, said))
+        self.noted.append(StepSnapshot(self.tape[-1], host.id, type(node).__name__, state, said))
         super().look(host, node)
 
 
-def certain(protocol: Protocol, seed: int, settings: Settings) -> Outcome:
+def simulate_checked(protocol: Protocol, seed: int, settings: Settings) -> Outcome:
     """Run one seed; if it fails, or `settings.twice` asks for it, check whether it breaks a law."""
     outcome = simulate(protocol, seed, settings)
     failure = outcome.failure
@@ -70,10 +70,10 @@ def _cause(
     """Return the law that the seed breaks, if any."""
     runs = []
     for _ in range(2):
-        run = build(protocol, seed, settings, Noting)
-        assert isinstance(run, Noting)
+        run = build(protocol, seed, settings, StepRecording)
+        assert isinstance(run, StepRecording)
         run.laws = True
-        violation = conduct(protocol, run, settings)
+        violation = run_to_end(protocol, run, settings)
         if violation is not None and violation.promise in LAWS:
             return Failure(seed, violation.promise, violation.text, run.steps)
         runs.append((run, violation))
@@ -88,14 +88,16 @@ def _cause(
     return None
 
 
-def _difference(one: Step, other: Step) -> str:
+def _difference(one: StepSnapshot, other: StepSnapshot) -> str:
     """Say what differs after the same step of two runs; empty when nothing does."""
-    after = f"after {one.input.name} {_told(one.input.arguments)}"
+    after = f"after {one.input.name} {_short_text(one.input.arguments)}"
     for name in {**one.state, **other.state}:
         a, b = one.state.get(name), other.state.get(name)
         if a != b and not callable(a) and seal(a) != seal(b):
             where = f"{one.kind}.{name} of n{one.host}"
-            return f"{where} is {_told(a)} in one run and {_told(b)} in the next, {after}"
+            return (
+                f"{where} is {_short_text(a)} in one run and {_short_text(b)} in the next, {after}"
+            )
     if one.said != other.said:
         return (
             f"n{one.host} ({one.kind}) says one thing in one run and another in the next, {after}"
@@ -103,5 +105,5 @@ def _difference(one: Step, other: Step) -> str:
     return ""
 
 
-def _told(value: Any) -> str:
+def _short_text(value: Any) -> str:
     return short(plain(value))

@@ -16,7 +16,7 @@ from comitia.kernel.node_contract import (
 )
 from comitia.kernel.stable_state import StableCodec, Values
 from comitia.sim.invariants import tuple_of
-from comitia.sim.workload import Machine, Op
+from comitia.sim.workload import Op, SimulatedStateMachine
 
 if TYPE_CHECKING:
     from comitia.sim.cluster import Cluster
@@ -27,7 +27,7 @@ SEND, SEND_SNAPSHOT, DELIVER, ANSWER, REFUSE, INSTALL, KEEP, FORESEE, RECANT, ST
 STEP is the node as it is after a step, for invariants that see a step when it is on disk.
 """
 
-Words = list[tuple[int, Any, Any]]
+Outputs = list[tuple[int, Any, Any]]
 
 
 class Received(Message):
@@ -73,21 +73,21 @@ class Host(Out):
         "written",
     )
 
-    def __init__(self, world: Cluster, id: NodeId, machine: Machine) -> None:
+    def __init__(self, world: Cluster, id: NodeId, machine: SimulatedStateMachine) -> None:
         self.world, self.id, self.machine = world, id, machine
         self.options: Mapping[str, Any] = {}
         """Options of the protocol in which this host differs from the others."""
         self.node: Node | None = None
         """None while the process is down."""
         self.incarnation = 0
-        self.said: Words = []
+        self.said: Outputs = []
         self.timers: dict[Timer, Any] = {}
 
         # The disk: its durable state, and the writes handed to it in order, each with the outputs
         # that wait for it.
         self.durable: Values | None = None
         self.written: Values | None = None
-        self.pending: list[tuple[Values, Words]] = []
+        self.pending: list[tuple[Values, Outputs]] = []
         self.mark = 0  # this many writes have reached the disk
         self.snapshots: dict[Slot, Any] = {}
         self.saving: tuple[Slot, Any] | None = None  # the snapshot that is being written

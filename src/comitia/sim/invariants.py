@@ -11,7 +11,7 @@ from comitia.kernel import Invariant, Node, NodeId, Out
 HOOKS = ("on_request", "on_deliver", "on_answer", "on_restart")
 
 
-class Watch:
+class InvariantMonitor:
     """Knows which invariant watches which attributes."""
 
     def __init__(self, promises: Sequence[Invariant]) -> None:

@@ -19,11 +19,11 @@ from typing import Final
 
 from comitia.kernel import NodeId, View
 from comitia.sim.faults.kinds import CHANGES
-from comitia.sim.faults.lagging_member import keep_up
+from comitia.sim.faults.lagging_member import check_catch_up
 from comitia.sim.log_invariants import Violation
 from comitia.sim.simulation import Simulation
 
-WHOLE_RUNS: Final = ("Liveness", "LeaderStays", "CatchesUp")
+LIVENESS_INVARIANTS: Final = ("Liveness", "LeaderStays", "CatchesUp")
 """Invariants that only a whole run can break: no single part of its tape is the reason."""
 
 LIVENESS_BOUND: Final = 200
@@ -40,11 +40,11 @@ CALM_SEEDS: Final = 4
 CALM_CHANGES: Final = 3
 """This many elections may still follow from earlier events."""
 
-Latest = Callable[[], View | None]
+LeaderView = Callable[[], View | None]
 """Returns the view of the latest leader; None while no node leads."""
 
 
-def recover(sim: Simulation, latest: Latest, bound: int = LIVENESS_BOUND) -> None:
+def recover(sim: Simulation, latest: LeaderView, bound: int = LIVENESS_BOUND) -> None:
     """End the chaos and check that the cluster recovers, within `bound` times its patience.
 
     Raises Violation when it does not.
@@ -59,9 +59,9 @@ def recover(sim: Simulation, latest: Latest, bound: int = LIVENESS_BOUND) -> Non
         sim.members = core
         if converged(sim, core):
             if sim.seed % CALM_SEEDS == 0 and not sim.workload.alone:
-                be_calm(sim, latest)
+                check_leader_stability(sim, latest)
             elif sim.seed % CALM_SEEDS == 1 and not sim.workload.alone:
-                keep_up(sim, latest, _last_step(sim))
+                check_catch_up(sim, latest, _last_step(sim))
             return
         if not sim.heap:
             break
@@ -96,7 +96,7 @@ def converged(sim: Simulation, core: Sequence[NodeId]) -> bool:
     return len({sim.hosts[id].applied for id in core}) == 1
 
 
-def be_calm(sim: Simulation, latest: Latest) -> None:
+def check_leader_stability(sim: Simulation, latest: LeaderView) -> None:
     """Let time pass without faults.  Raises Violation when leaders come and go."""
     since, epochs, leaders, last = sim.time, set[int](), list[str](), _last_step(sim)
     while sim.heap and sim.time - since < CALM * 1000 * sim.unit:

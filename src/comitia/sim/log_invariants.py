@@ -31,7 +31,7 @@ class Violation(Exception):
         self.promise, self.text = promise, text
 
 
-class Ledger:
+class LogChecker:
     """The decisions and answers of the whole cluster."""
 
     def __init__(self, has_clients: bool = True) -> None:
@@ -120,12 +120,12 @@ class Ledger:
 
     def judge(self) -> None:
         """Let a checker that knows nothing of logs judge what clients saw.  Raises Violation."""
-        verdict = check(operations(self.history), Register(), expired=_Patience())
+        verdict = check(operations(self.history), Register(), expired=_SearchBudget())
         if verdict.ok is False:
             raise Violation("Linearizability", str(verdict))
 
 
-class _Patience:
+class _SearchBudget:
     """Ends a search that takes too long; it counts instead of timing, so that a seed is a seed."""
 
     def __init__(self, questions: int = 20) -> None:

@@ -36,7 +36,7 @@ def _stream(seed: bytes) -> Iterator[int]:
     )
 
 
-class Dice:
+class Rng:
     """An endless stream of numbers; streams of different texts are independent."""
 
     __slots__ = ("bits",)

@@ -10,13 +10,13 @@ from typing import Any
 from comitia.kernel import ByzantineFaults, Node, NodeId, Protocol, View
 from comitia.kernel.error_origin import USER_ERRORS
 from comitia.kernel.node_contract import check_attribute_types
-from comitia.sim.faults.byzantine import Adversary, draw_liars
+from comitia.sim.faults.byzantine import Adversary, draw_byzantine_nodes
 from comitia.sim.faults.kinds import ALL, CHANGES, OPERATOR, draw_plan
 from comitia.sim.liveness_check import recover
 from comitia.sim.log_invariants import Violation
-from comitia.sim.rng import Dice
+from comitia.sim.rng import Rng
 from comitia.sim.simulation import Simulation
-from comitia.sim.workload import Nothing, Registers, Requests, Workload
+from comitia.sim.workload import NoWorkload, Registers, RequestWorkload, Workload
 
 DEFAULT_STEPS = 1_000
 
@@ -125,7 +125,7 @@ def build(
     adversary: Adversary | None = None,
 ) -> Simulation:
     """Return the simulation of `seed`, not yet begun."""
-    dice = Dice(seed, "plan")
+    dice = Rng(seed, "plan")
     faults = tuple(fault for fault in settings.faults if fault not in protocol.spared)
     idle = not serves(protocol, settings)
     if protocol.ask is not None or idle:  # no log to cut, no leader to move
@@ -135,14 +135,14 @@ def build(
         faults = tuple(f for f in faults if f not in impossible)
     sizes = protocol.sizes if settings.nodes is None else (settings.nodes,)
     clients = 0 if idle else settings.clients
-    plan = draw_plan(dice, faults, sizes, clients, Dice(seed, "identity"))
+    plan = draw_plan(dice, faults, sizes, clients, Rng(seed, "identity"))
     drawn = {name: dice.choose(values) for name, values in sorted(protocol.stress.items())}
     if dice.below(2):
         drawn = {}  # production's options are tested as well
     voters = tuple(range(1, plan.voters + 1))
     makers = dict.fromkeys(voters, protocol.make)
     if adversary is None and protocol.lies is not None:
-        liars = draw_liars(protocol.lies, seed, voters, settings.liars)
+        liars = draw_byzantine_nodes(protocol.lies, seed, voters, settings.liars)
         lying = partial(protocol.lies.make, liars=liars, seed=seed, attacks=settings.attacks)
         makers.update(dict.fromkeys(liars, lying))
         adversary = Adversary(liars)
@@ -150,9 +150,9 @@ def build(
     promises = [promise() for promise in protocol.invariants]
     workload = settings.workload()
     if protocol.ask is not None and isinstance(workload, Registers):
-        workload = Requests(protocol.ask, protocol.verbs)
+        workload = RequestWorkload(protocol.ask, protocol.verbs)
     elif idle:
-        workload = Nothing()
+        workload = NoWorkload()
     # The law of values costs more than everything else: the first seed checks it at every step, and
     # then one seed in 64; the others check, at the end of the run, the values that a step may have
     # shared.
@@ -204,13 +204,13 @@ def simulate(protocol: Protocol, seed: int, settings: Settings | None = None) ->
     """Run one seed."""
     settings = settings or Settings()
     sim = build(protocol, seed, settings)
-    violation = conduct(protocol, sim, settings)
+    violation = run_to_end(protocol, sim, settings)
     failure = Failure(seed, violation.promise, violation.text, sim.steps) if violation else None
     served, decided = sim.ledger.done, len(sim.ledger.values)
     return Outcome(seed, sim.steps, sim.events, served, sim.time // 1000, failure, decided)
 
 
-def conduct(protocol: Protocol, sim: Simulation, settings: Settings) -> Violation | None:
+def run_to_end(protocol: Protocol, sim: Simulation, settings: Settings) -> Violation | None:
     """Run `sim` from its start to its end; return the failure, if any."""
     try:
         sim.begin()

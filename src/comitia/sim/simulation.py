@@ -19,8 +19,8 @@ from typing import Any, Final
 
 from comitia.kernel import ByzantineFaults, Invariant, NodeId, Propose, Request, Slot, Timer, View
 from comitia.kernel.stable_state import Values
-from comitia.sim.admission import Meetings
-from comitia.sim.client import Client
+from comitia.sim.admission import SimulatedAdmission
+from comitia.sim.client import SimulatedClient
 from comitia.sim.cluster import Cluster, Make
 from comitia.sim.events import (
     CALL,
@@ -35,11 +35,11 @@ from comitia.sim.events import (
     TURN,
 )
 from comitia.sim.faults.byzantine import Adversary
-from comitia.sim.faults.injector import Chaos
+from comitia.sim.faults.injector import FaultInjector
 from comitia.sim.faults.kinds import IDENTITY, Plan
-from comitia.sim.faults.lost_disks import Losses
+from comitia.sim.faults.lost_disks import DiskLossInjector
 from comitia.sim.host import Host, Received
-from comitia.sim.rng import Dice
+from comitia.sim.rng import Rng
 from comitia.sim.workload import Op, Workload
 
 FALLBACK_PATIENCE_MS: Final = 300
@@ -71,14 +71,14 @@ class Simulation(Cluster):
         self.seed, self.plan = seed, plan
         self.heap: list[tuple[Any, ...]] = []
         self.number = self.events = 0
-        self.dice = Dice(seed, "network")
-        self.client_dice = Dice(seed, "clients")
-        self.node_dice = Dice(seed, "nodes")
+        self.dice = Rng(seed, "network")
+        self.client_dice = Rng(seed, "clients")
+        self.node_dice = Rng(seed, "nodes")
         self.unit = 0
         self.patience_ms = 0
-        self.chaos = Chaos(self, rolling or {})
+        self.chaos = FaultInjector(self, rolling or {})
         self.chaos_on = True
-        self.losses: Losses | None = None
+        self.losses: DiskLossInjector | None = None
         """Tracks the lost disks; None in runs that lose none."""
 
         # The network: links are numbered source * width + destination.
@@ -103,7 +103,7 @@ class Simulation(Cluster):
         """How many snapshots each host has taken over."""
         self.writing = False
         """Whether clients continue after everything has healed."""
-        self.clients = [Client(number) for number in range(1, plan.clients + 1)]
+        self.clients = [SimulatedClient(number) for number in range(1, plan.clients + 1)]
         self.by_process = {client.process: client for client in self.clients}
         self.members: Sequence[NodeId] = ()
         """The members that clients ask after healing: a removed member hears of no decisions."""
@@ -115,7 +115,7 @@ class Simulation(Cluster):
         """
         self.rejoins = bool(getattr(make(1, {}), "rejoins", False))
         if not self.rejoins and not IDENTITY.keys().isdisjoint(plan.faults):
-            self.losses = Losses(self, Meetings(self, ids[: plan.voters]))
+            self.losses = DiskLossInjector(self, SimulatedAdmission(self, ids[: plan.voters]))
 
     # The loop.
 
@@ -371,7 +371,7 @@ class Simulation(Cluster):
         heapify(self.heap)
         self.streaming = {(src, to) for src, to in self.streaming if to != host.id}
 
-    def later(self, mean: int, call: Callable[[Any], None], argument: Any, dice: Dice) -> None:
+    def later(self, mean: int, call: Callable[[Any], None], argument: Any, dice: Rng) -> None:
         """Call a part of the simulation after a while: `mean` is in parts of the patience."""
         self.at(1 + dice.waiting(mean * self.unit), CALL, None, call, argument)
 
@@ -393,7 +393,7 @@ class Simulation(Cluster):
             if client.op is None:
                 self.at(1, CLIENT, None, client, client.attempt)
 
-    def client_acts(self, client: Client, attempt: int) -> None:
+    def client_acts(self, client: SimulatedClient, attempt: int) -> None:
         """Let a client begin its next operation, or try its open one again."""
         if attempt != client.attempt:
             return
@@ -429,7 +429,7 @@ class Simulation(Cluster):
         else:
             client.refused = True
 
-    def give_up(self, client: Client, op: Op) -> None:
+    def give_up(self, client: SimulatedClient, op: Op) -> None:
         """The client never learns the outcome of `op`; a new client takes its place."""
         self.end(op, "info")
         del self.by_process[client.process]

@@ -18,11 +18,11 @@ from comitia.sim.replay.tape import Input
 from comitia.sim.workload import Op
 
 SHOWN = ("role", "epoch", "leader", "last", "committed", "voters", "learners", "proposer", "state")
-UNSAID: dict[str, Any] = {"proposer": 0, "state": ""}
+INITIAL_VIEW: dict[str, Any] = {"proposer": 0, "state": ""}
 """The values that a view is assumed to have before its first event."""
 
 
-class Telling(Cluster):
+class TracingCluster(Cluster):
     """A mixin that gives any world a trace."""
 
     def __init__(self, *arguments: Any, view: Callable[[Any], View]) -> None:
@@ -51,7 +51,7 @@ class Telling(Cluster):
         if host.node is not None:
             event = self.told[self.step]
             event.patch = patch(before, attributes_of(host.node)) or None
-            was, now = self.views.get(host.id, UNSAID), plain(self.view(host.node))
+            was, now = self.views.get(host.id, INITIAL_VIEW), plain(self.view(host.node))
             shown = {name: now[name] for name in SHOWN if now[name] != was.get(name)}
             event.view = shown or None
             self.views[host.id] = now
@@ -177,7 +177,7 @@ class Telling(Cluster):
     # Clients, and the world around.
 
     def invoke(self, op: Op) -> None:
-        self.tell("invoke", what=_told(op), text=f"client {op.client}")
+        self.tell("invoke", what=_op_fields(op), text=f"client {op.client}")
         super().invoke(op)
 
     def complete(self, host: Host, op: Op, place: Slot, result: Any) -> None:
@@ -186,20 +186,20 @@ class Telling(Cluster):
             self.tell(
                 "ok",
                 host.id,
-                what={**_told(op), "result": plain(result)},
+                what={**_op_fields(op), "result": plain(result)},
                 text=f"client {op.client}",
             )
         super().complete(host, op, place, result)
 
     def end(self, op: Op, happened: str) -> None:
-        self.tell(happened, what=_told(op), text=f"client {op.client}")
+        self.tell(happened, what=_op_fields(op), text=f"client {op.client}")
         super().end(op, happened)
 
     def note(self, kind: str, host: NodeId, text: str) -> None:
         self.tell(kind, host or None, text=text)
 
 
-class ToldReplay(Telling, Replay):
+class TracedReplay(TracingCluster, Replay):
     """A replay with a trace."""
 
     def play(self, tape: Sequence[Input]) -> Violation | None:
@@ -213,6 +213,6 @@ def _kind(message: Any) -> str:
     return type(message.message if isinstance(message, Received) else message).__name__
 
 
-def _told(op: Op) -> dict[str, Any]:
+def _op_fields(op: Op) -> dict[str, Any]:
     told = {"f": op.f, "key": op.key}
     return told if op.value is None else {**told, "value": plain(op.value)}

@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 from typing import Any, Protocol
 
 from comitia.kernel import Request, Slot
-from comitia.sim.rng import Dice
+from comitia.sim.rng import Rng
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,7 +32,7 @@ class Op:
     """
 
 
-class Machine(Protocol):
+class SimulatedStateMachine(Protocol):
     """The replicated machine, as the simulator's hosts see it."""
 
     def apply(self, slot: Slot, op: Op) -> tuple[Slot, Any]:
@@ -57,10 +57,10 @@ class Workload(Protocol):
     alone: bool
     """Every operation is independent: there is no log that all hosts must have applied."""
 
-    def operation(self, client: int, seq: int, dice: Dice) -> Op:
+    def operation(self, client: int, seq: int, dice: Rng) -> Op:
         """Return the next operation of `client`."""
 
-    def machine(self) -> Machine:
+    def machine(self) -> SimulatedStateMachine:
         """Return a machine in its initial state."""
 
 
@@ -74,7 +74,7 @@ class Registers:
         """`reads` is the percentage of operations that read."""
         self.keys, self.reads = keys, reads
 
-    def operation(self, client: int, seq: int, dice: Dice) -> Op:
+    def operation(self, client: int, seq: int, dice: Rng) -> Op:
         key = f"r{dice.below(self.keys)}"
         kind = dice.below(100)
         if kind < self.reads:
@@ -113,7 +113,7 @@ class RegisterMachine:
         self.registers, self.sessions = dict(registers), dict(sessions)
 
 
-class Requests(Registers):
+class RequestWorkload(Registers):
     """The same for a protocol without a log: every operation is a separate request."""
 
     alone = True
@@ -127,7 +127,7 @@ class Requests(Registers):
         super().__init__(keys, reads=40 if "read" in verbs else 0)
         self.ask, self.deletes = ask, 20 if "delete" in verbs else 0
 
-    def operation(self, client: int, seq: int, dice: Dice) -> Op:
+    def operation(self, client: int, seq: int, dice: Rng) -> Op:
         op = super().operation(client, seq, dice)
         ask, value, verb = self.ask, op.data or None, op.f
         if verb == "write" and self.deletes and dice.below(100) < self.deletes:
@@ -139,7 +139,7 @@ class Requests(Registers):
         return replace(op, value=value, ask=request)
 
 
-class Nothing(Registers):
+class NoWorkload(Registers):
     """For protocols without clients: there is no log that all hosts apply."""
 
     alone = True

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from enum import Enum, auto
 from typing import ClassVar
 
-from comitia.check.state_encoding import Learning, Unlearnt
+from comitia.check.state_encoding import Numbering, NumberingFrozenError
 
 
 class NoteTopic(Enum):
@@ -28,6 +28,6 @@ class Notes(dict[NoteTopic, str]):
 def note(topic: NoteTopic, text: Callable[[], str]) -> None:
     """Keep `text` if it is the first about its topic."""
     if Notes.now is not None and topic not in Notes.now:
-        if not Learning.allowed:
-            raise Unlearnt  # what a child process learns would be lost
+        if not Numbering.allowed:
+            raise NumberingFrozenError  # what a child process learns would be lost
         Notes.now[topic] = text()

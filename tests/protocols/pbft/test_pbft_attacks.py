@@ -13,8 +13,8 @@ from comitia.protocols.pbft import PROTOCOL, PbftReplica
 from comitia.protocols.pbft.byzantine_nodes import ATTACKS
 from comitia.protocols.pbft.invariants import ExecutedAgree
 from comitia.sim.faults.kinds import parse_faults
-from comitia.sim.replay.counterexample import story
-from comitia.sim.run import Failure, Settings, build, conduct, simulate
+from comitia.sim.replay.counterexample import explain
+from comitia.sim.run import Failure, Settings, build, run_to_end, simulate
 
 SIZES = (4, 7, 4, 5, 6)
 
@@ -84,7 +84,7 @@ def test_members_come_and_go_among_as_many_liars_as_are_borne(authenticator: str
         settings = Settings(faults, nodes, steps=3000, options={"authenticator": authenticator})
         settings = replace(settings, liars=(nodes - 1) // 3)
         sim = build(AMONG_LIARS, seed, settings)
-        violation = conduct(AMONG_LIARS, sim, settings)
+        violation = run_to_end(AMONG_LIARS, sim, settings)
         assert violation is None, f"seed {seed}: {violation}"
         epochs += max(node.configuration.epoch for node in sim.nodes.values())  # type: ignore[attr-defined]
     assert epochs > 20
@@ -122,7 +122,7 @@ def test_with_one_liar_too_many_correct_replicas_execute_different_requests(
 @TOO_MANY
 def test_the_story_of_one_liar_too_many_is_short(nodes: int, liars: int) -> None:
     settings = replace(EQUIVOCATING, nodes=nodes, liars=liars)
-    told = story(PROTOCOL, fork(PROTOCOL, settings), settings)
+    told = explain(PROTOCOL, fork(PROTOCOL, settings), settings)
     assert told.steps == 2 * liars, str(told)
 
 
@@ -132,7 +132,7 @@ def test_the_story_of_a_standstill_keeps_its_liars_and_who_is_honest() -> None:
     settings = Settings(parse_faults("none"), nodes=4, clients=1, liars=2, attacks=("silence",))
     failure = simulate(PROTOCOL, 0, settings).failure
     assert failure is not None and failure.promise == "Liveness", str(failure)
-    told = story(PROTOCOL, failure, settings)
+    told = explain(PROTOCOL, failure, settings)
     assert (told.settings.nodes, told.settings.liars) == (4, 2)
     assert not any(event.kind == "deliver" for event in told.events)
 

@@ -13,7 +13,7 @@ from comitia.kernel import NodeId
 from comitia.protocols.pbft import PROTOCOL, PbftReplica, rejoining
 from comitia.protocols.pbft.messages import Commit, Prepare, Proposal, ViewChange
 from comitia.sim.faults.kinds import parse_faults
-from comitia.sim.run import Settings, build, conduct
+from comitia.sim.run import Settings, build, run_to_end
 from comitia.sim.simulation import Simulation
 
 LOST = Settings(
@@ -50,7 +50,7 @@ def test_disks_are_lost_one_after_the_other_and_their_owners_rejoin(
     settings = replace(LOST, options={"authenticator": authenticator})
     for seed in range(40):
         sim = build(PROTOCOL, seed, settings)
-        violation = conduct(PROTOCOL, sim, settings)
+        violation = run_to_end(PROTOCOL, sim, settings)
         assert violation is None, f"seed {seed}: {violation}"
     assert seen["rejoined"] > 10, seen
 
@@ -68,7 +68,7 @@ def test_who_has_forgotten_splits_nobody_even_beside_as_many_liars_as_are_borne(
         )
         sim = build(PROTOCOL, seed, settings)
         sim.borne += 1
-        violation = conduct(PROTOCOL, sim, settings)
+        violation = run_to_end(PROTOCOL, sim, settings)
         assert violation is None, f"seed {seed}: {violation}"
     assert seen["lost"] > 10, seen
 

@@ -13,7 +13,7 @@ import pytest
 import raft_mutants as m
 
 from comitia.check import Limits, breadth_first, on_all_cores, space_of
-from comitia.check.nodes.output_recorder import Recorder
+from comitia.check.nodes.output_recorder import OutputRecorder
 from comitia.check.nodes.run_prefix import NoSuchStep
 from comitia.check.report import Report
 from comitia.kernel import Model, Network, NodeId, Out, Propose, Reconfigure
@@ -146,7 +146,7 @@ def test_when_timers_are_slow_enough_somebody_leads_in_the_end() -> None:
 
 
 def vote_in_silence(server: Raft, src: NodeId, message: RequestVote, out: Out) -> None:
-    Raft.on_request_vote(server, src, message, Recorder(server.id, frozenset(), 0, 0))
+    Raft.on_request_vote(server, src, message, OutputRecorder(server.id, frozenset(), 0, 0))
 
 
 def test_where_votes_are_lost_or_not_given_nobody_need_lead() -> None:

@@ -9,7 +9,7 @@ from comitia.kernel import NodeId, Propose, Request
 from comitia.kernel.model import Script
 
 
-class Scripts:
+class ClientScripts:
     """All requests of a model, numbered; sets of them are bit masks."""
 
     def __init__(self, scripts: Sequence[Script]) -> None:

@@ -39,7 +39,7 @@ def _each_but_one(box: Box) -> list[tuple[int, Box]]:
     ]
 
 
-class Bag:
+class BagInbox:
     """Messages arrive in any order, every copy once."""
 
     ordered = False
@@ -57,21 +57,21 @@ class Bag:
         return _each_but_one(box)
 
 
-class Set(Bag):
+class SetInbox(BagInbox):
     """Messages arrive in any order; equal messages in flight are one."""
 
     def put(self, box: Box, envelopes: Iterable[int]) -> Box:
         return tuple(sorted({*box, *envelopes}))
 
 
-class Duplicating(Set):
+class DuplicatingInbox(SetInbox):
     """Messages arrive in any order, any number of times."""
 
     def takes(self, box: Box) -> list[tuple[int, Box]]:
         return [(envelope, box) for envelope in box]
 
 
-class Fifo:
+class FifoInbox:
     """Messages arrive in order on each link: the box holds one run of envelopes per sender."""
 
     ordered = True
@@ -101,10 +101,10 @@ def inbox_of(network: Network, sender: Callable[[int], int]) -> Inbox:
     """Return the inbox for these semantics."""
     match network:
         case Network.SET:
-            return Set()
+            return SetInbox()
         case Network.BAG:
-            return Bag()
+            return BagInbox()
         case Network.DUPLICATING:
-            return Duplicating()
+            return DuplicatingInbox()
         case Network.FIFO:
-            return Fifo(sender)
+            return FifoInbox(sender)

@@ -9,15 +9,15 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
-from comitia.check.nodes.log_invariants import unsaid
-from comitia.check.state_encoding import Exact, Numbers, source
+from comitia.check.nodes.log_invariants import missing_log_invariants
+from comitia.check.state_encoding import ExactInterner, Interner, assigns_numbers
 from comitia.check.state_space import Violation, WrongModel
 from comitia.kernel import Broken, Invariant, Node, NodeId
 from comitia.kernel.error_origin import USER_ERRORS, locate_error
 from comitia.kernel.model import Script
 from comitia.kernel.node_contract import describe_mutable
 
-FORGET = 1 << 20
+MAX_CACHED_VERDICTS = 1 << 20
 """The cache is emptied at this many verdicts, which bounds its memory and changes nothing else."""
 
 _BEFORE = ("request", "restart", "messages")
@@ -26,7 +26,7 @@ _BEFORE = ("request", "restart", "messages")
 _HOOKS = ("on_request", "on_restart", "on_messages", "on_step", "on_deliver", "on_answer")
 
 
-class Observers:
+class InvariantTable:
     """The invariants of a model."""
 
     def __init__(
@@ -45,7 +45,7 @@ class Observers:
                     f"`invariants` are classes: {type(make).__name__}, not one made of it"
                 )
         first = [make() for make in promises]
-        first += unsaid(first, clients)
+        first += missing_log_invariants(first, clients)
         self._listen = {
             hook: [
                 k
@@ -56,15 +56,15 @@ class Observers:
         }
         self.see_messages = bool(self._listen["on_messages"])
         self._watch = [type(invariant).watch for invariant in first]
-        self._memories: list[Numbers[Any]] = [Numbers() for _ in first]
+        self._memories: list[Interner[Any]] = [Interner() for _ in first]
         self._promises: list[list[Invariant]] = [[] for _ in first]
-        self._records: Numbers[tuple[int, ...]] = Numbers()
+        self._records: Interner[tuple[int, ...]] = Interner()
         self.first = self.record(first)
         """The record at the start."""
-        self._louds: Numbers[tuple[tuple[Any, ...], tuple[int, ...]]] = Exact()
+        self._louds: Interner[tuple[tuple[Any, ...], tuple[int, ...]]] = ExactInterner()
         self._verdicts: dict[Any, int | Violation] = {}
 
-    def numbers(self) -> list[Numbers[Any]]:
+    def numbers(self) -> list[Interner[Any]]:
         """Return all that gives out numbers here."""
         return [*self._memories, self._records, self._louds]
 
@@ -122,14 +122,14 @@ class Observers:
         key = (record, loud, me, faces) if woken else (record, loud)
         verdict = self._verdicts.get(key)
         if verdict is None:
-            if len(self._verdicts) >= FORGET:
+            if len(self._verdicts) >= MAX_CACHED_VERDICTS:
                 self._verdicts.clear()
             verdict = self._verdicts[key] = self._judge(record, loud, me, faces)
         if isinstance(verdict, Violation):
             raise Violation(verdict.property, verdict.reason)
         return verdict
 
-    @source
+    @assigns_numbers
     def _judge(self, record: int, loud: int, me: NodeId, faces: tuple[int, ...]) -> int | Violation:
         heard, woken = self._louds.values[loud]
         nodes = self._nodes(faces) if woken else {}

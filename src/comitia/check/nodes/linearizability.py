@@ -25,11 +25,11 @@ from comitia.kernel import Broken, Invariant, Map, NodeId, Propose, Record, Requ
 from comitia.kernel import Read as ReadUpTo
 
 
-class Open(Record):
+class PendingOutput(Record):
     """Marks the output of an operation that has not returned."""
 
 
-class Call(Record):
+class ClientCall(Record):
     """One operation of a history."""
 
     id: Any
@@ -49,7 +49,7 @@ class Linearizable(Invariant):
     watch: ClassVar[tuple[str, ...]] = ("id",)  # so that the search never reports steps here
 
     def __init__(self) -> None:
-        self.calls: frozenset[Call] = frozenset()
+        self.calls: frozenset[ClientCall] = frozenset()
         self.returned: frozenset[Hashable] = frozenset()
 
     def operation(self, request: Request) -> tuple[str, Any] | None:
@@ -68,7 +68,7 @@ class Linearizable(Invariant):
     def call(self, id: Hashable, f: str, value: Any) -> None:
         """A client calls; a call that was refused had no effect and is called anew."""
         others = frozenset(call for call in self.calls if call.id != id)
-        self.calls = others | {Call(id, f, value, Open(), self.returned)}
+        self.calls = others | {ClientCall(id, f, value, PendingOutput(), self.returned)}
 
     def give(self, id: Hashable, output: Any) -> None:
         """A call returns; raise Broken when no order of the operations explains all outputs."""
@@ -76,7 +76,7 @@ class Linearizable(Invariant):
             return  # a repeated answer, or one that no client waits for
         self.returned |= {id}
         self.calls = frozenset(
-            Call(c.id, c.f, c.value, output, c.after) if c.id == id else c for c in self.calls
+            ClientCall(c.id, c.f, c.value, output, c.after) if c.id == id else c for c in self.calls
         )
         verdict = check(self.history(), self.sequential)
         if not verdict:

@@ -17,18 +17,18 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any, NamedTuple
 
-from comitia.check.nodes.client_scripts import Scripts
+from comitia.check.nodes.client_scripts import ClientScripts
 from comitia.check.nodes.inbox import Box, Inbox
 from comitia.check.nodes.output_recorder import (
-    MOST_OUTCOMES,
+    MAX_OUTCOMES,
     Choice,
     Envelope,
-    Recorder,
+    OutputRecorder,
     TooManyOutcomes,
 )
-from comitia.check.reductions.dead_values import Twins
-from comitia.check.state_encoding import Exact, Numbers, source
-from comitia.check.state_space import WrongModel, ask
+from comitia.check.reductions.dead_values import DeadValueCheck
+from comitia.check.state_encoding import ExactInterner, Interner, assigns_numbers
+from comitia.check.state_space import WrongModel, evaluate_predicate
 from comitia.kernel import Codec, Compact, Node, NodeId, Request, Slot, Timer
 from comitia.kernel.error_origin import USER_ERRORS, locate_error
 from comitia.kernel.node_contract import (
@@ -43,7 +43,7 @@ DOWN = -1
 """The face of a node that died for good."""
 
 
-class Local(NamedTuple):
+class LocalState(NamedTuple):
     """A node and the data that its host keeps for it."""
 
     face: int
@@ -63,7 +63,7 @@ class Seat(NamedTuple):
     """The requests ever offered here: a script goes on once, even if its last answer repeats."""
 
 
-class Event(NamedTuple):
+class NodeEvent(NamedTuple):
     """An input of a node.  `kind`: deliver, timer, request, crash, stop, lose."""
 
     kind: str
@@ -74,12 +74,12 @@ class Event(NamedTuple):
     written: int = 0
     """For a crash within a step: how many of the groups of `Node.apart` are on disk already."""
     chosen: tuple[int, ...] = ()
-    """The options that the random choices of the step get, as in `Recorder.chosen`; for a crash,
-    those of the restart.
+    """The options that the random choices of the step get, as in `OutputRecorder.chosen`; for a
+    crash, those of the restart.
     """
 
 
-class Step(NamedTuple):
+class StepResult(NamedTuple):
     """The outcome of an event for a node in some local state."""
 
     local: int
@@ -98,7 +98,7 @@ class Step(NamedTuple):
         return self.local == before and not (self.sent or self.ends or self.error)
 
 
-class Place:
+class NodeSpace:
     """The states and steps of one node."""
 
     def __init__(
@@ -106,8 +106,8 @@ class Place:
         id: NodeId,
         make: Callable[[], Node],
         within: Callable[[Any], bool],
-        envelopes: Numbers[Envelope],
-        scripts: Scripts,
+        envelopes: Interner[Envelope],
+        scripts: ClientScripts,
         dead: Mapping[type, Callable[[Any], Mapping[str, Any]]],
         crashes: int,
         codec: Codec | None = None,
@@ -115,22 +115,27 @@ class Place:
         """`codec`: the codec that a network would use for the messages, where it is known."""
         self.id, self.make, self._within = id, make, within
         self.envelopes, self.scripts, self._codec = envelopes, scripts, codec
-        self.faces: Numbers[Any] = Exact()
+        self.faces: Interner[Any] = ExactInterner()
         self.nodes: list[Node] = []
         """The node of each face; it never takes a step itself, only its clones do."""
-        self.locals: Numbers[Local] = Numbers()
-        self.seats: Numbers[Seat] = Numbers()
+        self.locals: Interner[LocalState] = Interner()
+        self.seats: Interner[Seat] = Interner()
         self.read_clock = False
-        self._steps: dict[tuple[int, Event], Step] = {}
+        self._steps: dict[tuple[int, NodeEvent], StepResult] = {}
         self._names: dict[tuple[str, ...], tuple[str, list[str]]] = {}
         self._dead, self._crashes = dead, crashes
-        self.twins = Twins(crashes)
+        self.twins = DeadValueCheck(crashes)
         self.idle: set[str] = set()
         """The kinds of events that have changed only dead attributes in some step."""
 
     def keep_dead_values(self) -> None:
         """From now on, tell apart nodes that differ only in dead attributes."""
-        self._dead, self._steps, self.twins, self.idle = {}, {}, Twins(self._crashes), set()
+        self._dead, self._steps, self.twins, self.idle = (
+            {},
+            {},
+            DeadValueCheck(self._crashes),
+            set(),
+        )
 
     def face(self, node: Node) -> int:
         """Return the number of `node`, which must not take any step from then on."""
@@ -149,27 +154,29 @@ class Place:
             self.nodes.append(node)
         return number
 
-    @source
-    def start(self, chosen: tuple[int, ...] = ()) -> Step:
+    @assigns_numbers
+    def start(self, chosen: tuple[int, ...] = ()) -> StepResult:
         """Return the outcome of the first start."""
         node = self.make()
         try:
             check_node(node)
             return self._run(
-                node, Recorder(self.id, frozenset(), 0, 0), Event("start", chosen=chosen)
+                node, OutputRecorder(self.id, frozenset(), 0, 0), NodeEvent("start", chosen=chosen)
             )
         except LawBroken as error:
             raise WrongModel(str(error)) from error
 
-    def starts(self) -> list[Event]:
+    def starts(self) -> list[NodeEvent]:
         """Return the first start, once for each outcome of its random choices."""
-        return self._variants(Event("start"), lambda event: self.start(event.chosen))
+        return self._variants(NodeEvent("start"), lambda event: self.start(event.chosen))
 
-    def variants(self, local: int, event: Event) -> list[Event]:
+    def variants(self, local: int, event: NodeEvent) -> list[NodeEvent]:
         """Return `event` once for each outcome of the random choices of its step."""
         return self._variants(event, partial(self.step, local))
 
-    def _variants(self, first: Event, step: Callable[[Event], Step]) -> list[Event]:
+    def _variants(
+        self, first: NodeEvent, step: Callable[[NodeEvent], StepResult]
+    ) -> list[NodeEvent]:
         events = [first]
         for event in events:  # grows while it is read
             choices = step(event).choices
@@ -177,11 +184,11 @@ class Place:
                 before = [choice.taken for choice in choices[:at]]
                 others = range(1, len(choices[at].options))
                 events += [event._replace(chosen=(*before, other)) for other in others]
-                if len(events) > MOST_OUTCOMES:
+                if len(events) > MAX_OUTCOMES:
                     raise TooManyOutcomes(self.id)
         return events
 
-    def step(self, local: int, event: Event) -> Step:
+    def step(self, local: int, event: NodeEvent) -> StepResult:
         """Return the outcome of `event` in `local`."""
         found = self._steps.get((local, event))
         if found is None:
@@ -189,13 +196,13 @@ class Place:
             self.compare_twins()
         return found
 
-    def _learn(self, local: int, event: Event) -> Step:
+    def _learn(self, local: int, event: NodeEvent) -> StepResult:
         step = self._steps[local, event] = self._make_step(local, event)
         self.twins.made(local, event)
         self._note_idle(local, local, event, step)
         return step
 
-    def _note_idle(self, local: int, twin: int, event: Event, step: Step) -> None:
+    def _note_idle(self, local: int, twin: int, event: NodeEvent, step: StepResult) -> None:
         if step.real != local and step.is_silent(twin):
             self.idle.add(event.kind)
 
@@ -208,20 +215,20 @@ class Place:
             if self._crashes and event.kind not in ("crash", "stop"):
                 # With its dead values, a node may have more to write than its twin.
                 for written in self._halfway(local, step):
-                    if (twin, crash := Event("crash", event, written)) not in self._steps:
+                    if (twin, crash := NodeEvent("crash", event, written)) not in self._steps:
                         self._learn(twin, crash)
 
-    def outcome(self, local: int, event: Event) -> Step:
+    def outcome(self, local: int, event: NodeEvent) -> StepResult:
         """Return the outcome of `event` in `local`, without comparing it with those of twins."""
         return self._steps.get((local, event)) or self._make_step(local, event)
 
-    @source
-    def _make_step(self, local: int, event: Event) -> Step:
+    @assigns_numbers
+    def _make_step(self, local: int, event: NodeEvent) -> StepResult:
         face, timers, applied, snapshot = self.locals.values[local]
         before = self.nodes[face]
         if event.kind == "stop":
-            down = self.locals.number(Local(DOWN, (), 0, 0))
-            return Step(down, (), (), (), 0, True, "")
+            down = self.locals.number(LocalState(DOWN, (), 0, 0))
+            return StepResult(down, (), (), (), 0, True, "")
         if event.kind == "crash":
             return self._crash(local, event)
         armed = frozenset(timers)
@@ -231,18 +238,18 @@ class Place:
             name = next((timer for timer in timers if timer == event.what), event.what)
             event = event._replace(what=name)
         law = ImmutabilityCheck(before)
-        out = Recorder(self.id, armed, applied, snapshot)
+        out = OutputRecorder(self.id, armed, applied, snapshot)
         if event.kind == "request" and isinstance(request := self.request(event), Compact):
             out.snapshot = request.slot
         try:
             step = self._run(before.clone(), out, event)
             law.check()
         except LawBroken as error:
-            return Step(local, (), (), (), 0, True, str(error), tuple(out.choices))
+            return StepResult(local, (), (), (), 0, True, str(error), tuple(out.choices))
         return step
 
-    @source
-    def restored(self, local: int, crash: Event) -> Node:
+    @assigns_numbers
+    def restored(self, local: int, crash: NodeEvent) -> Node:
         """Return the node of `local` after `crash`, about to start; only clones may take steps."""
         before, node = self._node(local), self.make()
         for name in node.stable:
@@ -257,17 +264,17 @@ class Place:
     def _node(self, local: int) -> Node:
         return self.nodes[self.locals.values[local].face]
 
-    def _after(self, step: Step) -> Node:
+    def _after(self, step: StepResult) -> Node:
         """Return the node as `step` has left it: the disk gets dead values, too."""
         return self._node(step.local if step.real is None else step.real)
 
-    def halfway(self, local: int, event: Event) -> list[int]:
+    def halfway(self, local: int, event: NodeEvent) -> list[int]:
         """Return how many groups of `Node.apart` may be on disk when a crash within the step leaves
         a state there that differs from those before and after it.
         """
         return self._halfway(local, self.step(local, event))
 
-    def _halfway(self, local: int, step: Step) -> list[int]:
+    def _halfway(self, local: int, step: StepResult) -> list[int]:
         before, after = self._node(local), self._after(step)
         changed = {n for n in before.stable if getattr(before, n) != getattr(after, n)}
         found, written = [], set[str]()
@@ -278,17 +285,17 @@ class Place:
                 found.append(count)
         return found
 
-    def _crash(self, local: int, event: Event) -> Step:
+    def _crash(self, local: int, event: NodeEvent) -> StepResult:
         node, snapshot = self.restored(local, event).clone(), self.locals.values[local].snapshot
-        start = Event("start", chosen=event.chosen)
-        step = self._run(node, Recorder(self.id, frozenset(), snapshot, snapshot), start)
+        start = NodeEvent("start", chosen=event.chosen)
+        step = self._run(node, OutputRecorder(self.id, frozenset(), snapshot, snapshot), start)
         if event.what is None:
             return step
         # The step was lost with its messages and answers, except those that did not wait for the
         # disk.
         return step._replace(sent=self.outcome(local, event.what).early + step.sent)
 
-    def _run(self, node: Node, out: Recorder, event: Event) -> Step:
+    def _run(self, node: Node, out: OutputRecorder, event: NodeEvent) -> StepResult:
         error, out.chosen = "", event.chosen
         try:
             self._tell(node, out, event)
@@ -303,20 +310,20 @@ class Place:
         for request in out.refused:
             number = self.scripts.number(request)
             refused |= 0 if number is None else 1 << number
-        real = Local(self.face(node), tuple(sorted(out.timers)), out.applied, out.snapshot)
-        return Step(
+        real = LocalState(self.face(node), tuple(sorted(out.timers)), out.applied, out.snapshot)
+        return StepResult(
             self._settle(node, real),
             tuple((to, self.envelopes.number(envelope)) for to, envelope in out.sent),
             tuple((to, self.envelopes.number(envelope)) for to, envelope in out.early),
             tuple(out.ends),
             refused,
-            bool(error) or ask("within", self._within, node),
+            bool(error) or evaluate_predicate("within", self._within, node),
             error,
             tuple(out.choices),
             self.locals.number(real),
         )
 
-    def _must_be_values(self, node: Node, out: Recorder) -> None:
+    def _must_be_values(self, node: Node, out: OutputRecorder) -> None:
         """Raise LawBroken when an output of `node` is mutable, or cannot be sent."""
         for _, envelope in out.sent:
             if describe_mutable(envelope) or envelope not in self.envelopes.of:
@@ -325,7 +332,7 @@ class Place:
             if said := describe_mutable(tuple(what)):
                 raise LawBroken(f"{type(node).__name__} {hook}s {said}")
 
-    def _settle(self, node: Node, local: Local) -> int:
+    def _settle(self, node: Node, local: LocalState) -> int:
         """Return the number of `local`, the state of `node`, without its dead values."""
         number = self.locals.number(local)
         dead = next((self._dead[kind] for kind in type(node).__mro__ if kind in self._dead), None)
@@ -339,7 +346,7 @@ class Place:
             self.twins.met(number, settled)
         return settled
 
-    def _tell(self, node: Node, out: Recorder, event: Event) -> None:
+    def _tell(self, node: Node, out: OutputRecorder, event: NodeEvent) -> None:
         match event.kind:
             case "start":
                 node.on_start(out)
@@ -354,22 +361,22 @@ class Place:
             case _:
                 raise AssertionError(f"{event.kind} is no event that a node can receive")
 
-    def request(self, event: Event) -> Request:
+    def request(self, event: NodeEvent) -> Request:
         """Return the request that `event` hands over."""
         number: int = event.what
         return self.scripts.requests[number][1]
 
-    def events(self, seat: int, inbox: Inbox) -> list[tuple[Event, Box, int]]:
+    def events(self, seat: int, inbox: Inbox) -> list[tuple[NodeEvent, Box, int]]:
         """Return (event, box after, waiting after) for all events that are possible in `seat`."""
         local_number, box, waiting, _ = self.seats.values[seat]
         local = self.locals.values[local_number]
         if local.face == DOWN:
             return []
-        events = [(Event("deliver", e), rest, waiting) for e, rest in inbox.takes(box)]
-        events += [(Event("timer", timer), box, waiting) for timer in local.timers]
+        events = [(NodeEvent("deliver", e), rest, waiting) for e, rest in inbox.takes(box)]
+        events += [(NodeEvent("timer", timer), box, waiting) for timer in local.timers]
         for number in range(waiting.bit_length()):
             if waiting >> number & 1:
-                event = Event("request", number)
+                event = NodeEvent("request", number)
                 request = self.request(event)
                 # The host reports a snapshot only when it has made a newer one.
                 if isinstance(request, Compact) and not (

@@ -23,7 +23,7 @@ from comitia.kernel import (
 from comitia.kernel.model import Script
 
 
-class Contract(Invariant):
+class LogInvariant(Invariant):
     """Remembers values that clients have proposed."""
 
     def rename(self, new: Mapping[bytes, bytes]) -> None:
@@ -31,7 +31,7 @@ class Contract(Invariant):
         raise NotImplementedError
 
 
-class Agreement(Contract):
+class Agreement(LogInvariant):
     """No two nodes deliver different values at one slot, in any lifetime."""
 
     def __init__(self) -> None:
@@ -48,7 +48,7 @@ class Agreement(Contract):
         self.values = Map({slot: new.get(value, value) for slot, value in self.values.items()})
 
 
-class Refusal(Contract):
+class Refusal(LogInvariant):
     """A value is decided no more often than it was asked for: once, since no script repeats it.
 
     The rule does not cover other values: the nodes of a model may propose some of their own.
@@ -74,7 +74,9 @@ class Refusal(Contract):
         self.slots = frozenset((new.get(value, value), slot) for value, slot in self.slots)
 
 
-def unsaid(promises: Sequence[Invariant], clients: Sequence[Script]) -> list[Invariant]:
+def missing_log_invariants(
+    promises: Sequence[Invariant], clients: Sequence[Script]
+) -> list[Invariant]:
     """Return the parts of this contract that `promises` leave out."""
     asked = [request for script in clients for _, request in script]
     proposed = frozenset(request.value for request in asked if isinstance(request, Propose))

@@ -7,14 +7,21 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from comitia.check.model_validation import check_forms
-from comitia.check.nodes.client_scripts import Scripts
+from comitia.check.nodes.client_scripts import ClientScripts
 from comitia.check.nodes.inbox import Box, inbox_of
-from comitia.check.nodes.invariants import Observers
-from comitia.check.nodes.local_states import DOWN, Event, Place, Seat, Step
+from comitia.check.nodes.invariants import InvariantTable
+from comitia.check.nodes.local_states import DOWN, NodeEvent, NodeSpace, Seat, StepResult
 from comitia.check.nodes.output_recorder import Envelope
-from comitia.check.reductions.stale_messages import Stale
-from comitia.check.search.deadlocks import asks_of_runs
-from comitia.check.state_encoding import BITS, Exact, Learning, Numbers, Unlearnt, source
+from comitia.check.reductions.stale_messages import StaleMessageFilter
+from comitia.check.search.deadlocks import has_liveness_properties
+from comitia.check.state_encoding import (
+    BITS,
+    ExactInterner,
+    Interner,
+    Numbering,
+    NumberingFrozenError,
+    assigns_numbers,
+)
 from comitia.check.state_space import WrongModel
 from comitia.kernel import Codec, Fate, Invariant, Model, Network, Node, NodeId
 from comitia.kernel.model import anything
@@ -23,7 +30,7 @@ CRASH, STOP = 1, 1 << 8
 """One crash and one stop, in the part of a state that counts how many are still allowed."""
 
 
-class Bundle(NamedTuple):
+class MessageBatch(NamedTuple):
     """The messages that one move sends to another node."""
 
     to: int
@@ -43,13 +50,13 @@ class Move(NamedTuple):
     """The information for invariants, numbered by the observers."""
     face: int
     error: str
-    event: Event
+    event: NodeEvent
 
 
-class Effect(NamedTuple):
+class MoveEffect(NamedTuple):
     """The part of a move that is the same in all seats of a local state."""
 
-    step: Step
+    step: StepResult
     own: tuple[int, ...]
     """The envelopes that the node sends to itself."""
     asked: int
@@ -65,13 +72,13 @@ class Memo(dict[int, Any]):
         self._function = function
 
     def __missing__(self, number: int) -> Any:
-        if not Learning.allowed:
-            raise Unlearnt
+        if not Numbering.allowed:
+            raise NumberingFrozenError
         found = self[number] = self._function(number)
         return found
 
 
-class Cast:
+class NodeTable:
     """The nodes of a model, the events that wait for them, and the possible moves in every seat."""
 
     def __init__(
@@ -94,13 +101,13 @@ class Cast:
             raise WrongModel(f"there is no network {model.network!r}: {known}")
         self.strangers: set[tuple[NodeId, NodeId]] = set()
         """(sender, receiver) of messages to unknown nodes."""
-        self.observers = Observers((*promises, *model.invariants), model.clients, self._up)
-        self.envelopes: Numbers[Envelope] = Exact()
-        self.scripts = Scripts(model.clients)
+        self.observers = InvariantTable((*promises, *model.invariants), model.clients, self._up)
+        self.envelopes: Interner[Envelope] = ExactInterner()
+        self.scripts = ClientScripts(model.clients)
         self.inbox = inbox_of(model.network, lambda number: self.envelopes.values[number].src)
         # Models that do not ask how their runs end start with the shortcuts of
         # `comitia.check.search.deadlocks`.
-        judges_ends = asks_of_runs(model) or model.ends not in (None, anything)
+        judges_ends = has_liveness_properties(model) or model.ends not in (None, anything)
         self._keeps_cuts, self._dropped_cut = judges_ends, False
         self._only_late = not (judges_ends or self.inbox.ordered)
         """Whether a message that is lost or ignored counts as late, and so stays in its box."""
@@ -108,15 +115,19 @@ class Cast:
         """The classes of the ignored messages that have stayed for this reason."""
         crashes = model.crashes + sum(line[1] is Fate.CRASH for line in model.prologue)
         self.places = [
-            Place(id, make, model.within, self.envelopes, self.scripts, model.dead, crashes, codec)
+            NodeSpace(
+                id, make, model.within, self.envelopes, self.scripts, model.dead, crashes, codec
+            )
             for id, make in sorted(model.nodes.items())
         ]
-        self._bundles: Numbers[Bundle] = Numbers()
-        self._effects: list[dict[tuple[int, Event], Effect | None]] = [{} for _ in self.ids]
+        self._bundles: Interner[MessageBatch] = Interner()
+        self._effects: list[dict[tuple[int, NodeEvent], MoveEffect | None]] = [{} for _ in self.ids]
         self._shifts = [BITS * index for index in range(len(self.ids))]
         self._record_shift = BITS * len(self.ids)
         self._budget_shift = self._record_shift + BITS
-        self.stale = Stale(self._heeds) if drop_stale and not self.inbox.ordered else None
+        self.stale = (
+            StaleMessageFilter(self._heeds) if drop_stale and not self.inbox.ordered else None
+        )
         self.forgotten = 0
         """How often the seats were forgotten."""
         self.forget_seats()
@@ -148,7 +159,7 @@ class Cast:
         self.forgotten += 1
         self._warm = [0 for _ in count]
         for place in self.places:
-            place.seats = Numbers()
+            place.seats = Interner()
         self._moves = [Memo(partial(self._find_moves, index)) for index in count]
         self._deaths = [Memo(partial(self._find_deaths, index)) for index in count]
         self._cuts = [Memo(partial(self._find_cuts, index)) for index in count]
@@ -170,7 +181,7 @@ class Cast:
         place = self.places[index]
         if place.locals.values[local].face == DOWN:
             return False
-        step = place.step(local, Event("deliver", envelope))
+        step = place.step(local, NodeEvent("deliver", envelope))
         if step.choices:
             return True
         if not step.within:
@@ -207,10 +218,10 @@ class Cast:
             for envelope, box in self.inbox.losses(now.box):
                 after = self.sit(index, now._replace(box=box))
                 delta = (after - seat) << self._shifts[index]
-                moves.append(Move(delta, (), None, 0, "", Event("lose", envelope)))
+                moves.append(Move(delta, (), None, 0, "", NodeEvent("lose", envelope)))
         return tuple(move for move in moves if move is not None)
 
-    def _find_cuts(self, index: int, seat: int) -> list[Event]:
+    def _find_cuts(self, index: int, seat: int) -> list[NodeEvent]:
         """Return the events that the bound of the model excludes."""
         place = self.places[index]
         local = place.seats.values[seat].local
@@ -233,12 +244,12 @@ class Cast:
         now = place.seats.values[seat]
         if place.locals.values[now.local].face == DOWN:
             return (), ()
-        stop = self._move(index, seat, Event("stop"), (), 0)
-        moments = [(Event("crash"), now.box, now.waiting)]
+        stop = self._move(index, seat, NodeEvent("stop"), (), 0)
+        moments = [(NodeEvent("crash"), now.box, now.waiting)]
         for event, box, waiting in place.events(seat, self.inbox):
             early = place.step(now.local, event).early
             for written in [0] * bool(early) + place.halfway(now.local, event):
-                moments.append((Event("crash", event, written), box, waiting))
+                moments.append((NodeEvent("crash", event, written), box, waiting))
         crashes = [
             self._move(index, seat, variant, self._left(index, box), waiting)
             for crash, box, waiting in moments
@@ -253,7 +264,7 @@ class Cast:
         me = self.ids[index]
         return tuple(e for e in box if self.envelopes.values[e].src != me)
 
-    def _move(self, index: int, seat: int, event: Event, box: Box, waiting: int) -> Move | None:
+    def _move(self, index: int, seat: int, event: NodeEvent, box: Box, waiting: int) -> Move | None:
         place = self.places[index]
         now = place.seats.values[seat]
         effect = self._effects[index].get((now.local, event), ...)
@@ -273,7 +284,7 @@ class Cast:
             delta -= STOP << self._budget_shift
         return Move(delta, sends, loud, place.locals.values[step.local].face, step.error, event)
 
-    def _effect(self, index: int, local: int, event: Event) -> Effect | None:
+    def _effect(self, index: int, local: int, event: NodeEvent) -> MoveEffect | None:
         """Return None if `event` is no move in `local`."""
         place = self.places[index]
         step = place.step(local, event)
@@ -284,10 +295,10 @@ class Cast:
         # Invariants never hear of an ignored message, which the search may or may not deliver.
         ignored = event.kind == "deliver" and step.is_silent(local)
         loud = None if ignored else self._loud(index, local, event)
-        return Effect(step, own, self._asked(step, place.id), sends, loud)
+        return MoveEffect(step, own, self._asked(step, place.id), sends, loud)
 
-    @source
-    def _loud(self, index: int, local: int, event: Event) -> int | None:
+    @assigns_numbers
+    def _loud(self, index: int, local: int, event: NodeEvent) -> int | None:
         """Return the number of the information that a step gives to invariants."""
         place = self.places[index]
         step = place.outcome(local, event)
@@ -304,14 +315,16 @@ class Cast:
         face = place.locals.values[step.local].face
         return self.observers.loud(heard, before, None if face == DOWN else place.nodes[face])
 
-    @source
+    @assigns_numbers
     def _loud_at_start(self, index: int, chosen: tuple[int, ...]) -> int | None:
         place = self.places[index]
         step = place.start(chosen)
         node = place.nodes[place.locals.values[step.local].face]
         return self.observers.loud([*step.ends, *self._messages(place, None, step)], None, node)
 
-    def _messages(self, place: Place, event: Event | None, step: Step) -> list[tuple[Any, ...]]:
+    def _messages(
+        self, place: NodeSpace, event: NodeEvent | None, step: StepResult
+    ) -> list[tuple[Any, ...]]:
         """Return the messages of a step, for invariants that ask for them."""
         if not self.observers.see_messages:
             return []
@@ -321,7 +334,7 @@ class Cast:
         sent = tuple((to, envelopes[number].message) for to, number in step.sent)
         return [("messages", place.id, received, sent)]
 
-    def _leaves_no_trace(self, place: Place, local: int, event: Event) -> bool:
+    def _leaves_no_trace(self, place: NodeSpace, local: int, event: NodeEvent) -> bool:
         """Return whether `event` has no effect, whatever the node chooses, and stays possible."""
         if not place.step(local, event).is_silent(local):
             return False
@@ -341,12 +354,12 @@ class Cast:
             case kind:
                 return kind == "timer"
 
-    def _asked(self, step: Step, node: NodeId) -> int:
+    def _asked(self, step: StepResult, node: NodeId) -> int:
         """Return the requests that clients next ask of `node`, given the answers of `step`."""
         following = (self.scripts.after(end) for end in step.ends)
         return sum({1 << number for to, number in filter(None, following) if to == node})
 
-    def _sends(self, index: int, step: Step, own: bool) -> tuple[tuple[int, int], ...]:
+    def _sends(self, index: int, step: StepResult, own: bool) -> tuple[tuple[int, int], ...]:
         """Return the messages of `step` to the other nodes, and to the node itself if `own`."""
         sends = []
         self.strangers |= {(self.ids[index], to) for to, _ in step.sent if to not in self.ids}
@@ -354,7 +367,7 @@ class Cast:
             if other == index and not own:
                 continue
             envelopes = tuple(e for to, e in step.sent if to == id)
-            bundle = Bundle(other, envelopes, self._asked(step, id))
+            bundle = MessageBatch(other, envelopes, self._asked(step, id))
             if bundle.envelopes or bundle.requests:
                 sends.append((other, self._bundles.number(bundle)))
         return tuple(sends)

@@ -10,7 +10,7 @@ from comitia.kernel import Message, Micros, NodeId, Out, Request, Slot, Timer
 from comitia.kernel.node import T
 from comitia.kernel.node_contract import check_options, check_timer_range
 
-MOST_OUTCOMES = 4_096
+MAX_OUTCOMES = 4_096
 """The most combinations of random choices in one step."""
 
 
@@ -34,16 +34,16 @@ class TooManyOutcomes(WrongModel):
 
     def __str__(self) -> str:
         return (
-            f"the choices of n{self.args[0]} give one step more than {MOST_OUTCOMES:,} outcomes; "
+            f"the choices of n{self.args[0]} give one step more than {MAX_OUTCOMES:,} outcomes; "
             "let it choose less often, or among fewer options"
         )
 
 
-class HostBroken(AssertionError):
+class HostContractError(AssertionError):
     """The node broke the contract in an output to its host."""
 
 
-class Recorder(Out):
+class OutputRecorder(Out):
     """The `Out` of a node in a model.  It plays the host, too: applies values, takes snapshots."""
 
     __slots__ = (
@@ -94,12 +94,12 @@ class Recorder(Out):
 
     def send_snapshot(self, to: NodeId, message: Message) -> None:
         if not self.snapshot:
-            raise HostBroken("asked to send a snapshot before it knew of one")
+            raise HostContractError("asked to send a snapshot before it knew of one")
         self.sent.append((to, Envelope(self.me, message, self.snapshot)))
 
     def install(self, slot: Slot) -> None:
         if not 0 < slot <= self.arrived:
-            raise HostBroken(f"installs slot {slot}, but the snapshot covers {self.arrived}")
+            raise HostContractError(f"installs slot {slot}, but the snapshot covers {self.arrived}")
         self.applied = self.snapshot = slot
 
     def set_timer(self, timer: Timer, after: tuple[int, int]) -> None:
@@ -112,7 +112,7 @@ class Recorder(Out):
     def choose(self, options: Sequence[T]) -> T:
         check_options(options)
         made = len(self.choices)
-        if made >= MOST_OUTCOMES or len(options) > MOST_OUTCOMES:
+        if made >= MAX_OUTCOMES or len(options) > MAX_OUTCOMES:
             raise TooManyOutcomes(self.me)
         taken = self.chosen[made] if made < len(self.chosen) else 0
         self.choices.append(Choice(tuple(options), taken))
@@ -120,7 +120,7 @@ class Recorder(Out):
 
     def deliver(self, slot: Slot, value: bytes) -> None:
         if slot != self.applied + 1:
-            raise HostBroken(f"delivers slot {slot} after slot {self.applied}")
+            raise HostContractError(f"delivers slot {slot} after slot {self.applied}")
         self.applied = slot
         self.ends.append(("deliver", self.me, slot, value))
 

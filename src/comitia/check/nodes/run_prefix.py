@@ -12,7 +12,7 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING, NamedTuple
 
 from comitia.check.counterexample import show
-from comitia.check.nodes.local_states import Event
+from comitia.check.nodes.local_states import NodeEvent
 from comitia.check.nodes.node_table import Move
 from comitia.check.nodes.output_recorder import Envelope
 from comitia.check.state_space import State, WrongModel
@@ -22,16 +22,16 @@ from comitia.kernel.model import ScriptedStep
 if TYPE_CHECKING:
     from comitia.check.nodes.world import World
 
-Told = tuple[State, int, Move]
+PrefixStep = tuple[State, int, Move]
 """A state, the index of the node that takes a step in it, and the step."""
 
 
-class Opening(NamedTuple):
+class RunPrefix(NamedTuple):
     """One way to a state in which the search begins."""
 
-    starts: tuple[Event, ...]
+    starts: tuple[NodeEvent, ...]
     """The first start of each node."""
-    steps: tuple[Told, ...]
+    steps: tuple[PrefixStep, ...]
     state: State
 
 
@@ -39,10 +39,12 @@ class NoSuchStep(WrongModel):
     """A line of a prologue matches no step, or more than one, at its place in the run."""
 
 
-def play(world: World, openings: list[Opening], lines: Iterable[ScriptedStep]) -> list[Opening]:
+def apply_prologue(
+    world: World, openings: list[RunPrefix], lines: Iterable[ScriptedStep]
+) -> list[RunPrefix]:
     """Return `openings` after the steps that the lines describe, one for each state."""
     for number, line in enumerate(lines, 1):
-        after: dict[State, Opening] = {}
+        after: dict[State, RunPrefix] = {}
         for starts, told, state in openings:
             fitting = [step for step in world.steps(state) if _fits(world, *step[:2], line)]
             fitting = [it for it in fitting if not _is_silent(world, state, *it[:2])] or fitting
@@ -50,8 +52,10 @@ def play(world: World, openings: list[Opening], lines: Iterable[ScriptedStep]) -
                 raise _impossible(world, state, number, line, "several ways")
             for index, move, to in fitting:
                 if to is None:
-                    raise NoSuchStep(f"prologue, line {number}: {_words(line)} breaks an invariant")
-                after.setdefault(to, Opening(starts, (*told, (state, index, move)), to))
+                    raise NoSuchStep(
+                        f"prologue, line {number}: {_describe_line(line)} breaks an invariant"
+                    )
+                after.setdefault(to, RunPrefix(starts, (*told, (state, index, move)), to))
         if not after:
             raise _impossible(world, openings[0].state, number, line, "no way")
         openings = list(after.values())
@@ -70,9 +74,11 @@ def _impossible(
     world: World, state: State, number: int, line: ScriptedStep, how: str
 ) -> NoSuchStep:
     node = line[0]
-    others = [_said(world, i, move) for i, move, _ in world.steps(state) if world.ids[i] == node]
+    others = [
+        _describe_move(world, i, move) for i, move, _ in world.steps(state) if world.ids[i] == node
+    ]
     return NoSuchStep(
-        f"prologue, line {number}: {how} to tell n{node} {_words(line)}; "
+        f"prologue, line {number}: {how} to tell n{node} {_describe_line(line)}; "
         f"it can receive {', '.join(dict.fromkeys(others)) or 'nothing'}"
     )
 
@@ -98,7 +104,7 @@ def _fits(world: World, index: int, move: Move, line: ScriptedStep) -> bool:
             return False
 
 
-def _words(line: ScriptedStep) -> str:
+def _describe_line(line: ScriptedStep) -> str:
     _, what, *source = line
     text = (
         what.__name__ if isinstance(what, type) else what if isinstance(what, str) else show(what)
@@ -106,7 +112,7 @@ def _words(line: ScriptedStep) -> str:
     return f"{text} from n{source[0]}" if source else text
 
 
-def _said(world: World, index: int, move: Move) -> str:
+def _describe_move(world: World, index: int, move: Move) -> str:
     kind, what, *_ = move.event
     match kind:
         case "deliver":

@@ -4,7 +4,8 @@ Most of what a world learns are tables of numbers: the moves of a seat, or the s
 has arrived.  The notes hold their new entries as they are.  The model's own values, such as nodes,
 messages and the memories of invariants, cannot be copied to another process, since their classes
 may be local and their parts may be compared by identity.  For them the notes name the calls that
-have met them first (`comitia.check.state_encoding.source`), and the reader repeats these few.
+have met them first (`comitia.check.state_encoding.assigns_numbers`), and the reader repeats these
+few.
 
 A world that reads notes can expand states while it does not learn, and tell their properties.  It
 does not know what a seat consists of, so it must not be asked anything else.
@@ -18,12 +19,12 @@ from itertools import islice
 from typing import Any
 
 from comitia.check.nodes.world import World
-from comitia.check.state_encoding import Source
+from comitia.check.state_encoding import NumberingCall
 from comitia.check.state_space import State
 
 
 @dataclass(frozen=True)
-class Notes:
+class CacheDelta:
     """All that a world has learned since its last notes, as plain data."""
 
     calls: list[tuple[int, str, tuple[Any, ...]]]
@@ -57,7 +58,7 @@ class Notes:
         return _counts(world) == self.counts
 
 
-class Notebook:
+class CacheDeltaWriter:
     """Writes the notes of a world."""
 
     def __init__(self, world: World) -> None:
@@ -65,13 +66,13 @@ class Notebook:
         self._noted: dict[int, int] = {}
         """By the identity of a table: how many of its entries are in earlier notes."""
 
-    def notes(self, sources: Iterable[Source]) -> Notes:
+    def notes(self, sources: Iterable[NumberingCall]) -> CacheDelta:
         """Return the next notes; `sources` are those since the last ones."""
         world = self._world
         if self._forgotten != world.forgotten:
             self._noted, self._forgotten = {}, world.forgotten
         owners = world.owners()
-        return Notes(
+        return CacheDelta(
             [(owners.index(it.owner), it.method, it.arguments) for it in sources],
             _counts(world),
             world.forgotten,

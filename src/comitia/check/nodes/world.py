@@ -14,26 +14,26 @@ from itertools import product
 from typing import Any
 
 from comitia._deprecated.members import old_keywords
-from comitia.check.counterexample import Story, tell
-from comitia.check.nodes.invariants import FORGET
-from comitia.check.nodes.local_states import Event, Seat, Step
-from comitia.check.nodes.node_table import CRASH, STOP, Cast, Memo, Move
-from comitia.check.nodes.run_prefix import NoSuchStep, Opening, Told, play
-from comitia.check.reductions.symmetry import NotSymmetric, Places, refute
-from comitia.check.search.deadlocks import asks_of_runs, is_expected
-from comitia.check.state_encoding import MASK, Learning, Numbers, Unlearnt
-from comitia.check.state_space import State, Violation, WrongModel, ask
+from comitia.check.counterexample import Counterexample, build_counterexample
+from comitia.check.nodes.invariants import MAX_CACHED_VERDICTS
+from comitia.check.nodes.local_states import NodeEvent, Seat, StepResult
+from comitia.check.nodes.node_table import CRASH, STOP, Memo, Move, NodeTable
+from comitia.check.nodes.run_prefix import NoSuchStep, PrefixStep, RunPrefix, apply_prologue
+from comitia.check.reductions.symmetry import NotSymmetric, SymmetryGroup, check_symmetry
+from comitia.check.search.deadlocks import has_liveness_properties, is_expected
+from comitia.check.state_encoding import MASK, Interner, Numbering, NumberingFrozenError
+from comitia.check.state_space import State, Violation, WrongModel, evaluate_predicate
 from comitia.kernel import Codec, Fate, Invariant, Model, Network, Node, NodeId
 
 
-class World(Cast):
+class World(NodeTable):
     """The space of a `Model`."""
 
-    _places: Places | None = None
+    _places: SymmetryGroup | None = None
     _start_alike = True
     _hid_an_end = False
     keeps_dead_values = False
-    tried: tuple[Event, ...] = ()
+    tried: tuple[NodeEvent, ...] = ()
     """The latest starts of the nodes: if a start breaks a property, the guilty ones."""
 
     @old_keywords("promises")
@@ -62,15 +62,15 @@ class World(Cast):
         self.leads_to = model.leads_to
         self.dead_end: State | None = None
         self._answers: dict[tuple[int, ...], tuple[bool, object]] = {}
-        runs = asks_of_runs(model)
+        runs = has_liveness_properties(model)
         self.width = (self._budget_shift + 16) // 8
         self._spare = _spare(model, self._budget_shift) if subsume and not runs else {}
         if symmetric and model.symmetry is not None and not runs:
             plain = World(model, invariants, drop_stale=False, symmetric=False, codec=codec)
-            refute(plain, places := Places(plain, model.symmetry))
+            check_symmetry(plain, places := SymmetryGroup(plain, model.symmetry))
             first = set(plain.initial())
             self._start_alike = all(first.issuperset(places.images(state)) for state in first)
-            self._places = Places(self, model.symmetry)
+            self._places = SymmetryGroup(self, model.symmetry)
             if self.stale is not None:
                 self.stale.mirror = self._places.mirror
 
@@ -148,7 +148,7 @@ class World(Cast):
         """Return the objects that have a `source`."""
         return [self, self.observers, self._places, *self.places]
 
-    def numbers(self) -> list[Numbers[Any]]:
+    def numbers(self) -> list[Interner[Any]]:
         """Return all that gives numbers to the model's own values."""
         local = [it for place in self.places for it in (place.faces, place.locals)]
         return [self.envelopes, *local, *self.observers.numbers()]
@@ -181,13 +181,13 @@ class World(Cast):
         """Return the first state in which the search begins, not its representative."""
         return self.openings()[0].state
 
-    def opening(self) -> list[tuple[Told, State]]:
+    def opening(self) -> list[tuple[PrefixStep, State]]:
         """Return the steps of the prologue towards `start`, each with the state after it."""
         _, steps, last = self.openings()[0]
         states = [*(state for state, _, _ in steps), last]
         return list(zip(steps, states[1:], strict=True))
 
-    def openings(self) -> list[Opening]:
+    def openings(self) -> list[RunPrefix]:
         """Return the ways to the states in which the search begins: the starts of the nodes and the
         model's prologue, with each outcome of their random choices.
 
@@ -197,11 +197,11 @@ class World(Cast):
         fates = [line[1] for line in lines]
         spent = fates.count(Fate.CRASH) * CRASH + fates.count(Fate.STOP) * STOP
         begun = [
-            Opening(starts, (), self._first(starts) + (spent << self._budget_shift))
+            RunPrefix(starts, (), self._first(starts) + (spent << self._budget_shift))
             for starts in product(*(place.starts() for place in self.places))
         ]
         try:
-            return play(self, begun, lines)
+            return apply_prologue(self, begun, lines)
         except NoSuchStep:
             # The line may be about a message that was taken for stale: from here on its use is
             # known.
@@ -210,7 +210,7 @@ class World(Cast):
         self.forget_seats()
         return self.openings()
 
-    def _first(self, events: tuple[Event, ...]) -> State:
+    def _first(self, events: tuple[NodeEvent, ...]) -> State:
         self.tried = events
         state = self.observers.first << self._record_shift
         state |= (self.model.crashes * CRASH + self.model.stops * STOP) << self._budget_shift
@@ -231,7 +231,7 @@ class World(Cast):
                 state = self._observe(state, index, loud, faces)
         return state
 
-    def _must_be_sound(self, step: Step, node: NodeId) -> None:
+    def _must_be_sound(self, step: StepResult, node: NodeId) -> None:
         if step.error:
             raise Violation(f"n{node} works", step.error, 0)
         if not step.within:
@@ -279,7 +279,10 @@ class World(Cast):
         if cut or not (self._unharmed(state) or self.model.ends):
             return
         images = self._images(self.nodes(state))
-        if self.model.ends and len({ask("ends", self.model.ends, it) for it in images}) > 1:
+        if (
+            self.model.ends
+            and len({evaluate_predicate("ends", self.model.ends, it) for it in images}) > 1
+        ):
             raise NotSymmetric("`ends` tells apart the nodes of its `symmetry`")
         try:
             if not all(is_expected(self.model, it) for it in images):
@@ -290,8 +293,8 @@ class World(Cast):
 
     def _note_dead_end(self, state: State) -> None:
         if self.dead_end is None:
-            if not Learning.allowed:
-                raise Unlearnt
+            if not Numbering.allowed:
+                raise NumberingFrozenError
             self.dead_end = state
 
     def _unharmed(self, state: State) -> bool:
@@ -352,8 +355,10 @@ class World(Cast):
             ]
         return cautions
 
-    def story(self, path: list[State], violation: Violation, again: int | None = None) -> Story:
-        return tell(self, path, violation, again)
+    def story(
+        self, path: list[State], violation: Violation, again: int | None = None
+    ) -> Counterexample:
+        return build_counterexample(self, path, violation, again)
 
     def _affordable(self, index: int, seat: int, budget: int) -> tuple[Move, ...]:
         if not budget:
@@ -380,10 +385,13 @@ class World(Cast):
             asked += (memo[state >> shift & MASK],)
         known = self._answers.get(asked)
         if known is None:
-            if len(self._answers) >= FORGET:
+            if len(self._answers) >= MAX_CACHED_VERDICTS:
                 self._answers.clear()
             images = self._images(self._up(asked[1:]))
-            answers = {ask("sometimes, eventually or leads_to", property, it) for it in images}
+            answers = {
+                evaluate_predicate("sometimes, eventually or leads_to", property, it)
+                for it in images
+            }
             if len(answers) > 1 and not self._start_alike:  # an image may be unreachable
                 raise NotSymmetric(
                     "`sometimes` tells apart the nodes of its `symmetry`, which start differently"
@@ -393,10 +401,14 @@ class World(Cast):
 
     def edges(self, state: State) -> list[tuple[object, State | None]]:
         found: list[tuple[object, State | None]] = [
-            (_owed(self.ids[index], move.event), after) for index, move, after in self.steps(state)
+            (_fairness_action(self.ids[index], move.event), after)
+            for index, move, after in self.steps(state)
         ]
         for index, seat in enumerate(() if self.model.final else self.seats(state)):
-            found += [(_owed(self.ids[index], event), None) for event in self._cuts[index][seat]]
+            found += [
+                (_fairness_action(self.ids[index], event), None)
+                for event in self._cuts[index][seat]
+            ]
         return found
 
 
@@ -415,7 +427,7 @@ def _spare(model: Model, shift: int) -> Mapping[int, list[int]]:
     }
 
 
-def _owed(node: NodeId, event: Event) -> object:
+def _fairness_action(node: NodeId, event: NodeEvent) -> object:
     """Return the action for the purpose of fairness: None for crashes, stops and losses.
 
     Fairness owes the event, and no particular outcome of its random choices.

@@ -21,14 +21,14 @@ from comitia.check.state_space import WrongModel
 from comitia.kernel.node_attributes import attributes_of
 
 if TYPE_CHECKING:
-    from comitia.check.nodes.local_states import Event, Place, Step
+    from comitia.check.nodes.local_states import NodeEvent, NodeSpace, StepResult
 
 
 class NotDead(WrongModel):
     """A model declares an attribute dead that a step still reads."""
 
 
-class Twins:
+class DeadValueCheck:
     """Knows which local states each twin represents, and which steps are still to be compared."""
 
     def __init__(self, crashes: int) -> None:
@@ -37,8 +37,8 @@ class Twins:
         # For each twin: the local states it represents, and the fewest crashes after which they
         # became one.
         self._stands_for: dict[int, dict[int, int]] = {}
-        self._made: dict[int, list[Event]] = {}
-        self._waiting: list[tuple[int, int, Event]] = []
+        self._made: dict[int, list[NodeEvent]] = {}
+        self._waiting: list[tuple[int, int, NodeEvent]] = []
 
     def met(self, local: int, twin: int, crashes: int = 0) -> bool:
         """Let `twin` represent `local`, `crashes` after this moment; return whether that is new."""
@@ -54,12 +54,12 @@ class Twins:
         known = self._stands_for.items()
         return [(local, twin, n) for twin, locals in known for local, n in locals.items()]
 
-    def made(self, twin: int, event: Event) -> None:
+    def made(self, twin: int, event: NodeEvent) -> None:
         """Take note that the search has given `event` to `twin`."""
         self._made.setdefault(twin, []).append(event)
         self._waiting += [(local, twin, event) for local in self._stands_for.get(twin, ())]
 
-    def unproven(self) -> Iterator[tuple[int, int, Event]]:
+    def unproven(self) -> Iterator[tuple[int, int, NodeEvent]]:
         """Yield the (local, twin, event) still to be compared; comparing may find more of them."""
         while self._waiting:
             local, twin, event = self._waiting.pop()
@@ -68,7 +68,9 @@ class Twins:
                 yield local, twin, event
         self._crashes = 0
 
-    def compare(self, place: Place, twin: int, event: Event, known: Step, step: Step) -> None:
+    def compare(
+        self, place: NodeSpace, twin: int, event: NodeEvent, known: StepResult, step: StepResult
+    ) -> None:
         """Raise NotDead when the twin's step differs from that of the state it represents."""
         if step._replace(real=known.real) == known or (step.error and known.error):
             return
@@ -76,7 +78,7 @@ class Twins:
         raise NotDead(f"n{place.id} still reads one of {', '.join(dead)} on {event.kind}")
 
 
-def _differences(place: Place, twin: int, others: dict[int, int]) -> set[str]:
+def _differences(place: NodeSpace, twin: int, others: dict[int, int]) -> set[str]:
     """Return the attributes in which a twin differs from the nodes that it represents."""
     faces = [place.locals.values[local].face for local in (twin, *others)]
     first, *rest = (attributes_of(place.nodes[face]) for face in faces)

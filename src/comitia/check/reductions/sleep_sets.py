@@ -26,15 +26,15 @@ from typing import NamedTuple
 from comitia.check.nodes.node_table import Move
 from comitia.check.nodes.world import World
 from comitia.check.report import Limits, OnProgress, Report
-from comitia.check.search.algorithm import LOOK_EVERY
+from comitia.check.search.algorithm import POLL_EVERY
 from comitia.check.search.breadth_first import BreadthFirst
-from comitia.check.state_encoding import Numbers
+from comitia.check.state_encoding import Interner
 from comitia.check.state_space import State, Violation
 
-Asleep = frozenset[int]
+SleepSet = frozenset[int]
 
 
-class Action(NamedTuple):
+class ActionFootprint(NamedTuple):
     """The facts that decide whether two steps are independent."""
 
     node: int
@@ -60,13 +60,13 @@ class SleepSets(BreadthFirst):
         if world.symmetric:
             raise ValueError("sleep sets and symmetry do not go together; make it symmetric=False")
         super().__init__(world, limits, on_progress)
-        self._actions: Numbers[Action] = Numbers()
+        self._actions: Interner[ActionFootprint] = Interner()
         self._apart: dict[tuple[int, int], bool] = {}
 
     def one_pass(self) -> Report:
-        self._asleep: dict[State, Asleep] = {}
+        self._asleep: dict[State, SleepSet] = {}
         # The actions to try in the states of the next level; None: all that are awake.
-        self._next: dict[State, Asleep | None] = {}
+        self._next: dict[State, SleepSet | None] = {}
         self.parents = {}
         try:
             for state in self.enter(self.space.initial(), None):
@@ -81,7 +81,7 @@ class SleepSets(BreadthFirst):
                     break
                 level, self._next = self._next, {}
                 for index, (state, awake) in enumerate(level.items()):
-                    if index % LOOK_EVERY == 0 and self.look(len(level) - index):
+                    if index % POLL_EVERY == 0 and self.look(len(level) - index):
                         break
                     self.here = state
                     self._try(state, awake)
@@ -89,7 +89,7 @@ class SleepSets(BreadthFirst):
             return self.broken(self.path(self.here) if self.parents else [], violation)
         return self.verdict()
 
-    def _try(self, state: State, awake: Asleep | None) -> None:
+    def _try(self, state: State, awake: SleepSet | None) -> None:
         asleep = skipped = self._asleep[state]  # one action may have several steps: a lost copy
         steps = self.space.steps(state)
         if all(move.event.kind in ("crash", "stop") for _, move, _ in steps):
@@ -105,7 +105,7 @@ class SleepSets(BreadthFirst):
             self._meet(after, state, frozenset(b for b in asleep if self._independent(action, b)))
             asleep |= {action}
 
-    def _meet(self, state: State, parent: State, asleep: Asleep) -> None:
+    def _meet(self, state: State, parent: State, asleep: SleepSet) -> None:
         known = self._asleep.get(state)
         if known is None:
             self.parents[state] = parent
@@ -129,7 +129,7 @@ class SleepSets(BreadthFirst):
         )
         # A stop wakes no invariant, but they see one node fewer after it.
         loud, dear = move.loud is not None or kind == "stop", kind in ("crash", "stop")
-        return self._actions.number(Action(index, move.event, loud, dear, takes, sends))
+        return self._actions.number(ActionFootprint(index, move.event, loud, dear, takes, sends))
 
     def _independent(self, one: int, other: int) -> bool:
         key = (one, other)
@@ -147,7 +147,7 @@ class SleepSets(BreadthFirst):
         return found
 
 
-def _loses(crash: Action, other: Action) -> bool:
+def _loses(crash: ActionFootprint, other: ActionFootprint) -> bool:
     """Return whether `crash` ends a node to which `other` sends."""
     return crash.dear and any(to == crash.node for to, _ in other.sends)
 

@@ -30,7 +30,7 @@ Local = tuple[int, int]
 """(index of the node, number of its local state)."""
 
 
-class Stale:
+class StaleMessageFilter:
     """Knows the messages that nodes will never heed again."""
 
     def __init__(self, heeds: Callable[[int, int, int], bool]) -> None:

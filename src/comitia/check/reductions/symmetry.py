@@ -2,7 +2,7 @@
 
 Exchanging interchangeable nodes turns one state into several others; the search keeps the smallest
 of them.  The model claims which nodes are interchangeable (`Model.symmetry`) and where their ids
-are mentioned; `refute` checks both claims against the first states of the model.
+are mentioned; `check_symmetry` checks both claims against the first states of the model.
 """
 
 from __future__ import annotations
@@ -13,11 +13,11 @@ from itertools import permutations
 from random import Random
 from typing import TYPE_CHECKING, Any
 
-from comitia.check.nodes.local_states import DOWN, Local, Seat
-from comitia.check.nodes.log_invariants import Contract
-from comitia.check.nodes.node_table import Cast, Memo
+from comitia.check.nodes.local_states import DOWN, LocalState, Seat
+from comitia.check.nodes.log_invariants import LogInvariant
+from comitia.check.nodes.node_table import Memo, NodeTable
 from comitia.check.nodes.output_recorder import Envelope
-from comitia.check.state_encoding import BITS, MASK, source
+from comitia.check.state_encoding import BITS, MASK, assigns_numbers
 from comitia.check.state_space import State, Violation, WrongModel
 from comitia.kernel import Invariant, Node, NodeId, Propose, Symmetry, replace
 
@@ -29,10 +29,10 @@ class NotSymmetric(WrongModel):
     """A model claims a symmetry that it does not have."""
 
 
-class Places:
+class SymmetryGroup:
     """The exchanges of nodes that a symmetry allows."""
 
-    def __init__(self, cast: Cast, symmetry: Symmetry) -> None:
+    def __init__(self, cast: NodeTable, symmetry: Symmetry) -> None:
         self._cast, self._renames = cast, symmetry.renames
         ids = sorted(symmetry.nodes)
         if len(ids) > 5:
@@ -120,14 +120,14 @@ class Places:
                 return self._renames[kind](value, lambda id: new.get(id, id))
         return {}
 
-    @source
+    @assigns_numbers
     def _local(self, change: int, index: int, local: int) -> int:
         place = self._cast.places[index]
         target = self._cast.places[self._targets[change][index]]
         face, timers, applied, snapshot = place.locals.values[local]
         if face != DOWN:
             face = target.face(self._node(self.changes[change], place.nodes[face]))
-        return target.locals.number(Local(face, timers, applied, snapshot))
+        return target.locals.number(LocalState(face, timers, applied, snapshot))
 
     def _seat(self, change: int, index: int, seat: int) -> int:
         cast, new = self._cast, self.changes[change]
@@ -144,7 +144,7 @@ class Places:
         twin.id = new.get(node.id, node.id)
         return twin
 
-    @source
+    @assigns_numbers
     def _envelope(self, new: Mapping[NodeId, NodeId], number: int) -> int:
         src, message, snapshot = self._cast.envelopes.values[number]
         if changed := self._changed(new, message):
@@ -163,14 +163,14 @@ class Places:
                 renamed |= 1 << other
         return renamed
 
-    @source
+    @assigns_numbers
     def _record(self, new: Mapping[NodeId, NodeId], record: int) -> int:
         twins: list[Invariant] = []
         for invariant in self._cast.observers.promises(record):
             twin = invariant.clone()
             for name, value in self._changed(new, invariant).items():
                 setattr(twin, name, value)
-            if isinstance(twin, Contract):
+            if isinstance(twin, LogInvariant):
                 twin.rename(self._values(new))
             twins.append(twin)
         return self._cast.observers.record(twins)
@@ -181,7 +181,7 @@ class Places:
         return {r.value: self._changed(new, r).get("value", r.value) for r in proposals}
 
 
-def refute(world: World, places: Places, states: int = 300) -> None:
+def check_symmetry(world: World, places: SymmetryGroup, states: int = 300) -> None:
     """Raise NotSymmetric when an exchange of nodes is no symmetry for some states of `world`: the
     first ones, and as many again on random runs, since an omission in a model may only show later.
 
@@ -201,7 +201,7 @@ def refute(world: World, places: Places, states: int = 300) -> None:
         walk = _compared(world, places, chance.choice(walk)) if walk else world.initial()
 
 
-def _compared(world: World, places: Places, state: State) -> list[State]:
+def _compared(world: World, places: SymmetryGroup, state: State) -> list[State]:
     """Return the successors of `state`, which represent those of its images as well; none where a
     step breaks an invariant, as a step of every image must: the search will reach it, and tell the
     story.

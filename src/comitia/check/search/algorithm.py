@@ -17,11 +17,11 @@ from comitia.check.report import (
     Report,
     resident_bytes,
 )
-from comitia.check.search.deadlocks import ALL_END, DEADLOCK, can_go_on
-from comitia.check.search.liveness import fair_escape
+from comitia.check.search.deadlocks import ALL_END, DEADLOCK, has_infinite_run
+from comitia.check.search.liveness import find_fair_counterexample
 from comitia.check.state_space import Space, State, Violation
 
-LOOK_EVERY = 2048
+POLL_EVERY = 2048
 """States expanded between two checks of the time, the memory and the progress display."""
 
 
@@ -113,7 +113,7 @@ class Search(ABC):
 
     def goes_on(self, budget: int | None) -> bool | None:
         """Return whether some run never ends; None if `budget` states do not show it."""
-        return can_go_on(self.space, budget)
+        return has_infinite_run(self.space, budget)
 
     def _doubt_ends(self) -> None:
         """Have the pass repeated if a `World` may have hidden a deadlock, see `deadlocks.py`."""
@@ -137,7 +137,7 @@ class Search(ABC):
         asked = [(f"eventually {name}", None, must) for name, must in space.eventually.items()]
         asked += [(f"leads_to {name}", *pair) for name, pair in space.leads_to.items()]
         for name, since, must in asked:
-            never = fair_escape(space, self.reached(), must, since)
+            never = find_fair_counterexample(space, self.reached(), must, since)
             if never is not None:
                 return self._never(name, *never)
         return self.report(Outcome.HOLDS)

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 
 from comitia.check.report import Limits, OnProgress, Report
-from comitia.check.search.algorithm import LOOK_EVERY, Search
+from comitia.check.search.algorithm import POLL_EVERY, Search
 from comitia.check.state_space import Space, State, Violation
 
-DOUBT = 1 << 12
+FIRST_RECHECK = 1 << 12
 """The number of states after which the search first considers giving up a pass that must be
 repeated, and then each time the number has doubled: most mistakes show themselves early.
 """
@@ -22,7 +22,7 @@ class BreadthFirst(Search):
     """The states that are to be expanded next."""
     here: State
     """The state being expanded."""
-    _doubt = DOUBT
+    _doubt = FIRST_RECHECK
     """At this many states the search checks whether this pass can still be the last."""
 
     def count(self) -> int:
@@ -73,7 +73,7 @@ class BreadthFirst(Search):
     def expand_level(self, level: list[State]) -> Iterator[list[State]]:
         """Yield the new states that the states of `level` lead to, until a limit is reached."""
         for index, state in enumerate(level):
-            if index % LOOK_EVERY == 0 and self.look(len(level) - index):
+            if index % POLL_EVERY == 0 and self.look(len(level) - index):
                 return
             self.here = state
             yield self.enter(self.space.expand(state), state)

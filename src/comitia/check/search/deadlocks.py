@@ -22,7 +22,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, Protocol
 
-from comitia.check.state_space import Space, State, Violation, ask
+from comitia.check.state_space import Space, State, Violation, evaluate_predicate
 
 DEADLOCK = "Deadlock"
 ALL_END = "every run ends; `ends` of the model could say how it should"
@@ -30,7 +30,7 @@ ALL_END = "every run ends; `ends` of the model could say how it should"
 Predicate = Callable[[Any], bool]
 
 
-class Asked(Protocol):
+class RunProperties(Protocol):
     """The questions about runs that a `Model` and a `System` share."""
 
     @property
@@ -43,23 +43,25 @@ class Asked(Protocol):
     def ends(self) -> Predicate | None: ...
 
 
-def asks_of_runs(what: Asked) -> bool:
+def has_liveness_properties(what: RunProperties) -> bool:
     """Return whether the model asks about fair runs, and not only about reachable states."""
     return bool(what.eventually or what.leads_to)
 
 
-def is_expected(what: Asked, state: Any) -> bool:
+def is_expected(what: RunProperties, state: Any) -> bool:
     """Return whether `what` allows a run to end in `state`.  Raises Violation if it does not."""
     if what.ends is None:
         # A run that ends without reaching its goal is found by the search for that goal.
-        asked = asks_of_runs(what) or getattr(what, "breaks", False)
-        return bool(asked) or any(ask("sometimes", it, state) for it in what.sometimes.values())
-    if not ask("ends", what.ends, state):
+        asked = has_liveness_properties(what) or getattr(what, "breaks", False)
+        return bool(asked) or any(
+            evaluate_predicate("sometimes", it, state) for it in what.sometimes.values()
+        )
+    if not evaluate_predicate("ends", what.ends, state):
         raise Violation(DEADLOCK, "nothing can happen any more, and `ends` is false")
     return True
 
 
-def can_go_on(space: Space, budget: int | None) -> bool | None:
+def has_infinite_run(space: Space, budget: int | None) -> bool | None:
     """Return whether some run never ends, or leaves the bound of the model; None if `budget` states
     do not show it.
     """

@@ -6,7 +6,7 @@ from collections.abc import Collection
 from random import Random
 
 from comitia.check.report import Limits, OnProgress, Outcome, Report
-from comitia.check.search.algorithm import LOOK_EVERY, Search
+from comitia.check.search.algorithm import POLL_EVERY, Search
 from comitia.check.state_space import Space, State, Violation
 
 
@@ -29,7 +29,7 @@ class DepthFirst(Search):
         try:
             waiting.append(self._fresh(self.space.initial()))
             while waiting:
-                if steps % LOOK_EVERY == 0 and self.look(sum(map(len, waiting))):
+                if steps % POLL_EVERY == 0 and self.look(sum(map(len, waiting))):
                     break
                 steps += 1
                 if not waiting[-1]:

@@ -19,7 +19,7 @@ from comitia.kernel.strong_components import components
 Edges = list[tuple[object, State | None]]
 
 
-def fair_escape(
+def find_fair_counterexample(
     space: Space, states: Collection[State], property: Any, since: Any = None
 ) -> tuple[list[State], int, list[State]] | None:
     """Return (path, due, loop) of a fair run without `property`, or None when there is none.
@@ -39,7 +39,7 @@ def fair_escape(
     if escape is None or since is None:
         return escape and (escape[0], 0, escape[1])
     path, loop = escape
-    before = _way(space, path[0])
+    before = _path_to(space, path[0])
     return before + path, len(before), loop
 
 
@@ -62,11 +62,11 @@ def _escape(
                 level.append(after)
     for component in components(level, lambda state: _successors(space, state, parents)):
         if _is_fair(space, component):
-            return _path(parents, component[0]), _round(space, component)
+            return _path(parents, component[0]), _cycle_through(space, component)
     return None
 
 
-def _way(space: Space, goal: State) -> list[State]:
+def _path_to(space: Space, goal: State) -> list[State]:
     """Return the shortest run to `goal`, without `goal` itself."""
     parents: dict[State, State | None] = dict.fromkeys(space.initial())
     level = list(parents)
@@ -109,7 +109,7 @@ def _successors(space: Space, state: State, among: Collection[State]) -> list[St
     return [after for _, after in space.edges(state) if after is not None and after in among]
 
 
-def _round(space: Space, component: list[State]) -> list[State]:
+def _cycle_through(space: Space, component: list[State]) -> list[State]:
     """Return a walk from the first state of `component` through all its states and back."""
     inside, missing = set(component), set(component[1:])
     walk, here = [], component[0]

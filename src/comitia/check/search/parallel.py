@@ -19,15 +19,15 @@ from typing import NoReturn
 
 from comitia.check.report import Limits, OnProgress, Report
 from comitia.check.search.breadth_first import BreadthFirst
-from comitia.check.state_encoding import Learning, Unlearnt
+from comitia.check.state_encoding import Numbering, NumberingFrozenError
 from comitia.check.state_space import Space, State, Violation
 
-WORTH_A_FORK = 4096
+MIN_FORK_STATES = 4096
 """For levels with fewer states than this, one process is faster."""
 
-TRY = 16
+PROBE_RATIO = 16
 """One in this many states is expanded in the slower way, to check whether it is still slower."""
-FIRST_WAIT = 1 << 15
+FIRST_PROBE_INTERVAL = 1 << 15
 """The number of states until both ways are tried again."""
 
 SLICE = 1 << 17
@@ -37,37 +37,37 @@ LEFT = -1
 """Takes the place of the number of new successors: the child leaves this state to the parent."""
 
 
-class Pace:
+class ForkPolicy:
     """Chooses the faster way: alone, or with children.  The speeds depend on the model, on the
     memory to fork, and on the load of the machine, so the search tries both and continues with the
     faster.
 
-    Trying costs little: the slower way gets one in `TRY` of the expanded states, and the time
-    between two tries doubles.
+    Trying costs little: the slower way gets one in `PROBE_RATIO` of the expanded states, and the
+    time between two tries doubles.
     """
 
     def __init__(self) -> None:
         self._seconds: dict[bool, float] = {}
         """The time per state at the last try; by whether there were children."""
-        self._next, self._wait = 0, FIRST_WAIT
+        self._next, self._wait = 0, FIRST_PROBE_INTERVAL
         self._done = 0
 
     def choose(self, waiting: int, jobs: int) -> tuple[bool, int]:
         """Return whether to fork, and for how many of the `waiting` states."""
         for forks in (False, True):
             if forks not in self._seconds:
-                return forks, min(waiting, WORTH_A_FORK)
+                return forks, min(waiting, MIN_FORK_STATES)
         faster = self._seconds[True] < self._seconds[False]
         if self._done >= self._next:
             self._wait *= 2
             self._next = self._done + self._wait
-            return not faster, min(waiting, max(WORTH_A_FORK, self._wait // TRY))
+            return not faster, min(waiting, max(MIN_FORK_STATES, self._wait // PROBE_RATIO))
         return faster, min(waiting, SLICE * jobs if faster else SLICE)
 
     def took(self, forks: bool, states: int, seconds: float) -> None:
         """Take note that the search expanded `states` in this many `seconds`."""
         self._done += states
-        if states >= WORTH_A_FORK:
+        if states >= MIN_FORK_STATES:
             self._seconds[forks] = seconds / states
 
 
@@ -90,13 +90,13 @@ class ParallelBreadthFirst(BreadthFirst):
         """`jobs`: the number of processes, by default the number of cores."""
         super().__init__(space, limits, on_progress)
         self.jobs = jobs or cores()
-        self.pace = Pace()
+        self.pace = ForkPolicy()
 
     def expand_level(self, level: list[State]) -> Iterator[list[State]]:
         at = 0
         while at < len(level) and not self.cut:
             rest = len(level) - at
-            if self.jobs == 1 or rest < WORTH_A_FORK:
+            if self.jobs == 1 or rest < MIN_FORK_STATES:
                 forks, size = False, rest
             else:
                 forks, size = self.pace.choose(rest, self.jobs)
@@ -146,7 +146,7 @@ class ParallelBreadthFirst(BreadthFirst):
         expand, inspect, known = self.space.expand, self.space.inspect, self.parents
         generated, counts = array("q"), array("q")
         fresh: dict[State, None] = {}
-        Learning.allowed = False
+        Numbering.allowed = False
         for state in part:
             before, made = len(fresh), 0
             try:
@@ -156,7 +156,10 @@ class ParallelBreadthFirst(BreadthFirst):
                     if after not in known and after not in fresh:
                         inspect(after)
                         fresh[after] = None
-            except (Unlearnt, Violation):  # the parent repeats it, and meets the violation
+            except (
+                NumberingFrozenError,
+                Violation,
+            ):  # the parent repeats it, and meets the violation
                 while len(fresh) > before:
                     fresh.popitem()
                 made = 0

@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from comitia.kernel import ByzantineFaults, Message, NodeId
-from comitia.sim.rng import Dice
+from comitia.sim.rng import Rng
 
 
-def draw_liars(
+def draw_byzantine_nodes(
     lies: ByzantineFaults, seed: int, voters: tuple[NodeId, ...], count: int | None
 ) -> frozenset[NodeId]:
     """Return the lying members of the run of `seed`: `count`, or as many as the dice say."""
-    dice = Dice(seed, "liars")
+    dice = Rng(seed, "liars")
     drawn = dice.between(0, lies.borne(len(voters)))
     return frozenset(dice.some(list(voters), drawn if count is None else count))
 
@@ -20,7 +20,7 @@ def draw_liars(
 class Adversary:
     """Rewrites the messages of some nodes.  These nodes run the protocol and know nothing of it.
 
-    A subclass draws its random choices from `comitia.sim.rng.Dice`, may keep messages it has seen
+    A subclass draws its random choices from `comitia.sim.rng.Rng`, may keep messages it has seen
     to replay them later, and sees every message that its nodes send to others, one at a time.
     """
 

@@ -12,7 +12,7 @@ import zlib
 
 from comitia.kernel.stable_state import StableCodec, Values
 from comitia.sim.host import Host
-from comitia.sim.rng import Dice
+from comitia.sim.rng import Rng
 
 
 def _frame(payload: bytes, place: int) -> bytes:
@@ -51,7 +51,7 @@ def _records(host: Host, count: int) -> list[bytes]:
     return records
 
 
-def reread(host: Host, survive: int, dice: Dice) -> None:
+def check_torn_write(host: Host, survive: int, dice: Rng) -> None:
     """Check that the bytes left by a crash that `survive` writes outlive give exactly their state
     back.
 
@@ -69,7 +69,7 @@ def reread(host: Host, survive: int, dice: Dice) -> None:
         assert values == expected, f"n{host.id}: the disk gives back {values!r}, not {expected!r}"
 
 
-def rots(host: Host, survive: int, dice: Dice) -> bool:
+def detects_bit_rot(host: Host, survive: int, dice: Rng) -> bool:
     """Flip one bit of the bytes that a crash leaves; return whether reading them back notices."""
     records = _records(host, survive)
     data = bytearray(b"".join(records))
@@ -77,10 +77,10 @@ def rots(host: Host, survive: int, dice: Dice) -> bool:
         return True
     bit = dice.below(8 * len(data))
     data[bit // 8] ^= 1 << bit % 8
-    return _notices(host, bytes(data), len(records))
+    return _detects_damage(host, bytes(data), len(records))
 
 
-def misdirects(host: Host, survive: int, dice: Dice) -> bool:
+def detects_misdirected_write(host: Host, survive: int, dice: Rng) -> bool:
     """Write one record of those that a crash leaves to the place of another; return whether reading
     notices.  If there is only one record, one from an earlier use of its place replaces it.
     """
@@ -94,10 +94,10 @@ def misdirects(host: Host, survive: int, dice: Dice) -> bool:
     start = sum(map(len, records[:landed]))
     data = b"".join(records)
     data = data[:start] + stray + data[start + len(stray) :]
-    return _notices(host, data, len(records))
+    return _detects_damage(host, data, len(records))
 
 
-def _notices(host: Host, data: bytes, count: int) -> bool:
+def _detects_damage(host: Host, data: bytes, count: int) -> bool:
     codec = host.restore
     assert codec is not None
     return _recover(codec, data)[1] < count

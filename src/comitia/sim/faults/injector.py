@@ -7,19 +7,23 @@ from typing import TYPE_CHECKING, Any
 
 from comitia.kernel import ByzantineFaults, NodeId, Reconfigure, Replica, Transfer
 from comitia.sim.events import CHAOS, SAVED
-from comitia.sim.faults.disk_damage import misdirects, reread, rots
+from comitia.sim.faults.disk_damage import (
+    check_torn_write,
+    detects_bit_rot,
+    detects_misdirected_write,
+)
 from comitia.sim.faults.kinds import CHANGES
 from comitia.sim.host import Host
-from comitia.sim.rng import ALWAYS, Dice
+from comitia.sim.rng import ALWAYS, Rng
 
 if TYPE_CHECKING:
     from comitia.sim.simulation import Simulation
 
-LASTING = ("partition", "oneway", "bridge", "flap")
+PARTITIONS = ("partition", "oneway", "bridge", "flap")
 """Faults that cut links: a new one replaces the last."""
 
-STRIKES = (
-    *LASTING,
+RECURRING = (
+    *PARTITIONS,
     "clog",
     "crash",
     "blackout",
@@ -35,22 +39,22 @@ STRIKES = (
     "upgrade",
 )
 
-DAMAGES = {"rot": rots, "misdirected": misdirects}
+DAMAGES = {"rot": detects_bit_rot, "misdirected": detects_misdirected_write}
 """The kinds of damage that a record may show when it is read back after a crash."""
 
-THE_END = "the faults are over"
+FAULTS_OVER = "the faults are over"
 """The name of the event from which on everything must recover."""
 
 RARER = {"blackout": 4, "membership": 2, "transfer": 2, "amnesia": 2, "upgrade": 4}
 """These faults strike this many times less often than the others."""
 
 
-class Chaos:
+class FaultInjector:
     """Chooses the faults of a run and their moments."""
 
     def __init__(self, simulation: Simulation, rolling: Mapping[str, Sequence[Any]]) -> None:
         self.sim, self.plan = simulation, simulation.plan
-        self.dice = Dice(simulation.seed, "chaos")
+        self.dice = Rng(simulation.seed, "chaos")
         self.on = set(self.plan.faults)
         self.rotten: set[NodeId] = set()
         """Hosts that found a damaged record and refuse to start again."""
@@ -82,7 +86,7 @@ class Chaos:
                 self.set_rate(host, 1024 + dice.between(-20, 20))
                 if dice.below(2):
                     sim.at(self.lasting(), CHAOS, None, "swing", host)
-        for name in STRIKES:
+        for name in RECURRING:
             if name in self.on:
                 self.again(name)
         if sim.losses is not None:
@@ -225,7 +229,7 @@ class Chaos:
         sim, dice = self.sim, self.dice
         survive = dice.between(0, len(host.pending))
         if "torn" in self.on:
-            reread(host, survive, dice)
+            check_torn_write(host, survive, dice)
         damages = [damage for name, damage in DAMAGES.items() if name in self.on]
         if damages and self._may_rot(host) and dice.chance(ALWAYS // 8):
             noticed = dice.choose(damages)(host, survive, dice)
@@ -435,7 +439,7 @@ class Chaos:
         """Mend everything that can be mended; return the hosts that must serve and agree."""
         sim = self.sim
         sim.chaos_on = False
-        sim.note("heal", 0, THE_END)
+        sim.note("heal", 0, FAULTS_OVER)
         for id in self.outdated:
             self.install(sim.hosts[id])
         self.pairs = set()

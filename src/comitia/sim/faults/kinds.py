@@ -12,7 +12,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Final
 
-from comitia.sim.rng import ALWAYS, Dice, threshold
+from comitia.sim.rng import ALWAYS, Rng, threshold
 
 NETWORK: Final = {
     "loss": "messages vanish",
@@ -120,11 +120,11 @@ class Plan:
 
 
 def draw_plan(
-    dice: Dice,
+    dice: Rng,
     allowed: Iterable[str],
     sizes: tuple[int, ...],
     clients: int | None,
-    identity: Dice | None = None,
+    identity: Rng | None = None,
 ) -> Plan:
     """Draw the plan of one run; the faults of `IDENTITY` are drawn with dice of their own."""
     # One seed in 16 keeps everything on: some bugs need every fault at once.
@@ -159,7 +159,7 @@ def draw_plan(
     )
 
 
-def _with_lost_disks(dice: Dice, faults: tuple[str, ...], allowed: set[str]) -> tuple[str, ...]:
+def _with_lost_disks(dice: Rng, faults: tuple[str, ...], allowed: set[str]) -> tuple[str, ...]:
     """Return `faults` with some of `IDENTITY` added, in one run out of two.
 
     Members then change by replacement only: the simulation must know which of them may lose a disk.

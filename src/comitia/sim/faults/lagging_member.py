@@ -17,24 +17,24 @@ from typing import TYPE_CHECKING, Final
 from comitia.kernel import NodeId, Replica, View
 from comitia.kernel.lagging_members import LaggingMembers
 from comitia.sim.log_invariants import Violation
-from comitia.sim.rng import Dice
+from comitia.sim.rng import Rng
 
 if TYPE_CHECKING:
     from comitia.sim.simulation import Simulation
 
-EVERY: Final = 5
+SNAPSHOT_EVERY: Final = 5
 """Hosts take a snapshot after this many slots."""
-AWAY: Final = 20
+MISSED_SLOTS: Final = 20
 """This many values are decided while the member is away, and about as many before it has a
 snapshot.
 """
-ENOUGH: Final = 4 * AWAY
+CATCH_UP_SLOTS: Final = 4 * MISSED_SLOTS
 """The member should have caught up after this many more values."""
-SNAPSHOTS: Final = 2
+MAX_SNAPSHOTS: Final = 2
 """More snapshots are too many.  The second is for a host about to cut its log at the return."""
 
 
-class KeepingUp:
+class CatchUpScenario:
     """The end of a run in which everything else has healed."""
 
     def __init__(self, sim: Simulation, members: tuple[NodeId, ...], away: NodeId) -> None:
@@ -47,15 +47,18 @@ class KeepingUp:
         sim.write_on(think=5)
         sim.members = [id for id in self.members if id != self.away]
         sim.chaos.part(self.away)
-        if not self.write(AWAY, last_step):
+        if not self.write(MISSED_SLOTS, last_step):
             return  # few are left to decide anything, and some of them may not hear each other
         sim.transfer = sim.time - began
         sim.chaos.do_mend(sim.chaos.cuts)
         before = sim.installs[self.away]
-        if self.write(ENOUGH, last_step) and sim.installs[self.away] - before > SNAPSHOTS:
+        if (
+            self.write(CATCH_UP_SLOTS, last_step)
+            and sim.installs[self.away] - before > MAX_SNAPSHOTS
+        ):
             raise Violation(
                 "CatchesUp",
-                f"n{self.away} was away while {AWAY} slots were decided; while {ENOUGH} more were, "
+                f"n{self.away} was away while {MISSED_SLOTS} slots were decided; while {CATCH_UP_SLOTS} more were, "
                 f"it was sent the whole state {sim.installs[self.away] - before} times",
             )
 
@@ -79,13 +82,13 @@ class KeepingUp:
             for peer in self.members:
                 if self.away not in (id, peer) or not sim.chaos.pairs:
                     laggards.heard(peer, sim.hosts[peer].applied, host.applied, now, host.newest)
-            long = host.applied - host.newest >= EVERY
+            long = host.applied - host.newest >= SNAPSHOT_EVERY
             if long and host.node is not None and host.saving is None and not laggards.behind:
                 sim.save(host)
                 sim.chaos.save_later(host)
 
 
-def keep_up(sim: Simulation, latest: Callable[[], View | None], last_step: int) -> None:
+def check_catch_up(sim: Simulation, latest: Callable[[], View | None], last_step: int) -> None:
     """Have a member come back while clients write, if the others can do without it."""
     view = latest()
     if view is None or view.leader is None or sim.liars:
@@ -97,4 +100,4 @@ def keep_up(sim: Simulation, latest: Callable[[], View | None], last_step: int) 
     )
     others = [id for id in members if id != view.leader]
     if len(others) >= (view.quorum or len(view.voters) // 2 + 1):
-        KeepingUp(sim, members, Dice(sim.seed, "away").choose(others)).play(last_step)
+        CatchUpScenario(sim, members, Rng(sim.seed, "away").choose(others)).play(last_step)

@@ -22,10 +22,10 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from comitia.kernel import NodeId, Reconfigure, Request, Slot
 from comitia.kernel.admission import DiskIdentity
 from comitia.kernel.stable_state import Values
-from comitia.sim.admission import Meetings
+from comitia.sim.admission import SimulatedAdmission
 from comitia.sim.events import CHAOS
 from comitia.sim.host import Host
-from comitia.sim.rng import Dice
+from comitia.sim.rng import Rng
 
 if TYPE_CHECKING:
     from comitia.sim.simulation import Simulation
@@ -34,7 +34,7 @@ COPIES = 3
 """This many copies of one disk are kept."""
 
 
-class Copy(NamedTuple):
+class DiskCopy(NamedTuple):
     """A copy of a disk, possibly made while its host was writing."""
 
     papers: DiskIdentity
@@ -43,13 +43,13 @@ class Copy(NamedTuple):
     mark: int
 
 
-class Losses:
+class DiskLossInjector:
     """Tracks the disks that are gone, and the operator who replaces their members."""
 
-    def __init__(self, sim: Simulation, meetings: Meetings) -> None:
+    def __init__(self, sim: Simulation, meetings: SimulatedAdmission) -> None:
         self.sim, self.meetings = sim, meetings
-        self.dice = Dice(sim.seed, "losses")
-        self.copies: dict[NodeId, list[Copy]] = {id: [] for id in sim.hosts}
+        self.dice = Rng(sim.seed, "losses")
+        self.copies: dict[NodeId, list[DiskCopy]] = {id: [] for id in sim.hosts}
         self.voters = frozenset(meetings.founders)
         """The members, as far as the operator knows."""
         self.target: frozenset[NodeId] | None = None
@@ -127,7 +127,7 @@ class Losses:
         values = host.pending[count - 1][0] if count else host.durable
         if values is not None and papers.disk == self.meetings.papers[host.id].disk:
             copies = self.copies[host.id]
-            copies.append(Copy(papers, values, dict(host.snapshots), host.mark + count))
+            copies.append(DiskCopy(papers, values, dict(host.snapshots), host.mark + count))
             del copies[:-COPIES]
 
     def do_old_disk(self) -> None:
@@ -143,7 +143,7 @@ class Losses:
             host, copy = self.dice.choose(found)
             self.swap(host, copy.values, copy.snapshots, copy.papers, copy.mark)
 
-    def is_known_to_be_old(self, host: Host, copy: Copy) -> bool:
+    def is_known_to_be_old(self, host: Host, copy: DiskCopy) -> bool:
         """Return whether all others have heard of a later state of the disk of `host` than `copy`
         holds.
 
@@ -160,7 +160,7 @@ class Losses:
                 return False
         return True
 
-    def alone(self, host: Host, copy: Copy) -> bool:
+    def alone(self, host: Host, copy: DiskCopy) -> bool:
         """Return whether `host` was the only voter when `copy` was made."""
         node = self.sim.make(host.id, host.options)
         assert host.restore is not None

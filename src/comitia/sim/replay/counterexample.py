@@ -14,19 +14,19 @@ from comitia.kernel import Protocol
 from comitia.kernel.protocol import plain_view
 from comitia.sim.cluster import Cluster
 from comitia.sim.determinism import DETERMINISM, LAWS
-from comitia.sim.faults.injector import THE_END
-from comitia.sim.liveness_check import LIVENESS_BOUND, WHOLE_RUNS
-from comitia.sim.replay.healing import Aftermath
+from comitia.sim.faults.injector import FAULTS_OVER
+from comitia.sim.liveness_check import LIVENESS_BOUND, LIVENESS_INVARIANTS
+from comitia.sim.replay.healing import HealingReplay
 from comitia.sim.replay.replayer import Replay
-from comitia.sim.replay.shrink import Shrinker, is_given
+from comitia.sim.replay.shrink import Shrinker, is_first_start
 from comitia.sim.replay.tape import Input, Recording
-from comitia.sim.run import Failure, Settings, build, conduct, latest_leader, simulate
-from comitia.sim.tracing import ToldReplay
+from comitia.sim.run import Failure, Settings, build, latest_leader, run_to_end, simulate
+from comitia.sim.tracing import TracedReplay
 
 TAIL = 25
 """At most this many steps of a story are shown, if shrinking left more."""
 
-AFTERMATHS = tuple(
+RECOVERY_TRIALS = tuple(
     (bound, attempts, luck)
     for bound, attempts in ((20, 3_000), (LIVENESS_BOUND, 300))
     for luck in range(4)
@@ -40,7 +40,7 @@ Defaults = Mapping[str, Mapping[str, Any]]
 
 
 @dataclass(frozen=True)
-class Finding:
+class ShrunkFailure:
     """A failure with its shortest known cause."""
 
     failure: Failure
@@ -68,7 +68,7 @@ class Finding:
             yield f"replay:  {self.header.replay}"
             return
         given = [event for event in self.events if event.kind == "start" and not event.text]
-        if self.healed is not None or self.header.promise not in WHOLE_RUNS:
+        if self.healed is not None or self.header.promise not in LIVENESS_INVARIANTS:
             yield f"shrunk to {self.steps} steps:"
         yield f"  started: {' '.join(sorted(f'n{event.node}' for event in given))}"
         told = list(self._told(self.events[: self.healed]))
@@ -81,7 +81,7 @@ class Finding:
             yield "  then everything heals, and the cluster should recover:"
             yield from after[: max(0, TAIL - len(told))]
             yield f"  ... {len(after)} steps from there are in the trace"
-        if self.header.promise in WHOLE_RUNS:
+        if self.header.promise in LIVENESS_INVARIANTS:
             yield f"  {failure.text}"
         yield f"replay:  {self.header.replay}"
 
@@ -93,19 +93,21 @@ class Finding:
                 yield _line(event, changes or {}, self.defaults)
 
 
-def story(protocol: Protocol, failure: Failure, settings: Settings, elsewhere: int = 0) -> Finding:
+def explain(
+    protocol: Protocol, failure: Failure, settings: Settings, elsewhere: int = 0
+) -> ShrunkFailure:
     """Run the seed of `failure` again, keep its tape, shrink it, and tell it.
 
     If the story stays long, the next `elsewhere` seeds are searched, repeatedly, for a shorter run
     that breaks the same invariant: most mistakes also show themselves in a few steps.
     """
-    told = _story(protocol, failure, settings)
+    told = _shrink_failure(protocol, failure, settings)
     seeds = iter(range(failure.seed + 1, failure.seed + 1 + elsewhere))
-    while told.steps > TAIL and told.failure.promise not in WHOLE_RUNS:
+    while told.steps > TAIL and told.failure.promise not in LIVENESS_INVARIANTS:
         found = _shorter(protocol, told.failure, settings, seeds)
         if found is None:
             break
-        again = _story(protocol, *found)
+        again = _shrink_failure(protocol, *found)
         if again.steps < told.steps:
             told = again
     return told
@@ -122,16 +124,16 @@ def _shorter(
     return None
 
 
-def _story(protocol: Protocol, failure: Failure, settings: Settings) -> Finding:
+def _shrink_failure(protocol: Protocol, failure: Failure, settings: Settings) -> ShrunkFailure:
     if failure.promise == DETERMINISM:
-        return _untold(protocol, failure, settings)
-    whole = failure.promise in WHOLE_RUNS
+        return _without_trace(protocol, failure, settings)
+    whole = failure.promise in LIVENESS_INVARIANTS
     if whole:
         failure, settings = narrow(protocol, failure, settings)
     recording = build(protocol, failure.seed, settings, Recording)
     assert isinstance(recording, Recording)
     recording.laws = failure.promise in LAWS
-    found = conduct(protocol, recording, settings)
+    found = run_to_end(protocol, recording, settings)
     assert found is not None and found.promise == failure.promise, "the same seed, the same run"
     tape, after = recording.tape, list[Input]()
     if whole:
@@ -140,9 +142,9 @@ def _story(protocol: Protocol, failure: Failure, settings: Settings) -> Finding:
     else:
         shrinker = Shrinker(partial(_replay, recording, Replay), failure.promise)
         if shrinker.fails(tape) is None:  # a cause that no node was told of cannot be on its tape
-            return _untold(protocol, failure, settings)
+            return _without_trace(protocol, failure, settings)
         tape = shrinker.shrink(tape)
-    telling: ToldReplay = _replay(recording, partial(ToldReplay, view=protocol.view))
+    telling: TracedReplay = _replay(recording, partial(TracedReplay, view=protocol.view))
     violation = telling.play(tape)
     healed = len(telling.told) if after else None
     if violation is not None:
@@ -150,14 +152,14 @@ def _story(protocol: Protocol, failure: Failure, settings: Settings) -> Finding:
     elif after:
         telling.play(after)
         telling.tell("violation", text=f"{failure.promise}: {failure.text}")
-    steps = sum(not is_given(input, index, tape) for index, input in enumerate(tape))
+    steps = sum(not is_first_start(input, index, tape) for index, input in enumerate(tape))
     header = _header(protocol, failure, settings, telling)
     defaults = _defaults(input.arguments for input in (*tape, *after))
     has_view = protocol.view is not plain_view
-    return Finding(failure, settings, steps, header, telling.told, healed, defaults, has_view)
+    return ShrunkFailure(failure, settings, steps, header, telling.told, healed, defaults, has_view)
 
 
-def _untold(protocol: Protocol, failure: Failure, settings: Settings) -> Finding:
+def _without_trace(protocol: Protocol, failure: Failure, settings: Settings) -> ShrunkFailure:
     """Return a finding without steps: its runs differ, or it failed outside its nodes."""
     header = Header(
         protocol=protocol.name,
@@ -168,7 +170,7 @@ def _untold(protocol: Protocol, failure: Failure, settings: Settings) -> Finding
         replay=settings.command(protocol.name, f"--seed {failure.seed}"),
         promise=failure.promise,
     )
-    return Finding(failure, settings, 0, header, [])
+    return ShrunkFailure(failure, settings, 0, header, [])
 
 
 def _unrecovered(
@@ -178,14 +180,16 @@ def _unrecovered(
     events that follow and the failure; the whole tape if no healed cluster shows it.
     """
     tape, promise = recording.tape, failure.promise
-    (end,) = (index for index, input in enumerate(tape) if input.arguments == ("heal", THE_END))
+    (end,) = (index for index, input in enumerate(tape) if input.arguments == ("heal", FAULTS_OVER))
     latest = partial(partial, latest_leader, protocol)
-    for bound, attempts, luck in AFTERMATHS:
-        shrinker = Shrinker(partial(Aftermath, recording, latest, bound, luck), promise, attempts)
+    for bound, attempts, luck in RECOVERY_TRIALS:
+        shrinker = Shrinker(
+            partial(HealingReplay, recording, latest, bound, luck), promise, attempts
+        )
         if shrinker.fails(tape[:end]) is None:
             continue
         shorter = shrinker.shrink(tape[:end])
-        whole = Aftermath(recording, latest, LIVENESS_BOUND, luck)
+        whole = HealingReplay(recording, latest, LIVENESS_BOUND, luck)
         violation = whole.play(shorter)
         if violation is not None and violation.promise == promise:
             return shorter, whole.sim.tape, violation.text
@@ -196,10 +200,10 @@ def record(protocol: Protocol, seed: int, settings: Settings) -> tuple[Header, l
     """Run one seed and return its whole trace, whether it fails or not."""
     recording = build(protocol, seed, settings, Recording)
     assert isinstance(recording, Recording)
-    violation = conduct(protocol, recording, settings)
-    telling: ToldReplay = _replay(recording, partial(ToldReplay, view=protocol.view))
+    violation = run_to_end(protocol, recording, settings)
+    telling: TracedReplay = _replay(recording, partial(TracedReplay, view=protocol.view))
     replayed = telling.play(recording.tape)
-    assert violation is None or violation.promise in WHOLE_RUNS or replayed is not None
+    assert violation is None or violation.promise in LIVENESS_INVARIANTS or replayed is not None
     promise = violation.promise if violation else ""
     return _header(protocol, Failure(seed, promise, "", 0), settings, telling), telling.told
 

@@ -14,17 +14,17 @@ from dataclasses import replace
 from comitia.kernel.error_origin import USER_ERRORS
 from comitia.sim.events import CLIENT
 from comitia.sim.faults.kinds import CHANGES
-from comitia.sim.liveness_check import CALM_SEEDS, Latest, recover
+from comitia.sim.liveness_check import CALM_SEEDS, LeaderView, recover
 from comitia.sim.log_invariants import Violation
 from comitia.sim.replay.replayer import Replay
 from comitia.sim.replay.tape import Input, Recording
 from comitia.sim.simulation import Simulation
 
-STRANGERS = 1_000_000
+FIRST_NEW_CLIENT = 1_000_000
 """Client numbers of the aftermath start here: earlier clients have given up."""
 
 
-class Aftermath(Replay):
+class HealingReplay(Replay):
     """A world that replays a tape and then suffers no further faults."""
 
     sim: Recording
@@ -33,7 +33,7 @@ class Aftermath(Replay):
     def __init__(
         self,
         recording: Recording,
-        latest: Callable[[Simulation], Latest],
+        latest: Callable[[Simulation], LeaderView],
         bound: int,
         luck: int,
     ) -> None:
@@ -90,7 +90,7 @@ class Aftermath(Replay):
             if host.node is not None:
                 sim.turn_over(host)
         for number, client in enumerate(sim.clients):
-            client.process = STRANGERS + number
+            client.process = FIRST_NEW_CLIENT + number
             sim.at(1 + number, CLIENT, None, client, 0)
         sim.by_process = {client.process: client for client in sim.clients}
         return sim

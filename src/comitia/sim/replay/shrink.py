@@ -27,7 +27,7 @@ GAPS_US = (1_000, 10_000, 100_000, 1_000_000)
 Tape = list[Input]
 
 
-def is_given(input: Input, index: int, tape: Tape) -> bool:
+def is_first_start(input: Input, index: int, tape: Tape) -> bool:
     """Return whether this is a node's first start, which no story mentions."""
     return input.name == "start" and not any(
         before.name == "start" and before.host == input.host for before in tape[:index]

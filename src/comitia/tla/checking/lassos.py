@@ -13,7 +13,7 @@ from itertools import groupby, pairwise
 from operator import and_
 from typing import Any, NamedTuple
 
-from comitia.check.search.algorithm import LOOK_EVERY
+from comitia.check.search.algorithm import POLL_EVERY
 from comitia.kernel.strong_components import components
 from comitia.tla.checking.tableau import Formula, Obligations, Tableau
 
@@ -66,7 +66,7 @@ class Product:
         """The successors of the nodes that may lie on an accepting cycle."""
         self._numbers = {tableau.start: {state: node for node, state in enumerate(self.states)}}
         for node, state in enumerate(self.states):  # grows while it is read
-            if node % LOOK_EVERY == LOOK_EVERY - 1:
+            if node % POLL_EVERY == POLL_EVERY - 1:
                 look()
             obligations, found = self.obligations[node], list[int]()
             steps = graph[state]
@@ -98,7 +98,7 @@ class Product:
         takes all its steps again and again is accepted."""
         strong = sorted(components(edges, lambda node: edges.get(node, ())), key=min)
         for count, component in enumerate(strong, 1):
-            if count % LOOK_EVERY == 0:
+            if count % POLL_EVERY == 0:
                 self.look()
             if reduce(and_, map(self.obligations.__getitem__, component), self.tableau.promises):
                 continue  # something is postponed for ever

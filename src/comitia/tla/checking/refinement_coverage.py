@@ -6,7 +6,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
 
-from comitia.check.state_encoding import Learning, Unlearnt
+from comitia.check.state_encoding import Numbering, NumberingFrozenError
 from comitia.tla.compiler.expressions import CURRENT, NEXT, Environment
 from comitia.tla.compiler.subactions import NamedActions, Subaction, choices_of
 from comitia.tla.spec import Spec, State
@@ -38,8 +38,8 @@ class RefinementCoverage(NamedActions):
 
     def _forget(self, action: str) -> None:
         if action in self.names:
-            if not Learning.allowed:
-                raise Unlearnt  # a child process leaves this step to its parent
+            if not Numbering.allowed:
+                raise NumberingFrozenError  # a child process leaves this step to its parent
             self.parts = [each for each in self.parts if each[0].name != action]
 
     def _code(self, part: Subaction, node: s.Node) -> Callable[..., Any]:

@@ -21,7 +21,7 @@ from comitia.check import (
 )
 from comitia.check.search.algorithm import Search
 from comitia.check.search.deadlocks import DEADLOCK
-from comitia.check.state_encoding import BITS, Learning, Unlearnt
+from comitia.check.state_encoding import BITS, Numbering, NumberingFrozenError
 from comitia.tla.checking.lassos import Graph, lasso, stuttering
 from comitia.tla.checking.memoization import MemoizedEvaluator, Packed
 from comitia.tla.checking.symmetry import representative
@@ -169,8 +169,8 @@ class SpecSpace(SystemSpace):
             except EVALUATION_ERRORS as error:
                 raise StepViolation(*self._why(name, error), state) from error
             if is_new:
-                if not Learning.allowed:
-                    raise Unlearnt  # what a child process learns would be lost
+                if not Numbering.allowed:
+                    raise NumberingFrozenError  # what a child process learns would be lost
                 del self.unseen[name]
 
     def _labelled(self, state: State) -> list[tuple[str, State]]:
@@ -229,8 +229,8 @@ class SpecSpace(SystemSpace):
         try:
             found = self._after(state)
         except EVALUATION_ERRORS as error:
-            if not Learning.allowed:
-                raise Unlearnt from error  # the parent process meets it again
+            if not Numbering.allowed:
+                raise NumberingFrozenError from error  # the parent process meets it again
             name, why = self._why(ERROR, error)
             action = NamedActions(self.spec.actions, self.spec.behaviour.steps[0][0])
             step = action.failing(self.unpack(state)) or "a step"

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from comitia.check.state_encoding import Learning, Unlearnt
+from comitia.check.state_encoding import Numbering, NumberingFrozenError
 
 
 class Coverage:
@@ -18,8 +18,8 @@ class Coverage:
 
     def took(self, names: tuple[str, ...]) -> None:
         if not self.untaken.isdisjoint(names):
-            if not Learning.allowed:
-                raise Unlearnt  # what a child process learns would be lost
+            if not Numbering.allowed:
+                raise NumberingFrozenError  # what a child process learns would be lost
             self.untaken.difference_update(names)
 
     def never_taken(self) -> list[str]:

@@ -158,7 +158,7 @@ def command(
     Exit status: 0 everything holds, or the model breaks the property that it is known to break; 1 a
     property is broken; 2 wrong usage; 3 a limit ended the search first.
     """
-    from comitia.check import Limits, Story, WrongModel
+    from comitia.check import Counterexample, Limits, WrongModel
 
     if search == "walk" and states is None and seconds is None:
         raise click.UsageError("walks never end: give --seconds or --states")
@@ -220,7 +220,7 @@ def command(
         print(_as_json(target, report))
     else:
         print(_as_text(target, report))
-        if isinstance(report.story, Story):
+        if isinstance(report.story, Counterexample):
             if trace is None:
                 trace = _default_trace_path(target)
                 _write_trace(trace, protocol, target, report)
@@ -337,10 +337,10 @@ def _search_on_disk(
 
 def _space(protocol: str, words: list[str], refines: str | None) -> Space:
     """Build the state space from command-line arguments, in the driver or in a worker."""
-    from comitia.campaigns.code_bundle import shipped
+    from comitia.campaigns.code_bundle import specification_path
     from comitia.check import space_of
 
-    target = _target(protocol, list(words), refines and shipped(refines))
+    target = _target(protocol, list(words), refines and specification_path(refines))
     assert target.what is not None
     return space_of(target.what, target.promises, target.codec)
 
@@ -350,11 +350,11 @@ def _default_trace_path(target: Target, ending: str = ".jsonl") -> str:
 
 
 def _write_trace(path: str, protocol: str, target: Target, report: Report) -> None:
-    from comitia.check import Story
+    from comitia.check import Counterexample
     from comitia.check.trace_export import trace_of
     from comitia.history.trace import write_trace
 
-    if not isinstance(report.story, Story):
+    if not isinstance(report.story, Counterexample):
         raise click.UsageError("--trace needs the nodes of a protocol, and a System has none")
     replay = shlex.join(["comitia", *sys.argv[1:]])
     header, events = trace_of(

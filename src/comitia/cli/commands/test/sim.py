@@ -23,7 +23,7 @@ from comitia.cli.support.trace_directory import default_trace_directory
 from comitia.system.signals import stopping_like_ctrl_c
 
 if TYPE_CHECKING:
-    from comitia.campaigns.results import Line, Results
+    from comitia.campaigns.results import ResultBatch, Results
     from comitia.history.trace import Header, TraceEvent
     from comitia.kernel import Protocol
     from comitia.sim.run import Settings
@@ -193,16 +193,16 @@ def command(
 
 def _protocol(name: str, refines: str | None) -> Protocol:
     """Load the protocol `name`; with `refines`, add the check against that TLA+ specification."""
-    from comitia.campaigns.code_bundle import shipped
+    from comitia.campaigns.code_bundle import specification_path
 
     found = protocol_named(name)
-    return found if refines is None else with_refinement(found, shipped(refines))
+    return found if refines is None else with_refinement(found, specification_path(refines))
 
 
 def _check(protocol: Protocol, settings: Settings) -> None:
     """Raise UsageError if `settings` do not fit the protocol, or its nodes would do nothing."""
     from comitia.kernel import Node
-    from comitia.sim.run import build, conduct, serves
+    from comitia.sim.run import build, run_to_end, serves
 
     voters = tuple(range(1, (settings.nodes or min(protocol.sizes)) + 1))
     lies = protocol.lies
@@ -224,7 +224,7 @@ def _check(protocol: Protocol, settings: Settings) -> None:
             raise click.UsageError(f"{protocol.name} serves nobody: --clients can only be 0")
         start = replace(settings, faults=(), steps=0, liveness=False)
         sim = build(protocol, 0, start)
-        if conduct(protocol, sim, start) is not None or sim.heap:
+        if run_to_end(protocol, sim, start) is not None or sim.heap:
             return
     elif protocol.ask is not None or type(node).on_request is not Node.on_request:
         return
@@ -249,12 +249,12 @@ class _CampaignRunner:
 
     def run_in_process(self, protocol: Protocol) -> int:
         """Run one seed in this process, where a debugger can reach it; return the exit code."""
-        from comitia.campaigns.results import Line
-        from comitia.sim.determinism import certain
+        from comitia.campaigns.results import ResultBatch
+        from comitia.sim.determinism import simulate_checked
 
         def run() -> None:
-            line = Line([(self._span.start, self._span.stop)])
-            line.tally.add(certain(protocol, self._span.start, self._settings))
+            line = ResultBatch([(self._span.start, self._span.stop)])
+            line.tally.add(simulate_checked(protocol, self._span.start, self._settings))
             self.results.add(line)
             self._record(self.results, line)
 
@@ -321,7 +321,7 @@ class _CampaignRunner:
     def _missing(self) -> int:
         return sum(map(len, self.results.done.gaps(self._span)))
 
-    def _record(self, results: Results, line: Line) -> None:
+    def _record(self, results: Results, line: ResultBatch) -> None:
         """Take over the `results` so far, and print the failures among the newest seeds."""
         self.results = results
         if self._new.failed < MAX_PRINTED_FAILURES:
@@ -331,7 +331,7 @@ class _CampaignRunner:
             click.echo(f"✘ seed {seed} {why}")
         self._new.merge(line.tally)
 
-    def _on_progress(self, bar: ProgressBar, results: Results, line: Line) -> None:
+    def _on_progress(self, bar: ProgressBar, results: Results, line: ResultBatch) -> None:
         self._record(results, line)
         total, missing = len(self._span), self._missing()
         text = f"{total - missing:,} of {total:,} seeds  {self._rates()}"
@@ -380,10 +380,12 @@ def _print_counterexamples(
 
     If a single `seed` has passed, write its trace only if `trace` asks for it.
     """
-    from comitia.sim.replay.counterexample import record, story
+    from comitia.sim.replay.counterexample import explain, record
 
     for failure in sorted(tally.first.values(), key=lambda failure: failure.seed):
-        counterexample = story(protocol, failure, settings, 0 if seed is not None else EXTRA_SEEDS)
+        counterexample = explain(
+            protocol, failure, settings, 0 if seed is not None else EXTRA_SEEDS
+        )
         failure = counterexample.failure
         click.echo(f"\n{counterexample}")
         name = f"{protocol.name}-{failure.seed}.{SUFFIXES[form]}"
