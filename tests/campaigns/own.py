@@ -199,7 +199,7 @@ def model(line):
 
 def facts(report):
     """Return all that a report says about its model."""
-    told = vars(report) | {"story": str(report.story)}
+    told = vars(report) | {"counterexample": str(report.counterexample)}
     return {name: it for name, it in told.items() if name not in ("seconds", "bytes_per_state")}
 
 

@@ -277,22 +277,22 @@ def test_nodes_that_differ_between_processes_are_refused(divided, tmp_path):
 
 
 @pytest.mark.parametrize("line", ["commit three_phase_splits", "paxos quorums_that_miss"])
-def test_a_pupil_expands_like_its_teacher_without_finding_any_seat(line, tmp_path):
-    teacher, pupil = (
+def test_a_replica_expands_like_its_leader_without_finding_any_seat(line, tmp_path):
+    leader, replica = (
         NumberingLeader(model(line)(), tmp_path),
         NumberingReplica(model(line)(), tmp_path),
     )
     for _ in range(2):  # a new pass gives other numbers to the seats
-        level, successors = teacher.initial(), {}
+        level, successors = leader.initial(), {}
         for _ in range(5):
-            successors |= {state: teacher.expand(state) for state in level}
+            successors |= {state: leader.expand(state) for state in level}
             level = sorted({after for state in level for after in successors[state]}, reverse=True)
-            teacher.publish()
-        list(pupil.catch_up(teacher.lessons))
+            leader.publish()
+        list(replica.catch_up(leader.updates))
         with frozen_numbering():
-            assert {state: pupil.space.expand(state) for state in successors} == successors
-        assert not any(place.seats.values for place in pupil.space.places)
-        teacher.confirmed()
+            assert {state: replica.space.expand(state) for state in successors} == successors
+        assert not any(space.seats.values for space in replica.space.spaces)
+        leader.confirmed()
 
 
 def test_a_damaged_lesson_is_refused(tmp_path):
@@ -306,8 +306,8 @@ def test_a_damaged_lesson_is_refused(tmp_path):
 @pytest.mark.parametrize("slots", [1, 2, 100])
 @pytest.mark.parametrize("total", [1, 7, 1000, 1_000_003])
 def test_pieces_cover_the_work_and_shrink_towards_its_end(total, slots):
-    crew = WorkerPool(Engine(Inline(), lambda: slots, local=True), campaigns.Bundle())
-    bounds = crew.cut(total, smallest=10, largest=5000, rounds=4)
+    pool = WorkerPool(Engine(Inline(), lambda: slots, local=True), campaigns.Bundle())
+    bounds = pool.cut(total, smallest=10, largest=5000, rounds=4)
     sizes = [stop - start for start, stop in pairwise(bounds)]
     assert (bounds[0], bounds[-1]) == (0, total)
     assert 0 < min(sizes) <= max(sizes) <= 5000
@@ -386,9 +386,9 @@ def test_a_pupil_learns_timers_whose_names_are_members_of_a_local_enum(tmp_path)
 
         return World(Model({1: lambda: Ticking(1)}))
 
-    teacher, pupil = NumberingLeader(world(), tmp_path), NumberingReplica(world(), tmp_path)
-    (first,) = teacher.initial()
-    expected = teacher.expand(first)
-    list(pupil.catch_up(teacher.publish()))
+    leader, replica = NumberingLeader(world(), tmp_path), NumberingReplica(world(), tmp_path)
+    (first,) = leader.initial()
+    expected = leader.expand(first)
+    list(replica.catch_up(leader.publish()))
     with frozen_numbering():
-        assert pupil.space.expand(first) == expected != []
+        assert replica.space.expand(first) == expected != []

@@ -234,7 +234,7 @@ def test_the_driver_does_not_wait_for_an_engine_that_is_gone(monkeypatch):
     monkeypatch.setattr(worker_pool, "POLL_S", 0)
     workers = worker_pool.WorkerPool(Engine(Silent(), lambda: 1, gone=lambda: True), Bundle())
     workers.give(None, 300, hash_of_a_word)
-    for waits in (workers.take, workers.greet):
+    for waits in (workers.take, workers.probe):
         with pytest.raises(CampaignError, match="connection to the cluster is lost"):
             waits()
 

@@ -79,8 +79,8 @@ def test_a_restart_chooses_anew() -> None:
 @pytest.mark.parametrize("at_start", [False, True])
 def test_a_counterexample_and_its_trace_show_the_choice(at_start: bool) -> None:
     report = breadth_first(World(game(lambda out: 1 // out.choose((1, 0)), at_start)))
-    assert "chooses 0; fails: " in str(report.story)
-    _, events = read_trace(write_trace(*trace_of(report.story, "game", report.property)))
+    assert "chooses 0; fails: " in str(report.counterexample)
+    _, events = read_trace(write_trace(*trace_of(report.counterexample, "game", report.property)))
     assert [event.what for event in events if event.kind == "choose"] == [0]
     assert all(events[first].kind != "choose" for first in moments(events))
 
@@ -175,7 +175,7 @@ def test_a_seed_gives_one_run_of_ben_or_and_seeds_decide_both_values() -> None:
         sim.run(CALM.steps)
         _, events = record(protocol(), seed, CALM)  # replays the choices from a tape
         (value,) = {event.what["value"] for event in events if event.kind == "deliver"}
-        assert value.encode() == sim.ledger.values[1]
+        assert value.encode() == sim.log_checker.values[1]
         decided.add(value)
     assert decided == {"0", "1"}
 

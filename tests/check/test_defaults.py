@@ -31,9 +31,9 @@ def test_a_counterexample_shows_a_default_before_a_step_and_after_a_crash() -> N
     nodes = {id: partial(Forgetful, id) for id in (1, 2)}
     model = Model(nodes, prologue=((1, Ball),), crashes=1, ends=lambda up: up[1].voted_for == 2)
     report = breadth_first(World(model))
-    assert "from n2; voted_for: 0 -> 2" in str(report.story)
-    assert "starts again; voted_for: 2 -> 0" in str(report.story)
-    _, events = trace_of(report.story, "forgetful", report.property)
+    assert "from n2; voted_for: 0 -> 2" in str(report.counterexample)
+    assert "starts again; voted_for: 2 -> 0" in str(report.counterexample)
+    _, events = trace_of(report.counterexample, "forgetful", report.property)
     patches = [event.patch for event in events if event.node == 1 and event.patch]
     assert patches == [{"voted_for": 0}, {"voted_for": 2}, {"voted_for": 0}]
 

@@ -15,9 +15,9 @@ from check.specifications import two_phase
 from comitia.check import SystemSpace, World, breadth_first, depth_first
 
 report = breadth_first(World(synod(crashes=1, acceptor=Forgetful, symmetric=True)))
-print(report, report.passes, report.story, sep="\\n")
+print(report, report.passes, report.counterexample, sep="\\n")
 report = depth_first(World(synod(quorum=1)))
-print(report, report.story, sep="\\n")
+print(report, report.counterexample, sep="\\n")
 print(breadth_first(SystemSpace(two_phase(4))))
 """
 

@@ -66,4 +66,4 @@ def test_a_promise_hears_of_a_request_whose_step_a_crash_took_but_not_its_early_
         sometimes={"it was lost": lambda nodes: 1 in nodes and nodes[1].value == b""},
     )
     report = breadth_first(space_of(model, (Asked,)))
-    assert report.outcome == "holds", report.story
+    assert report.outcome == "holds", report.counterexample

@@ -59,14 +59,14 @@ SEARCHES: dict[str, Callable[[Space], Report]] = {
 def test_philosophers_who_all_take_one_fork_starve(search: Callable[[Space], Report]) -> None:
     report = search(SystemSpace(table(3)))
     assert (report.outcome, report.property) == (Outcome.BROKEN, "Deadlock")
-    assert report.story[-1][1] == ((0, 1, 2), (1, 1, 1))
+    assert report.counterexample[-1][1] == ((0, 1, 2), (1, 1, 1))
     assert "let `ends` say it" in report.reason
     assert search(SystemSpace(table(3, left_handed=2))).outcome != Outcome.BROKEN
 
 
 def test_the_shortest_way_into_a_deadlock_is_printed_one_step_a_line() -> None:
     report = breadth_first(SystemSpace(table(2)))
-    assert str(report.story).splitlines() == [
+    assert str(report.counterexample).splitlines() == [
         "  0  begins       => ((None, None), (0, 0))",
         "  1  ('take', 0)  => ((0, None), (1, 0))",
         "  2  ('take', 1)  => ((0, 1), (1, 1))",
@@ -118,7 +118,7 @@ def test_nodes_that_wait_for_each_other_for_ever_are_found(search: Any, crashes:
     assert search(World(ring(False))).outcome == Outcome.HOLDS
     report = search(World(ring(True, ends=lambda up: False, crashes=crashes)))
     assert report.property == "Deadlock"
-    assert "rounds: 1 -> 2" in str(report.story.beats[-1])
+    assert "rounds: 1 -> 2" in str(report.counterexample.steps[-1])
 
 
 def test_an_end_with_what_the_model_is_there_to_reach_is_expected() -> None:
@@ -139,7 +139,7 @@ def test_what_is_due_must_come_in_every_fair_run(search: Any) -> None:
     report = search(SystemSpace(replace(table(2), leads_to=fed)))
     assert report.property == "leads_to the hungry eat"
     assert "a fair run ends without it, due since step" in report.reason
-    assert hungry(report.story[int(report.reason.rsplit(" ", 1)[1])][1])
+    assert hungry(report.counterexample[int(report.reason.rsplit(" ", 1)[1])][1])
 
     served = {"a fork comes back": (lambda s: s[0][0] is not None, lambda s: s[0][0] is None)}
     polite = replace(table(2, left_handed=1), leads_to=served)

@@ -64,11 +64,11 @@ def test_a_specification_that_fails_is_broken_where_it_fails() -> None:
     assert (report.outcome, report.property) == (Outcome.BROKEN, "next works")
     assert "ZeroDivisionError" in report.reason
     assert "(test_mistakes.py, line " in report.reason
-    assert [state for _, state in report.story] == [1, 3]
+    assert [state for _, state in report.counterexample] == [1, 3]
     divides = {"divides": lambda n: 6 // (3 - n) > 0}
     report = breadth_first(SystemSpace(System([0], lambda n: [("up", n + 1)], invariants=divides)))
     assert report.property == "divides"
-    assert [state for _, state in report.story] == [0, 1, 2, 3]
+    assert [state for _, state in report.counterexample] == [0, 1, 2, 3]
 
 
 @pytest.mark.parametrize(

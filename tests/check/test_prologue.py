@@ -33,8 +33,8 @@ def test_the_shortest_run_is_shorter_by_what_is_told(symmetric: bool) -> None:
     whole = breadth_first(World(model))
     rest = breadth_first(World(after(model, *PROMISED)))
     assert (rest.property, rest.depth) == ("Agreement", whole.depth - len(PROMISED))
-    assert len(rest.story) == len(whole.story)
-    assert "n4 timer propose fires" in str(rest.story.beats[5])
+    assert len(rest.counterexample) == len(whole.counterexample)
+    assert "n4 timer propose fires" in str(rest.counterexample.steps[5])
 
 
 @pytest.mark.slow

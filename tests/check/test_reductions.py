@@ -69,7 +69,7 @@ def test_every_reduction_gives_the_same_verdict_at_the_same_depth(
         assert report.states <= full.states
         if full.property:
             assert report.depth == full.depth
-            assert len(report.story) == len(full.story)
+            assert len(report.counterexample) == len(full.counterexample)
 
 
 @pytest.mark.slow

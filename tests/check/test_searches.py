@@ -39,7 +39,7 @@ def test_depth_first_sees_the_same_states_as_breadth_first() -> None:
 def test_depth_first_finds_what_is_broken_though_not_the_shortest_run() -> None:
     report = depth_first(World(synod(proposer=Stubborn)))
     assert report.property == "Agreement"
-    assert "delivers 1" in str(report.story.beats[-1])
+    assert "delivers 1" in str(report.counterexample.steps[-1])
 
 
 def test_random_walks_find_what_is_broken_and_the_seed_finds_it_again() -> None:
@@ -48,7 +48,7 @@ def test_random_walks_find_what_is_broken_and_the_seed_finds_it_again() -> None:
         for _ in range(2)
     )
     assert first.property == "Agreement"
-    assert str(first.story) == str(again.story)
+    assert str(first.counterexample) == str(again.counterexample)
 
 
 @pytest.mark.parametrize(
@@ -140,7 +140,7 @@ def test_a_lost_message_is_lost_unless_somebody_sends_it_again() -> None:
     assert breadth_first(World(ping(False, False))).outcome == Outcome.HOLDS
     report = breadth_first(World(ping(False, True)))
     assert report.reason == "a fair run ends without it"
-    assert "never gets" in str(report.story)
+    assert "never gets" in str(report.counterexample)
 
 
 class Ledger(Node):
@@ -173,7 +173,9 @@ def test_a_crash_may_fall_between_what_is_written_apart() -> None:
     assert breadth_first(World(model(Ledger))).outcome == Outcome.HOLDS
     report = breadth_first(World(model(Apart)))
     assert (report.property, report.depth) == ("n1 works", 2)
-    assert "crashes when the disk has only color, count, and starts again" in str(report.story)
+    assert "crashes when the disk has only color, count, and starts again" in str(
+        report.counterexample
+    )
 
 
 @pytest.mark.slow
@@ -195,7 +197,7 @@ def test_many_cores_make_the_same_search_as_one(
     one, many = breadth_first(space()), on_all_cores(space(), jobs=3)
     for field in ("outcome", "states", "generated", "depth", "property", "reason"):
         assert getattr(one, field) == getattr(many, field), field
-    assert str(one.story) == str(many.story)
+    assert str(one.counterexample) == str(many.counterexample)
 
 
 def test_all_cores_are_counted_where_the_system_knows_no_affinity(

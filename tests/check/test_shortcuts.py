@@ -103,7 +103,7 @@ def test_a_node_that_waits_for_an_ignored_or_lost_message_is_in_a_deadlock(
 
 
 def test_the_counterexample_shows_the_ignored_message() -> None:
-    assert str(breadth_first(World(rally(slow=True))).story).splitlines()[2:4] == [
+    assert str(breadth_first(World(rally(slow=True))).counterexample).splitlines()[2:4] == [
         "  2  n2 gets Ball() from n1",
         "  3  n2 timer ready fires; ready: False -> True",
     ]

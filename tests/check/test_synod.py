@@ -24,7 +24,7 @@ from .synod import Forgetful, Stubborn, synod
 )
 def test_paxos_agrees_whatever_the_network_does(model: Model, states: int) -> None:
     report = breadth_first(World(model, drop_stale=False, subsume=False))
-    assert report.outcome == Outcome.HOLDS, report.story
+    assert report.outcome == Outcome.HOLDS, report.counterexample
     assert report.states == states
 
 
@@ -42,5 +42,5 @@ def test_a_wrong_paxos_is_refuted_by_the_shortest_run(model: Model, depth: int) 
     report = breadth_first(World(model))
     assert (report.property, report.depth) == ("Agreement", depth)
     starts = len(model.nodes)
-    assert len(report.story) == starts + depth - 1
-    assert "delivers 1" in str(report.story.beats[-1])
+    assert len(report.counterexample) == starts + depth - 1
+    assert "delivers 1" in str(report.counterexample.steps[-1])

@@ -27,8 +27,8 @@ def test_the_wrong_paxos_holds_where_nothing_arrives_twice() -> None:
 def test_the_search_finds_the_vote_that_is_counted_twice() -> None:
     report = breadth_first(World(tutorial()["paxos"](network="duplicating")))
     assert report.property == "Agreement"
-    twice = [str(beat) for beat in report.story.beats if "votes: 1 -> 2" in str(beat)]
-    once = [str(beat) for beat in report.story.beats if "votes: 0 -> 1" in str(beat)]
+    twice = [str(beat) for beat in report.counterexample.steps if "votes: 1 -> 2" in str(beat)]
+    once = [str(beat) for beat in report.counterexample.steps if "votes: 0 -> 1" in str(beat)]
     assert twice
     assert once[0].split(";")[0] == twice[0].split(";")[0], "the same message, twice"
     assert twice[0] in PAGE.read_text()
@@ -38,7 +38,7 @@ def test_the_repaired_paxos_holds() -> None:
     scope = tutorial()
     scope["Proposer"] = scope["Repaired"]
     report = breadth_first(World(scope["paxos"](network="duplicating")))
-    assert report.outcome == Outcome.HOLDS, report.story
+    assert report.outcome == Outcome.HOLDS, report.counterexample
 
 
 def test_the_example_of_the_manual_runs() -> None:

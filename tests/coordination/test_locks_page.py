@@ -42,8 +42,8 @@ def test_the_first_example_runs_again(
 @pytest.mark.slow
 def test_the_run_is_the_one_that_the_checker_finds() -> None:
     report = breadth_first(space_of(models.no_token(), PROTOCOL.invariants))
-    assert report.story is not None
-    told = [" ".join(line.split()) for line in str(report.story).splitlines()]
+    assert report.counterexample is not None
+    told = [" ".join(line.split()) for line in str(report.counterexample).splitlines()]
     (run,) = re.findall(r"```text\n(.*?)```", PAGE, re.S)
     for line in run.splitlines():
         assert line == " ..." or " ".join(line.split()) in told

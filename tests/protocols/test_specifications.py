@@ -55,7 +55,7 @@ def explored(path: Path, states: int) -> Report:
     spec = load(path)
     assert spec.invariants
     report = spec.check(Limits(states=states))
-    assert report.outcome is not Outcome.BROKEN, f"{report}\n{report.story}"
+    assert report.outcome is not Outcome.BROKEN, f"{report}\n{report.counterexample}"
     return report
 
 
@@ -124,7 +124,7 @@ def test_steps_in_every_order_are_allowed_by_the_specification(protocol, model) 
     promises = refining(protocol).invariants
     world = World(model(), promises, symmetric=False, codec=protocol.codec)
     report = on_all_cores(world, Limits(states=10_000))
-    assert report.outcome is not Outcome.BROKEN, f"{report}\n{report.story}"
+    assert report.outcome is not Outcome.BROKEN, f"{report}\n{report.counterexample}"
 
 
 @each_file

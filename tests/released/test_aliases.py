@@ -13,7 +13,7 @@ from importlib import import_module
 import pytest
 
 from comitia._deprecated.aliases import MODULES, NAMES
-from comitia.check import World, space_of
+from comitia.check import Counterexample, Outcome, Report, World, space_of
 from comitia.kernel import Invariant, Model, Out
 from comitia.machines.multiplexer import Multiplexer
 from comitia.machines.redis import Redis
@@ -178,3 +178,12 @@ def test_a_keyword_is_passed_under_its_old_name(make) -> None:
     with pytest.warns(DeprecationWarning, match="use invariants="):
         make(raft.PROTOCOL.models[0](), promises=(Counted,))
     assert made
+
+
+def test_a_report_has_its_counterexample_under_the_old_names() -> None:
+    with pytest.warns(DeprecationWarning, match=r"story=|beats=|Report.story|Counterexample.beats"):
+        report = Report(Outcome.BROKEN, story=Counterexample(beats=(), broken="Agreement"))
+    assert report.story is report.counterexample
+    assert report.story.beats == report.counterexample.steps == ()
+    report.story = None
+    assert report.counterexample is None

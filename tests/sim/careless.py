@@ -35,18 +35,18 @@ def joins_whom_it_meets(
 
 def gives_the_old_number(self: DiskLossInjector) -> None:
     """Everybody is told to forget the lost disk, and the empty one is let in in its place."""
-    meetings, papers = self.meetings, self.meetings.papers
-    for id in sorted(self.sim.strangers - self.sim.chaos.rotten):
-        if papers[id].cluster:
+    admissions, identities = self.admissions, self.admissions.identities
+    for id in sorted(self.sim.disk_replaced - self.sim.injector.dead):
+        if identities[id].cluster:
             continue
-        cluster = next(known.cluster for known in papers.values() if known.cluster)
-        for other in papers:
-            known = tuple(item for item in papers[other].known if item[0] != id)
-            papers[other] = replace(papers[other], known=known)
-            if other in meetings.running:
-                meetings.running[other].identity = papers[other]
-        papers[id] = replace(papers[id], cluster=cluster)
-        meetings.ended(self.sim.hosts[id])
+        cluster = next(known.cluster for known in identities.values() if known.cluster)
+        for other in identities:
+            known = tuple(item for item in identities[other].known if item[0] != id)
+            identities[other] = replace(identities[other], known=known)
+            if other in admissions.running:
+                admissions.running[other].identity = identities[other]
+        identities[id] = replace(identities[id], cluster=cluster)
+        admissions.ended(self.sim.hosts[id])
         self.sim.at(1, CHAOS, None, "restart", self.sim.hosts[id])
 
 

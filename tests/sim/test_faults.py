@@ -60,8 +60,8 @@ def test_damaged_disks_leave_enough_good_ones_that_nothing_is_ever_lost() -> Non
         sim = build(RAFT, seed, settings)
         sim.begin()
         sim.run(2000)
-        assert len(sim.chaos.rotten) <= (sim.plan.voters - 1) // 2
-        dead += len(sim.chaos.rotten)
+        assert len(sim.injector.dead) <= (sim.plan.voters - 1) // 2
+        dead += len(sim.injector.dead)
     assert dead > 3, "disks were damaged, so something was tested"
 
 
@@ -84,12 +84,12 @@ def test_an_upgrade_reaches_every_member_one_after_the_other() -> None:
 def test_members_of_different_wire_versions_do_not_hear_each_other() -> None:
     sim = build(RAFT, 0, Settings(faults=(), nodes=3))
     sim.begin()
-    sim.chaos.wire = 1
-    sim.chaos.install(sim.hosts[2])
+    sim.injector.wire = 1
+    sim.injector.install(sim.hosts[2])
     cut = {(src, to) for src in (1, 2, 3) for to in (1, 2, 3) if sim.blocked[src * sim.width + to]}
     assert cut == {(1, 2), (2, 1), (3, 2), (2, 3)}
-    sim.chaos.install(sim.hosts[1])
-    sim.chaos.install(sim.hosts[3])
+    sim.injector.install(sim.hosts[1])
+    sim.injector.install(sim.hosts[3])
     assert not any(sim.blocked)
 
 

@@ -66,8 +66,8 @@ def test_a_counterexample_names_the_labels_and_their_lines(spec: Make, text: str
     assert (spec(text).check().states, spec(text).check().outcome) == (13, "holds")
     report = spec(text, "SPECIFICATION Spec INVARIANT Counted").check()
     assert report.property == "Counted"
-    assert "  2  Read(1)  (M.tla, line 11)\n" in str(report.story)
-    assert "  5  Write(2)  (M.tla, line 12)\n" in str(report.story)
+    assert "  2  Read(1)  (M.tla, line 11)\n" in str(report.counterexample)
+    assert "  5  Write(2)  (M.tla, line 12)\n" in str(report.counterexample)
 
 
 @pytest.mark.parametrize(
@@ -149,7 +149,7 @@ def test_procedures_recurse_and_restore_their_variables(spec: Make) -> None:
 
 def test_a_procedure_that_does_not_return_is_a_deadlock(spec: Make) -> None:
     report = spec(braces("procedure F() { f: skip } { a: call F() }")).check()
-    assert report.outcome == "broken" and 'pc = "Error"' in str(report.story)
+    assert report.outcome == "broken" and 'pc = "Error"' in str(report.counterexample)
 
 
 def test_each_process_chooses_from_its_own_set(spec: Make) -> None:
@@ -309,7 +309,7 @@ def test_lines_after_the_algorithm_keep_their_numbers(write: Write, between: str
 def test_a_model_extends_a_module_with_an_algorithm(write: Write) -> None:
     write(RACE, name="Race")
     model = write("", "SPECIFICATION Spec INVARIANT Counted", head="EXTENDS Race\n")
-    assert "Read(1)  (Race.tla, line 11)" in str(load(model).check().story)
+    assert "Read(1)  (Race.tla, line 11)" in str(load(model).check().counterexample)
 
 
 def test_an_algorithm_beside_a_specification_by_hand_is_not_checked(spec: Make) -> None:

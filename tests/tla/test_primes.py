@@ -51,7 +51,7 @@ def test_a_prime_means_the_next_state(spec, action, values):
 
 def test_an_action_that_primes_its_argument_is_no_property_of_one_state(spec):
     loaded = spec(f"{HEAD}Next == Any3\nP == [][Moves(x)]_x", "INIT Init NEXT Next PROPERTY P")
-    assert [state["x"] for _, state in loaded.check().story] == [0, 1, 0]
+    assert [state["x"] for _, state in loaded.check().counterexample] == [0, 1, 0]
 
 
 def test_a_prime_on_a_recursive_definition_of_LET_is_refused(spec):

@@ -80,13 +80,13 @@ def test_a_state_outside_of_a_constraint_is_generated_judged_and_not_followed(sp
     assert (report.outcome, report.states, report.generated) == ("holds", 6, 14)
     report = spec(COUNTER, "SPECIFICATION Spec CONSTRAINT Small INVARIANT Small").check()
     assert report.property == "Small"
-    assert report.story[-1][1]["x"] == 3
+    assert report.counterexample[-1][1]["x"] == 3
 
 
 def test_the_shortest_counterexample_names_its_actions_with_their_arguments(spec):
     report = spec(COUNTER, "SPECIFICATION Spec INVARIANT Small").check()
-    assert [label for label, _ in report.story] == ["initial state", "Up(1)", "Up(2)"]
-    assert str(report.story).splitlines() == [
+    assert [label for label, _ in report.counterexample] == ["initial state", "Up(1)", "Up(2)"]
+    assert str(report.counterexample).splitlines() == [
         "  1  initial state", "       x = 0", "       y = 0",
         "  2  Up(1)", "       x = 1",
         "  3  Up(2)", "       x = 3",
@@ -96,11 +96,11 @@ def test_the_shortest_counterexample_names_its_actions_with_their_arguments(spec
 def test_an_alias_chooses_what_a_counterexample_shows(spec):
     alias = COUNTER + "\nShown == [now |-> x, then |-> x']\nLost == [x |-> CHOOSE v : v = x]\n"
     config = "SPECIFICATION Spec INVARIANT Small ALIAS "
-    told = str(spec(alias, config + "Shown").check().story).splitlines()
+    told = str(spec(alias, config + "Shown").check().counterexample).splitlines()
     assert told[3:] == [
         "  2  Up(1)", "       now = 1", "       then = 3", "  3  Up(2)", "       now = 3",
     ]  # fmt: skip
-    told = str(spec(alias, config + "Lost").check().story).splitlines()
+    told = str(spec(alias, config + "Lost").check().counterexample).splitlines()
     assert told[-2] == "       x = 3"
     assert "ALIAS Lost is not used" in told[-1]
 
@@ -129,7 +129,7 @@ def test_an_alias_chooses_what_a_counterexample_shows(spec):
 )
 def test_properties_of_runs_are_judged_under_fairness(spec, specification, claim, outcome):
     report = spec(COUNTER, f"SPECIFICATION {specification} PROPERTY {claim}").check()
-    assert report.outcome == outcome, report.story
+    assert report.outcome == outcome, report.counterexample
     assert report.property == (claim if outcome == "broken" else "")
 
 
@@ -140,8 +140,8 @@ def test_a_formula_that_the_checker_cannot_judge_is_refused_with_its_place(spec)
 
 def test_a_run_that_goes_round_for_ever_shows_where_it_begins_again(spec):
     report = spec(COUNTER, "SPECIFICATION Spec PROPERTY Leads").check()
-    assert [state["x"] for _, state in report.story] == [0, 1]
-    assert str(report.story).endswith("and so on for ever, from state 2")
+    assert [state["x"] for _, state in report.counterexample] == [0, 1]
+    assert str(report.counterexample).endswith("and so on for ever, from state 2")
 
 
 def test_a_function_of_LET_counts_a_successor_for_every_way_in_which_it_is_true(spec):
@@ -170,7 +170,7 @@ def test_a_disjunction_branches_only_while_a_variable_lacks_its_value(spec):
 def test_a_deadlock_is_reported_unless_the_configuration_allows_it(spec):
     body = "VARIABLE x\nInit == x = 0\nNext == x < 2 /\\ x' = x + 1"
     report = spec(body, "INIT Init NEXT Next").check()
-    assert (report.property, len(report.story)) == ("Deadlock", 3)
+    assert (report.property, len(report.counterexample)) == ("Deadlock", 3)
     assert spec(body, "INIT Init NEXT Next CHECK_DEADLOCK FALSE").check().outcome == "holds"
 
 
@@ -331,8 +331,10 @@ def test_equal_states_choose_equal_elements_at_random(spec):
     )
     found = spec(body, "INIT Init NEXT Next CHECK_DEADLOCK FALSE INVARIANT Low")
     report = found.check()
-    assert str(report.story) == str(spec(body, "INIT Init NEXT Next INVARIANT Low").check().story)
-    assert report.story[-1][1].x >= 40
+    assert str(report.counterexample) == str(
+        spec(body, "INIT Init NEXT Next INVARIANT Low").check().counterexample
+    )
+    assert report.counterexample[-1][1].x >= 40
 
 
 def test_every_step_must_be_allowed_by_all_actions_of_the_specification(spec):
@@ -397,7 +399,7 @@ P == x = {first} => (x = 2 ~> x = 7)
 """
     report = spec(body, "SPECIFICATION Spec PROPERTY P").check()
     assert report.outcome == ("broken" if run else "holds")
-    assert [state["x"] for _, state in report.story or ()] == run
+    assert [state["x"] for _, state in report.counterexample or ()] == run
 
 
 def test_an_action_counts_as_taken_only_if_it_has_led_to_a_state(spec):

@@ -96,7 +96,7 @@ def test_a_module_without_variables_is_checked_only_if_it_claims_something(spec)
 def test_an_initial_state_that_a_constraint_excludes_can_break_a_property(spec):
     body = "VARIABLE x\nSpec == x \\in 0..3 /\\ [][UNCHANGED x]_x\nLow == x < 2\nP == x < 3"
     report = spec(body, "SPECIFICATION Spec CONSTRAINT Low PROPERTY P").check()
-    assert (report.property, report.story[-1][1]) == ("P", {"x": 3})
+    assert (report.property, report.counterexample[-1][1]) == ("P", {"x": 3})
 
 
 def test_two_modules_may_define_one_name_only_in_the_same_words(write):

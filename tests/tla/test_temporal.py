@@ -143,7 +143,10 @@ Go(a, b) == x = a /\\ x' = b
 Spec == x = 0 /\\ {written(("[][]", frozenset(steps)))} /\\ {written(fairness)}
 P == {written(claim)}"""
         report = spec(body, "SPECIFICATION Spec PROPERTY P CHECK_DEADLOCK FALSE").check()
-        run = report.story and ([state["x"] for _, state in report.story], report.story.again)
+        run = report.counterexample and (
+            [state["x"] for _, state in report.counterexample],
+            report.counterexample.again,
+        )
         compare(("/\\", fairness, ("~", claim)), steps, run)
 
 
@@ -196,7 +199,9 @@ View == x
 Often == []<>(x = 0)
 Stays == <>[](x = 0)"""
     assert spec(body, "SPECIFICATION Spec VIEW View PROPERTY Often").check().outcome == "holds"
-    assert len(spec(body, "SPECIFICATION Spec VIEW View PROPERTY Stays").check().story) == 2
+    assert (
+        len(spec(body, "SPECIFICATION Spec VIEW View PROPERTY Stays").check().counterexample) == 2
+    )
 
 
 def test_random_runs_judge_temporal_properties_and_repeat_with_their_seed(spec):
@@ -204,12 +209,16 @@ def test_random_runs_judge_temporal_properties_and_repeat_with_their_seed(spec):
     limits = Limits(states=300)
     assert spec(body, "SPECIFICATION Spec PROPERTY Often").simulate(limits).outcome == "cut"
     report = spec(body, "SPECIFICATION Spec PROPERTY Stays").simulate(limits)
-    assert (report.property, len(report.story), report.story.again) == ("Stays", 30, 0)
+    assert (report.property, len(report.counterexample), report.counterexample.again) == (
+        "Stays",
+        30,
+        0,
+    )
     dice = spec(
         "VARIABLE x\nInit == x = 0\nNext == x' = RandomElement(0..99)\nInv == x # 7",
         "INVARIANT Inv",
     )
-    runs = [dice.simulate(Limits(states=9000), seed=seed).story for seed in (1, 2, 1)]
+    runs = [dice.simulate(Limits(states=9000), seed=seed).counterexample for seed in (1, 2, 1)]
     assert runs[0] == runs[2] != runs[1]
     assert [run[-1][1] for run in runs] == [{"x": 7}] * 3
 

@@ -1749,11 +1749,13 @@ A key consists of the module's current name and the member's old name.
 """
 
 METHODS: dict[str, str] = {
+    "beats": "steps",
     "foresee": "execute_tentatively",
     "glance": "read_local",
     "knows": "supported_level",
     "promises": "invariants",
     "recant": "roll_back",
+    "story": "counterexample",
 }
 """Methods, attributes and keyword arguments that were renamed.
 

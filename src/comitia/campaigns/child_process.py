@@ -111,17 +111,17 @@ class _Child:
                 start_new_session=True,  # Ctrl-C is for the driver
             )
 
-    def ask(self, task: bytes, patience_s: float) -> TaskResult:
-        """Run `task`; give it up when it shows no sign of life for `patience_s`."""
-        answer, limit_s, patience_s = (
+    def ask(self, task: bytes, timeout_s: float) -> TaskResult:
+        """Run `task`; give it up when it shows no sign of life for `timeout_s`."""
+        answer, limit_s, timeout_s = (
             TaskResult(),
             STARTUP_TIMEOUT_S,
-            min(patience_s, MAX_TIMEOUT_S),
+            min(timeout_s, MAX_TIMEOUT_S),
         )
         try:
-            self._pipe.send((task, patience_s))
+            self._pipe.send((task, timeout_s))
             while self._pipe.poll(limit_s):
-                message, limit_s = self._pipe.recv_bytes(), patience_s
+                message, limit_s = self._pipe.recv_bytes(), timeout_s
                 kind, body = message[:1], message[1:]
                 if kind == _ITEM:
                     answer.pickled += [body] if body else []
@@ -166,14 +166,14 @@ def _describe_exit(code: int) -> str:
 
 
 _children: list[_Child] = []
-_dismissed: set[str] = set()
+_stopped: set[str] = set()
 _lock = threading.Lock()
 
 
-def run_in_child(setup: TaskEnvironment, task: bytes, patience_s: float) -> TaskResult:
+def run_in_child(setup: TaskEnvironment, task: bytes, timeout_s: float) -> TaskResult:
     """Run a pickled task in a child of this process.  Engines call this function."""
     with _lock:
-        if setup.campaign in _dismissed:
+        if setup.campaign in _stopped:
             return TaskResult(lost="came after the end of its campaign")
         _children[:] = [c for c in _children if c.busy or c.process.poll() is None]
         child = next((c for c in _children if c.campaign == setup.campaign and not c.busy), None)
@@ -185,9 +185,9 @@ def run_in_child(setup: TaskEnvironment, task: bytes, patience_s: float) -> Task
         child.ask(pickle.dumps((_prepare, (setup,))), STARTUP_TIMEOUT_S) if new else TaskResult()
     )
     if not (answer.lost or answer.raised):
-        answer = child.ask(task, patience_s)
+        answer = child.ask(task, timeout_s)
     with _lock:
-        stays = not (answer.lost or answer.raised or setup.campaign in _dismissed)
+        stays = not (answer.lost or answer.raised or setup.campaign in _stopped)
         child.busy = not stays
         if not stays:
             _children.remove(child)
@@ -199,7 +199,7 @@ def run_in_child(setup: TaskEnvironment, task: bytes, patience_s: float) -> Task
 def stop_children(campaign: str) -> None:
     """End the children that this process has for `campaign`, also in the middle of a task."""
     with _lock:
-        _dismissed.add(campaign)
+        _stopped.add(campaign)
         mine = [child for child in _children if child.campaign == campaign]
         idle = [child for child in mine if not child.busy]
         _children[:] = [child for child in _children if child not in idle]
@@ -264,7 +264,7 @@ def serve(descriptor: int) -> None:
     _clean_up_and_exit()
 
 
-def _run(task: bytes, patience_s: float, pipe: Connection) -> bytes:
+def _run(task: bytes, timeout_s: float, pipe: Connection) -> bytes:
     """Send the items of `task`, and return the message that ends it."""
     from comitia.kernel.error_origin import USER_ERRORS, locate_error
 
@@ -272,7 +272,7 @@ def _run(task: bytes, patience_s: float, pipe: Connection) -> bytes:
     try:
         function, arguments = _loads(task)
         for item in function(*arguments):
-            signal.setitimer(signal.ITIMER_REAL, patience_s + WATCHDOG_MARGIN_S)
+            signal.setitimer(signal.ITIMER_REAL, timeout_s + WATCHDOG_MARGIN_S)
             if item is not None:
                 _check_modules()
             pipe.send_bytes(_ITEM if item is None else _ITEM + pickle.dumps(item))

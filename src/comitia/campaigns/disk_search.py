@@ -105,15 +105,15 @@ def search(
     }
     with locked_directory(folder, described) as path, ExitStack() as stack:
         stack.callback(shutil.rmtree, path / "work", ignore_errors=True)
-        crew = stack.enter_context(open_pool(on, jobs, bundle))
+        pool = stack.enter_context(open_pool(on, jobs, bundle))
 
         def check_modules() -> None:
             """The driver runs the model too, so the rule for tasks applies to it."""
             bundle.must_cover(sys.modules.keys() - known)
             known.update(sys.modules)
 
-        report = DiskSearch(space, load, path, crew, check_modules, limits, on_progress).run()
-        report.cautions += crew.notes()
+        report = DiskSearch(space, load, path, pool, check_modules, limits, on_progress).run()
+        report.cautions += pool.notes()
         return report
 
 
@@ -125,14 +125,14 @@ class DiskSearch(BreadthFirst):
         space: Space,
         load: Callable[[], Space],
         folder: Path,
-        crew: WorkerPool,
+        pool: WorkerPool,
         check_modules: Callable[[], None],
         limits: Limits | None = None,
         on_progress: OnProgress | None = None,
     ) -> None:
-        self._teacher = NumberingLeader(space, folder / "lessons")
-        super().__init__(cast(Space, self._teacher), limits, on_progress)
-        self._load, self._folder, self._crew, self._width = load, folder, crew, width_of(space)
+        self._numbering = NumberingLeader(space, folder / "lessons")
+        super().__init__(cast(Space, self._numbering), limits, on_progress)
+        self._load, self._folder, self._pool, self._width = load, folder, pool, width_of(space)
         self._check_modules = check_modules
         self._progress = folder / "progress.json"
         self._resumes = self._progress.exists()
@@ -160,7 +160,7 @@ class DiskSearch(BreadthFirst):
         except Violation as violation:
             return self.broken([], violation)
         self.generated += len(found.states)
-        level, broken = self._unite([self._written(found)], None)
+        level, broken = self._merge([self._written(found)], None)
         if broken is not None:
             return self._broken_in(level, *broken)
         self._enter(level)
@@ -173,22 +173,22 @@ class DiskSearch(BreadthFirst):
         arrived: list[Path] = []
         starts: list[tuple[int, range, int]] = []
         """For each piece: its first rank, its keys, and the states generated before it."""
-        guilty = None
+        violating = None
         with closing(self._expansions(arrived)) as expansions:
             for keys, expanded in expansions:
                 starts.append((expanded.first, keys, self.generated))
                 self.generated += expanded.generated
-                guilty = self._expand_left(expanded, arrived)
-                if guilty is not None or self.look(self.waiting() - expanded.first):
+                violating = self._expand_left(expanded, arrived)
+                if violating is not None or self.look(self.waiting() - expanded.first):
                     break
         if self.cut:
             return None
-        level, broken = self._unite(arrived, None if guilty is None else key_of(guilty[0]))
+        level, broken = self._merge(arrived, None if violating is None else key_of(violating[0]))
         if broken is not None:
             self._recount(starts, origin(broken[0])[0], inclusive=True)
             return self._broken_in(level, *broken)
-        if guilty is not None:
-            rank, state, violation = guilty
+        if violating is not None:
+            rank, state, violation = violating
             self._recount(starts, rank, inclusive=False)
             self._count += level.size
             return self.broken(self._path(len(self._levels) - 1, rank, state), violation)
@@ -204,7 +204,7 @@ class DiskSearch(BreadthFirst):
         level = self._levels[-1]
         if level.size <= MAX_LOCAL_LEVEL:
             if level.size > MIN_TASK_STATES:  # the workers will probably be needed soon
-                self._crew.wake(with_space, self._course(), prepare)
+                self._pool.wake(with_space, self._context(), prepare)
             (keys,) = level.pieces()
             yield keys, ExpandResult(0, 0, list(enumerate(level.states(keys)[1])))
             return
@@ -213,15 +213,15 @@ class DiskSearch(BreadthFirst):
             return self._work / f"{keys.start:x}-{keys.stop:x}"
 
         def task(keys: range) -> tuple[Any, ...]:
-            return with_space, self._course(), expand, level, keys, file(keys)
+            return with_space, self._context(), expand, level, keys, file(keys)
 
         # The driver has nothing to learn before the first piece is back, so that must be short.
         pieces = level.pieces(
-            self._crew.cut(level.size, MIN_TASK_STATES, MAX_TASK_STATES, rounds=8)
+            self._pool.cut(level.size, MIN_TASK_STATES, MAX_TASK_STATES, rounds=8)
         )
         early: dict[int, tuple[range, ExpandResult]] = {}
         due = 0
-        with closing(self._crew.spread(pieces, task)) as answers:
+        with closing(self._pool.spread(pieces, task)) as answers:
             for keys, expanded in answers:
                 early[keys.start] = keys, expanded
                 while due in early:
@@ -234,23 +234,23 @@ class DiskSearch(BreadthFirst):
         self, expanded: ExpandResult, arrived: list[Path]
     ) -> tuple[int, State, Violation] | None:
         """Expand the states that a worker has left; return the first with a step that is wrong."""
-        found, guilty, space = Successors(), None, self._teacher.space
+        found, violating, space = Successors(), None, self._numbering.space
         for count, (rank, state) in enumerate(expanded.left, 1):
             if count % POLL_EVERY == 0 and self.look(self.waiting() - rank):
                 return None
             try:
-                found.add(rank, self._teacher.expand(state))
+                found.add(rank, self._numbering.expand(state))
             except Violation as violation:
-                guilty = rank, state, violation
+                violating = rank, state, violation
                 break
             if self._dead_end is None and space.dead_end is not None:
                 self._dead_end = len(self._levels) - 1, rank
         if found.states:
             self.generated += len(found.states)
             arrived.append(self._written(found))
-        return guilty
+        return violating
 
-    def _unite(
+    def _merge(
         self, arrived: list[Path], before: int | None
     ) -> tuple[Level, tuple[int, State] | None]:
         """Return the next level, and the first of its states that breaks an invariant."""
@@ -258,7 +258,7 @@ class DiskSearch(BreadthFirst):
         shutil.rmtree(level.folder, ignore_errors=True)  # an interrupted run may have begun it
         level.folder.mkdir(parents=True)
 
-        def union(heads: range) -> MergeTask:
+        def merge_task(heads: range) -> MergeTask:
             seen = [path for earlier in self._levels for path in earlier.seen(heads)]
             return MergeTask(level, heads, arrived, seen, before, list(self.unseen))
 
@@ -266,23 +266,23 @@ class DiskSearch(BreadthFirst):
         count = max(-(-records // MAX_MERGE_SUCCESSORS), -(-self._count // MAX_MERGE_VISITED), 1)
         found: list[MergeResult] = []
         if count == 1 and records <= MAX_LOCAL_LEVEL * 4:
-            found += filter(None, merge(self._teacher.space, union(HEADS)))
+            found += filter(None, merge(self._numbering.space, merge_task(HEADS)))
         else:
             smallest = len(HEADS) * 8 * MIN_TASK_STATES // max(records, 1)
-            bounds = self._crew.cut(len(HEADS), smallest, -(-len(HEADS) // count))
-            answers = self._crew.spread(
+            bounds = self._pool.cut(len(HEADS), smallest, -(-len(HEADS) // count))
+            answers = self._pool.spread(
                 [range(*pair) for pair in pairwise(bounds)],
-                lambda heads: (with_space, self._course(), merge, union(heads)),
+                lambda heads: (with_space, self._context(), merge, merge_task(heads)),
             )
-            found += [united for _, united in answers]
-        for name in {name for united in found for name in united.shown}:
+            found += [merged for _, merged in answers]
+        for name in {name for merged in found for name in merged.shown}:
             del self.unseen[name]
-        broken = min((united.broken for united in found if united.broken), default=None)
-        return replace(level, parts=sorted(united.part for united in found)), broken
+        broken = min((merged.broken for merged in found if merged.broken), default=None)
+        return replace(level, parts=sorted(merged.part for merged in found)), broken
 
-    def _course(self) -> SearchContext:
-        lessons = self._teacher.publish()
-        return SearchContext(self._crew.campaign, self._load, self._folder / "lessons", lessons)
+    def _context(self) -> SearchContext:
+        updates = self._numbering.publish()
+        return SearchContext(self._pool.campaign, self._load, self._folder / "lessons", updates)
 
     def _written(self, found: Successors) -> Path:
         found.write(path := self._work / uuid.uuid4().hex, self._width)
@@ -309,7 +309,7 @@ class DiskSearch(BreadthFirst):
             "states": self._count,
             "seconds": time.monotonic() - self._began,
             "unseen": list(self.unseen),
-            "lessons": self._teacher.publish(),
+            "lessons": self._numbering.publish(),
             "levels": [level.parts for level in self._levels],
         }
         write_json(self._progress, progress)
@@ -333,7 +333,7 @@ class DiskSearch(BreadthFirst):
         ]
         for level in self._levels:
             level.verify(retired=level is not self._levels[-1])
-        deque(self._teacher.catch_up(progress["lessons"]), maxlen=0)
+        deque(self._numbering.catch_up(progress["lessons"]), maxlen=0)
 
     # ---- counterexamples ----
 

@@ -65,23 +65,23 @@ class HistorySource:
         """Return the bucket of an object."""
         return (stable_hash(part) * 0x9E3779B97F4A7C15 >> 40) % self.buckets
 
-    def text(self, stretch: range) -> tuple[int, str]:
-        """Return the place of the first line that begins in `stretch`, and all such lines."""
+    def text(self, chunk: range) -> tuple[int, str]:
+        """Return the place of the first line that begins in `chunk`, and all such lines."""
         with self.file.open("rb") as file:
-            if stretch.start:
-                file.seek(stretch.start - 1)
+            if chunk.start:
+                file.seek(chunk.start - 1)
                 file.readline()
             first = file.tell()
-            data = file.read(max(0, stretch.stop - first))
+            data = file.read(max(0, chunk.stop - first))
             if data and not data.endswith(b"\n"):
                 data += file.readline()
         with self.placed(first):
             return first, text_of(data)[0]
 
-    def goes_on_after(self, stretch: range) -> bool:
-        """Return whether a line with some text begins after `stretch`."""
+    def goes_on_after(self, chunk: range) -> bool:
+        """Return whether a line with some text begins after `chunk`."""
         with self.file.open("rb") as file:
-            file.seek(stretch.stop - 1)
+            file.seek(chunk.stop - 1)
             file.readline()
             return any(line.strip() for line in file)
 
@@ -136,16 +136,16 @@ class ChunkSummary:
     witnesses: list[Operation]
 
 
-def split(source: HistorySource, stretch: range, out: Path) -> Iterator[bool | None]:
-    """Write the operations of `stretch` to `out`, and its findings beside them."""
+def split(source: HistorySource, chunk: range, out: Path) -> Iterator[bool | None]:
+    """Write the operations of `chunk` to `out`, and its findings beside them."""
     require_visible(source.file)
     require_visible(out.parent)
     yield None
-    first, text = source.text(stretch)
+    first, text = source.text(chunk)
     with source.placed(first):
         entries = json_values(text) if source.is_json else edn.items(text)
         found = collect_events(text, entries, echoes=not source.is_json)
-        if found.notes and source.goes_on_after(stretch):
+        if found.notes and source.goes_on_after(chunk):
             last = edn.line_of(text, len(text) - 1)
             raise Unsplittable(f"line {last}: an event does not end with its line")
         events = keyed(found.events, source.independent)
@@ -304,17 +304,17 @@ def read_buckets(path: Path, buckets: range) -> Iterator[Operation]:
 class JoinedHistory(ParsedHistory):
     """The findings about the whole file; its events are only the outline."""
 
-    def __init__(self, source: HistorySource, stretches: Sequence[tuple[range, Path]]) -> None:
+    def __init__(self, source: HistorySource, chunks: Sequence[tuple[range, Path]]) -> None:
         """Pair the events at the borders, and write their operations beside those of the tasks."""
         super().__init__("")
-        self._source, self._stretches = source, [stretch for stretch, _ in stretches]
+        self._source, self._chunks = source, [chunk for chunk, _ in chunks]
         self._model = source.load()
-        self.files = [out for _, out in stretches]
+        self.files = [out for _, out in chunks]
         """All files with buckets."""
         self.sizes = [0] * source.buckets
         self.witnesses: list[Operation] = []
         calls, waiting, paired = 0, list[PositionedEvent](), list[Operation]()
-        for _, out in stretches:
+        for _, out in chunks:
             found: ChunkSummary = load_stored(out.with_suffix(".found"))
             self._count(found.sizes, found.witnesses)
             self.places += [position for position, _ in found.outline]
@@ -347,8 +347,8 @@ class JoinedHistory(ParsedHistory):
         return self._line_at(self.places[event])
 
     def _line_at(self, position: int) -> int:
-        for index in range(bisect_right(self._stretches, position, key=lambda it: it.start), 0, -1):
-            first, text = self._source.text(self._stretches[index - 1])
+        for index in range(bisect_right(self._chunks, position, key=lambda it: it.start), 0, -1):
+            first, text = self._source.text(self._chunks[index - 1])
             if text and first <= position:
                 return self._source.lines_before(first) + edn.line_of(text, position - first)
         raise AssertionError("every event lies in a stretch")

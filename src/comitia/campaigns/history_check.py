@@ -146,8 +146,8 @@ def histories(
         plain, notes = _unpacked(file, path)
         buckets = min(max(plain.stat().st_size >> 20, BUCKETS.start), BUCKETS.stop)
         source = HistorySource(plain, is_json(plain), independent, load, buckets)
-        with open_pool(on, jobs, bundle) as crew:
-            joined = JoinedHistory(source, _split(crew, source, path))
+        with open_pool(on, jobs, bundle) as pool:
+            joined = JoinedHistory(source, _split(pool, source, path))
             if _stamp(file) != stamp:
                 raise HistoryError("the file has changed while it was read: judge a copy")
             if largest is not None and max(joined.sizes) > largest:
@@ -160,8 +160,8 @@ def histories(
             asked = _CheckRequest(
                 source, joined.files, joined.witnesses, joined.echoes, echo, timeout_s, remarks
             )
-            verdict = _verdict(model, _check_all(crew, asked, joined.sizes, path))
-            return replace(verdict, notes=(*notes, *joined.notes, *crew.notes(), *verdict.notes))
+            verdict = _verdict(model, _check_all(pool, asked, joined.sizes, path))
+            return replace(verdict, notes=(*notes, *joined.notes, *pool.notes(), *verdict.notes))
 
 
 def _stamp(file: Path) -> str:
@@ -208,20 +208,20 @@ def _finished(folder: Path, suffix: str) -> tuple[list[range], Ranges]:
     return pieces, done
 
 
-def _split(crew: WorkerPool, source: HistorySource, folder: Path) -> list[tuple[range, Path]]:
+def _split(pool: WorkerPool, source: HistorySource, folder: Path) -> list[tuple[range, Path]]:
     """Have the whole file split; return the stretches in their order, each with its buckets."""
     size = source.file.stat().st_size
-    length = min(MAX_CHUNK_BYTES, size // (2 * crew.slots) + 1)
+    length = min(MAX_CHUNK_BYTES, size // (2 * pool.slots) + 1)
     pieces, done = _finished(folder, ".found")
     gaps = done.gaps(range(size))
     missing = [gap[at : at + length] for gap in gaps for at in range(0, len(gap), length)]
-    answers = crew.spread(missing, lambda piece: (split, source, piece, folder / _name(piece)))
+    answers = pool.spread(missing, lambda piece: (split, source, piece, folder / _name(piece)))
     pieces += [piece for piece, _ in answers]
     return [(piece, folder / _name(piece)) for piece in sorted(pieces, key=lambda it: it.start)]
 
 
 def _check_all(
-    crew: WorkerPool, asked: _CheckRequest, sizes: list[int], folder: Path
+    pool: WorkerPool, asked: _CheckRequest, sizes: list[int], folder: Path
 ) -> Iterator[_BucketResult]:
     def undecided(buckets: range, why: str) -> _BucketResult:
         count = sum(sizes[buckets.start : buckets.stop])
@@ -232,11 +232,11 @@ def _check_all(
 
     pieces, done = _finished(folder, ".judged")
     yield from (load_stored(folder / f"{_name(piece)}.judged") for piece in pieces)
-    most = min(MAX_TASK_OPERATIONS, sum(sizes) // (2 * crew.slots) + 1)
+    most = min(MAX_TASK_OPERATIONS, sum(sizes) // (2 * pool.slots) + 1)
     groups = [group for gap in done.gaps(range(len(sizes))) for group in _groups(gap, sizes, most)]
-    patience_s = asked.timeout_s + GRACE_S
-    for piece, judged in crew.spread(
-        groups, lambda it: (_check_buckets, asked, it), patience_s, undecided
+    timeout_s = asked.timeout_s + GRACE_S
+    for piece, judged in pool.spread(
+        groups, lambda it: (_check_buckets, asked, it), timeout_s, undecided
     ):
         if all(part.ok is not None for _, part in judged.parts):
             store(folder / f"{_name(piece)}.judged", judged)

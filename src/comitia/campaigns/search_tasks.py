@@ -22,7 +22,7 @@ class SearchContext:
     campaign: str
     load: Callable[[], Space]
     folder: Path
-    lessons: int
+    updates: int
 
 
 @dataclass(frozen=True)
@@ -65,15 +65,15 @@ _replicas: dict[str, NumberingReplica] = {}
 
 
 def with_space(
-    course: SearchContext, task: Callable[..., Iterator[object]], *arguments: object
+    context: SearchContext, task: Callable[..., Iterator[object]], *arguments: object
 ) -> Iterator[object]:
     """Catch up with the driver's lessons, and run `task` with the space as its first argument."""
-    require_visible(course.folder)
-    if course.campaign not in _replicas:
-        _replicas[course.campaign] = NumberingReplica(course.load(), course.folder)
-    pupil = _replicas[course.campaign]
-    yield from pupil.catch_up(course.lessons)
-    yield from task(pupil.space, *arguments)
+    require_visible(context.folder)
+    if context.campaign not in _replicas:
+        _replicas[context.campaign] = NumberingReplica(context.load(), context.folder)
+    replica = _replicas[context.campaign]
+    yield from replica.catch_up(context.updates)
+    yield from task(replica.space, *arguments)
 
 
 def prepare(space: Space) -> Iterator[None]:
@@ -100,11 +100,13 @@ def expand(space: Space, level: Level, keys: range, out: Path) -> Iterator[Expan
     yield ExpandResult(first, len(found.states), left)
 
 
-def merge(space: Space, union: MergeTask) -> Iterator[MergeResult | None]:
+def merge(space: Space, merge_task: MergeTask) -> Iterator[MergeResult | None]:
     """Write a part of the next level, and look at each of its states once."""
-    rows, keys = new_states(space, union.heads, union.arrived, union.seen, union.before)
-    part = union.level.write(union.heads, rows, keys)
-    unseen, broken = list(union.unseen), None
+    rows, keys = new_states(
+        space, merge_task.heads, merge_task.arrived, merge_task.seen, merge_task.before
+    )
+    part = merge_task.level.write(merge_task.heads, rows, keys)
+    unseen, broken = list(merge_task.unseen), None
     inspects = not isinstance(space, World)  # a world checks its invariants in the steps
     order = keys.argsort()
     for at in range(0, len(order), POLL_EVERY):
@@ -120,4 +122,4 @@ def merge(space: Space, union: MergeTask) -> Iterator[MergeResult | None]:
                 break
             if unseen:
                 unseen = [it for it in unseen if not space.holds(space.sometimes[it], state)]
-    yield MergeResult(part, [name for name in union.unseen if name not in unseen], broken)
+    yield MergeResult(part, [name for name in merge_task.unseen if name not in unseen], broken)

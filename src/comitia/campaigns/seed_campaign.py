@@ -73,8 +73,8 @@ def seeds(
             on_progress(results, ResultBatch([]))
         lost = [range(seed, seed + 1) for seed in results.lost if seed in span]
         if gaps := results.done.gaps(span) + lost:
-            crew = stack.enter_context(open_pool(on, jobs, bundle, kept=out is not None))
-            for line in _SeedScheduler(crew, gaps).run(timeout_s, load, settings):
+            pool = stack.enter_context(open_pool(on, jobs, bundle, kept=out is not None))
+            for line in _SeedScheduler(pool, gaps).run(timeout_s, load, settings):
                 with _defer_interrupt():
                     results.add(line)
                     if file is not None:
@@ -92,7 +92,7 @@ def _described(
     """Return all that determines the outcome of a seed."""
     return {
         "protocol": settings.target or load().name,
-        **settings.told(),
+        **settings.as_dict(),
         "workload": describe_callable(settings.workload),
         "liveness": settings.liveness,
         "twice": settings.twice,
@@ -122,26 +122,26 @@ def _defer_interrupt() -> Iterator[None]:
 class _SeedScheduler:
     """Cuts the missing seeds into tasks."""
 
-    def __init__(self, crew: WorkerPool, gaps: list[range]) -> None:
-        self._crew, self._waiting = crew, deque(gaps)
+    def __init__(self, pool: WorkerPool, gaps: list[range]) -> None:
+        self._pool, self._waiting = pool, deque(gaps)
         self._suspects: set[int] = set()
         """Seeds that were lost once.  The cause may lie elsewhere, so each gets a second try."""
         self._began, self._ended = time.monotonic(), 0
 
     def run(self, timeout_s: float, *arguments: object) -> Iterator[ResultBatch]:
         """Yield the results of the tasks as they end."""
-        crew = self._crew
-        while self._waiting or crew.busy:
-            while self._waiting and crew.has_room:
+        pool = self._pool
+        while self._waiting or pool.busy:
+            while self._waiting and pool.has_room:
                 piece = self._next()
-                crew.give(piece, timeout_s, _simulate, crew.campaign, piece, *arguments)
-            yield self._taken(*crew.take())
+                pool.give(piece, timeout_s, _simulate, pool.campaign, piece, *arguments)
+            yield self._taken(*pool.take())
 
     def _next(self) -> range:
         """Return the seeds of the next task; the last tasks are small, so that all end together."""
-        slots = self._crew.slots
+        slots = self._pool.slots
         per_second = self._ended / slots / (time.monotonic() - self._began)
-        usual = max(FIRST_TASK, int(per_second * TASK_S[self._crew.local]))
+        usual = max(FIRST_TASK, int(per_second * TASK_S[self._pool.local]))
         fair = sum(map(len, self._waiting)) // (2 * slots)
         size = max(1, usual // LAST_TASKS, min(fair, usual))
         first = self._waiting.popleft()

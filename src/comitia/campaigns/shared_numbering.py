@@ -60,8 +60,8 @@ class NumberingUpdate:
     calls: list[tuple[Any, ...]]
     hash: int
     """The hash of the values that get their numbers from the calls."""
-    notes: CacheDelta | None
-    notes_hash: int
+    delta: CacheDelta | None
+    delta_hash: int
     """The hash of the values that get their numbers from the notes."""
 
     def write(self, path: Path) -> None:
@@ -78,8 +78,8 @@ class NumberingUpdate:
         data = path.read_bytes()
         if data[:4] != _checksum(data[4:]):
             raise CampaignError(f"{path} is damaged: begin again in an empty folder")
-        lesson: NumberingUpdate = pickle.loads(data[4:])  # noqa: S301 - from the driver of this search
-        return lesson
+        update: NumberingUpdate = pickle.loads(data[4:])  # noqa: S301 - from the driver of this search
+        return update
 
 
 def _checksum(data: bytes) -> bytes:
@@ -87,43 +87,43 @@ def _checksum(data: bytes) -> bytes:
 
 
 class NumberingReplica:
-    """A space that has learned the first `lessons` in `folder`."""
+    """A space that has learned the first `updates` in `folder`."""
 
     def __init__(self, space: Space, folder: Path) -> None:
-        self.space, self._folder, self.lessons = space, folder, 0
+        self.space, self._folder, self.updates = space, folder, 0
         self._numbered: list[Any] = []
         self._sources: list[NumberingCall] = []
 
-    def catch_up(self, lessons: int) -> Iterator[None]:
+    def catch_up(self, updates: int) -> Iterator[None]:
         """Learn the lessons that are missing; yield now and then, as a sign of life."""
-        while self.lessons < lessons:
-            for count, _ in enumerate(self._study(NumberingUpdate.read(self._next_file())), 1):
+        while self.updates < updates:
+            for count, _ in enumerate(self._apply(NumberingUpdate.read(self._next_file())), 1):
                 if count % 256 == 0:
                     yield None
-            self.lessons += 1
+            self.updates += 1
             yield None
 
     def _next_file(self) -> Path:
-        return self._folder / f"{self.lessons}.lesson"
+        return self._folder / f"{self.updates}.lesson"
 
-    def _study(self, lesson: NumberingUpdate) -> Iterator[None]:
-        if lesson.notes is None or not isinstance(self.space, World):
-            yield from self._repeat(lesson)
+    def _apply(self, update: NumberingUpdate) -> Iterator[None]:
+        if update.delta is None or not isinstance(self.space, World):
+            yield from self._repeat(update)
             return
         Numbering.numbered = self._numbered
         try:
-            yield from lesson.notes.read(self.space)
+            yield from update.delta.apply_to(self.space)
         finally:
             Numbering.numbered = None
-        if hash(self._hashes()) != lesson.notes_hash or not lesson.notes.fit(self.space):
+        if hash(self._hashes()) != update.delta_hash or not update.delta.matches(self.space):
             raise CampaignError(NONDETERMINISTIC_MODEL)
 
-    def _repeat(self, lesson: NumberingUpdate) -> Iterator[None]:
-        for call in lesson.calls:
+    def _repeat(self, update: NumberingUpdate) -> Iterator[None]:
+        for call in update.calls:
             with suppress(Violation):  # the teacher has met it too, and deals with it
                 self._learn(*call)
             yield None
-        if hash(self._hashes()) != lesson.hash:
+        if hash(self._hashes()) != update.hash:
             raise CampaignError(NONDETERMINISTIC_MODEL)
 
     def _learn(self, method: str, *arguments: Any) -> Any:
@@ -151,7 +151,7 @@ class NumberingLeader(NumberingReplica):
         super().__init__(space, folder)
         self._calls: list[tuple[Any, ...]] = []
         # A subclass may need more than the notes hold.
-        self._notebook = CacheDeltaWriter(space) if type(space) is World else None
+        self._delta_writer = CacheDeltaWriter(space) if type(space) is World else None
         folder.mkdir(exist_ok=True)
 
     def __getattr__(self, name: str) -> Any:
@@ -163,50 +163,52 @@ class NumberingLeader(NumberingReplica):
         if self._calls:
             hashes = self._hashes()
             noted = tuple(hashes[at] for source in self._sources for at in source.numbered)
-            NumberingUpdate(self._calls, hash(hashes), self._notes(), hash(noted)).write(
+            NumberingUpdate(self._calls, hash(hashes), self._next_delta(), hash(noted)).write(
                 self._next_file()
             )
-            self._calls, self.lessons = [], self.lessons + 1
-        return self.lessons
+            self._calls, self.updates = [], self.updates + 1
+        return self.updates
 
-    def _study(self, lesson: NumberingUpdate) -> Iterator[None]:
-        yield from self._repeat(lesson)
-        self._notes()  # the lesson has them already
+    def _apply(self, update: NumberingUpdate) -> Iterator[None]:
+        yield from self._repeat(update)
+        self._next_delta()  # the lesson has them already
 
-    def _notes(self) -> CacheDelta | None:
+    def _next_delta(self) -> CacheDelta | None:
         sources, self._sources = self._sources, []
-        return None if self._notebook is None else self._notebook.notes(sources)
+        return None if self._delta_writer is None else self._delta_writer.next_delta(sources)
 
     def initial(self) -> Any:
-        return self._teach("initial")
+        return self._call_and_log("initial")
 
     def confirmed(self) -> Any:
-        confirmed = self._teach("confirmed")
+        confirmed = self._call_and_log("confirmed")
         self.publish()  # the next pass may take other steps, so no lesson spans two
         return confirmed
 
     def doubt_ends(self, all_end: bool) -> None:
-        self._teach("doubt_ends", all_end)
+        self._call_and_log("doubt_ends", all_end)
 
     def story(self, path: list[State], violation: Violation) -> Any:
-        return self._teach("story", path, violation.property, violation.reason, violation.action)
+        return self._call_and_log(
+            "story", path, violation.property, violation.reason, violation.action
+        )
 
     def expand(self, state: State) -> Any:
-        return self._teach_if_new("expand", state)
+        return self._log_if_new("expand", state)
 
     def edges(self, state: State) -> Any:
-        return self._teach_if_new("edges", state)
+        return self._log_if_new("edges", state)
 
-    def _teach_if_new(self, method: str, state: State) -> Any:
+    def _log_if_new(self, method: str, state: State) -> Any:
         Numbering.allowed = False
         try:
             return getattr(self.space, method)(state)
         except NumberingFrozenError:
             Numbering.allowed = True
-            return self._teach(method, state)
+            return self._call_and_log(method, state)
         finally:
             Numbering.allowed = True
 
-    def _teach(self, *call: Any) -> Any:
+    def _call_and_log(self, *call: Any) -> Any:
         self._calls.append(call)
         return self._learn(*call)

@@ -42,7 +42,8 @@ class WorkerPool:
         if not engine.local and len(bundle.archive) > MAX_BUNDLE_BYTES:
             raise CampaignError(
                 f"{', '.join(bundle.modules)} and the modules imported there take more than "
-                f"{MAX_BUNDLE_BYTES >> 20} MiB, too much for every task: install them on the workers"
+                f"{MAX_BUNDLE_BYTES >> 20} MiB, too much for every task: "
+                "install them on the workers"
             )
         self._engine, self.local = engine, engine.local
         self.campaign = uuid.uuid4().hex[:12]
@@ -77,9 +78,9 @@ class WorkerPool:
         """True if the engine should get another task; a million would fill its scheduler."""
         return self.busy < PER_SLOT * self.slots
 
-    def give(self, tag: Any, patience_s: float, task: Task, *arguments: Any) -> None:
+    def give(self, tag: Any, timeout_s: float, task: Task, *arguments: Any) -> None:
         """Hand over a task; `take` returns its answer with `tag`."""
-        self._out[self._submit(patience_s, task, arguments)] = tag
+        self._out[self._submit(timeout_s, task, arguments)] = tag
 
     def take(self) -> tuple[Any, TaskResult]:
         """Wait for the next answer."""
@@ -89,10 +90,10 @@ class WorkerPool:
         try:
             return tag, future.result()
         except (Exception, CancelledError) as error:  # noqa: BLE001 - each engine has its own
-            self.greet()  # a task is not to blame if no other task runs either
+            self.probe()  # a task is not to blame if no other task runs either
             return tag, TaskResult(lost=f"lost its worker ({first_line(error)})", with_worker=True)
 
-    def greet(self) -> None:
+    def probe(self) -> None:
         """Raise CampaignError unless the engine can run a task with the driver's code."""
         why = ""
         for _ in range(3):
@@ -140,7 +141,7 @@ class WorkerPool:
         self,
         pieces: Iterable[range],
         task: Callable[[range], tuple[Any, ...]],
-        patience_s: float = TASK_TIMEOUT_S,
+        timeout_s: float = TASK_TIMEOUT_S,
         hopeless: Callable[[range, str], Any] | None = None,
     ) -> Generator[tuple[range, Any], None, None]:
         """Run `task(piece)`, a generator function with its arguments, for every piece; yield each
@@ -154,7 +155,7 @@ class WorkerPool:
             while waiting or self.busy:
                 while waiting and self.has_room:
                     piece, losses = waiting.popleft()
-                    self.give((piece, losses), patience_s, *task(piece))
+                    self.give((piece, losses), timeout_s, *task(piece))
                 (piece, losses), answer = self.take()
                 items = answer.items()
                 if not answer.lost:
@@ -201,7 +202,7 @@ class WorkerPool:
         self._out.clear()
 
     def _submit(
-        self, patience_s: float, task: Task, arguments: tuple[Any, ...]
+        self, timeout_s: float, task: Task, arguments: tuple[Any, ...]
     ) -> Future[TaskResult]:
         try:
             pickled = pickle.dumps((task, arguments))
@@ -210,7 +211,7 @@ class WorkerPool:
                 f"workers need functions that they can import, from the top of a module: {error}"
             ) from error
         with self._reaching():
-            return self._engine.executor.submit(run_in_child, self._setup, pickled, patience_s)
+            return self._engine.executor.submit(run_in_child, self._setup, pickled, timeout_s)
 
     @contextmanager
     def _reaching(self) -> Iterator[None]:
@@ -229,13 +230,13 @@ def open_pool(
     `kept`: whether the results go to a folder.
     """
     with connected(on, jobs) as engine:
-        crew = WorkerPool(engine, bundle, kept)
+        pool = WorkerPool(engine, bundle, kept)
         try:
             if not engine.local:
-                crew.greet()
-            yield crew
+                pool.probe()
+            yield pool
         finally:
-            crew.close()
+            pool.close()
 
 
 def halves(piece: range) -> list[range]:

@@ -3,7 +3,7 @@
     from comitia.check import breadth_first, space_of
 
     report = breadth_first(space_of(model, PROTOCOL.invariants))
-    assert report.outcome == "holds", report.story
+    assert report.outcome == "holds", report.counterexample
 
 Explores a `comitia.kernel.Model`, whose nodes are the very classes that the network runs, or a
 `System`, any transition system written as plain Python.

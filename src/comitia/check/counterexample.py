@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 from msgspec import UNSET
 
+from comitia._deprecated.members import old_members
 from comitia.check.nodes.local_states import DOWN, NodeEvent, StepResult
 from comitia.check.nodes.output_recorder import Choice, Envelope
 from comitia.check.reductions.symmetry import NotSymmetric
@@ -51,7 +52,7 @@ class TraceStep:
         return [(k, a, b) for k, a, b in both if a != b or not alike(a, b)]
 
     def __str__(self) -> str:
-        parts = [f"n{self.node} {self._happening()}"]
+        parts = [f"n{self.node} {self._describe_event()}"]
         parts += [f"chooses {_short(options[taken])}" for options, taken in self.choices]
         parts += [f"{k}: {_short(a)} -> {_short(b)}" for k, a, b in self.changes()]
         receivers: dict[Envelope, list[str]] = {}
@@ -63,7 +64,7 @@ class TraceStep:
             parts.append(f"fails: {self.error}")
         return "; ".join(parts)
 
-    def _happening(self) -> str:
+    def _describe_event(self) -> str:
         match self.kind, self.what:
             case "start", _:
                 return "starts"
@@ -78,7 +79,7 @@ class TraceStep:
             case "crash", None:
                 return "crashes and starts again"
             case "crash", (kind, what, written):
-                inner = TraceStep(self.node, kind, what, (), (), None, None)._happening()
+                inner = TraceStep(self.node, kind, what, (), (), None, None)._describe_event()
                 disk = f"when the disk has only {', '.join(written)}" if written else ""
                 return f"{inner}, crashes {disk or 'before the disk has it'}, and starts again"
             case kind, _:
@@ -112,6 +113,7 @@ def show(value: Any, top: bool = True) -> str:
             return repr(value)
 
 
+@old_members("beats")
 @dataclass(frozen=True)
 class Counterexample:
     """A run from the start; `broken` names the property that its last step breaks, if any.
@@ -119,20 +121,20 @@ class Counterexample:
     `again`, for a run that never ends: the beat from which it repeats for ever.
     """
 
-    beats: tuple[TraceStep, ...]
+    steps: tuple[TraceStep, ...] = ()
     broken: str = ""
     again: int | None = None
 
     def __str__(self) -> str:
         lines = []
-        for number, beat in enumerate(self.beats):
+        for number, step in enumerate(self.steps):
             if number == self.again:
                 lines.append("  -- from here on, for ever --")
-            lines.append(f"{number:3}  {beat}")
+            lines.append(f"{number:3}  {step}")
         return "\n".join([*lines, f"     {self.broken}"] if self.broken else lines)
 
     def __len__(self) -> int:
-        return len(self.beats)
+        return len(self.steps)
 
 
 def build_counterexample(
@@ -145,25 +147,27 @@ def build_counterexample(
     broken = f"{violation.property}: {violation.reason}"
     if not path:
         return Counterexample(tuple(_starts(world, world.tried)), broken)
-    starts, steps, state = next(
+    starts, prefix, state = next(
         it for it in world.openings() if world.representative(it.state) == path[0]
     )
-    beats = _starts(world, starts) + [_step_of_move(world, *step) for step in steps]
-    told = len(beats)
+    steps = _starts(world, starts) + [_step_of_move(world, *step) for step in prefix]
+    prefix_length = len(steps)
     for target in path[1:]:
         # With symmetry the path holds representatives: follow a real run alongside.
         for index, move, after in world.steps(state):
             if after is not None and world.representative(after) == target:
-                beats.append(_step_of_move(world, state, index, move))
+                steps.append(_step_of_move(world, state, index, move))
                 state = after
                 break
         else:
             assert world.symmetric, "the path is no run of this model"
             raise NotSymmetric("the nodes of its `symmetry` do not behave alike")
     if violation.action is not None:
-        beats.append(_violating_step(world, path[-1], state, violation))
+        steps.append(_violating_step(world, path[-1], state, violation))
     # The starts and the prologue come first, and path[0] has no beat of its own.
-    return Counterexample(tuple(beats), broken, None if again is None else told + again - 1)
+    return Counterexample(
+        tuple(steps), broken, None if again is None else prefix_length + again - 1
+    )
 
 
 def _violating_step(world: World, last: State, state: State, violation: Violation) -> TraceStep:
@@ -179,26 +183,26 @@ def _violating_step(world: World, last: State, state: State, violation: Violatio
 
 
 def _starts(world: World, events: Sequence[NodeEvent]) -> list[TraceStep]:
-    beats = []
-    for index, (place, event) in enumerate(zip(world.places, events, strict=True)):
-        step = place.start(event.chosen)
-        node = place.nodes[place.locals.values[step.local].face]
-        beats.append(_trace_step(world, index, event, step, None, node))
-    return beats
+    steps = []
+    for index, (space, event) in enumerate(zip(world.spaces, events, strict=True)):
+        step = space.start(event.chosen)
+        node = space.nodes[space.locals.values[step.local].value_id]
+        steps.append(_trace_step(world, index, event, step, None, node))
+    return steps
 
 
 def _step_of_move(world: World, state: State, index: int, move: Move) -> TraceStep:
-    place = world.places[index]
-    local = place.seats.values[world.seats(state)[index]].local
-    before = place.nodes[place.locals.values[local].face]
+    space = world.spaces[index]
+    local = space.seats.values[world.seats(state)[index]].local
+    before = space.nodes[space.locals.values[local].value_id]
     if move.event.kind == "lose":
         nothing = StepResult(local, (), (), (), 0, True, "")
         return _trace_step(world, index, move.event, nothing, before, before)
-    step = place.step(local, move.event)
-    face = place.locals.values[step.local].face
-    after = None if face == DOWN else place.nodes[face]
+    step = space.step(local, move.event)
+    value_id = space.locals.values[step.local].value_id
+    after = None if value_id == DOWN else space.nodes[value_id]
     if move.event.kind == "crash" and move.event.what is not None:  # the lost step chose first
-        step = step._replace(choices=place.step(local, move.event.what).choices + step.choices)
+        step = step._replace(choices=space.step(local, move.event.what).choices + step.choices)
     return _trace_step(world, index, move.event, step, before, after)
 
 
@@ -223,9 +227,9 @@ def _what(world: World, index: int, event: NodeEvent) -> Any:
         case "deliver" | "lose":
             return world.envelopes.values[event.what]
         case "request":
-            return world.places[index].request(event)
+            return world.spaces[index].request(event)
         case "crash" if event.what is not None:
-            groups = world.places[index].make().apart[: event.written]
+            groups = world.spaces[index].make().apart[: event.written]
             written = tuple(name for group in groups for name in group)
             return event.what.kind, _what(world, index, event.what), written
         case _:

@@ -9,6 +9,8 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Any
 
+from comitia._deprecated.members import old_members
+
 MiB = 1 << 20
 
 
@@ -45,6 +47,7 @@ class Progress:
     seconds: float
 
 
+@old_members("story")
 @dataclass
 class Report:
     """The result of a search."""
@@ -65,7 +68,7 @@ class Report:
     property: str = ""
     """The property that fails, when one does."""
     reason: str = ""
-    story: Any = None
+    counterexample: Any = None
     """The run that breaks it: a `comitia.check.counterexample.Counterexample`, or labels and states
     of a `System`."""
     cut: str = ""

@@ -27,75 +27,77 @@ class _TraceBuilder:
         self._sent: dict[tuple[NodeId, NodeId, Envelope], int] = {}
         self._time = 0
 
-    def tell(self, kind: str, node: NodeId | None, cause: int | None, **fields: Any) -> TraceEvent:
+    def record(
+        self, kind: str, node: NodeId | None, cause: int | None, **fields: Any
+    ) -> TraceEvent:
         event = TraceEvent(len(self.events), self._time, kind, node, cause, **fields)
         self.events.append(event)
         return event
 
-    def beat(self, beat: TraceStep) -> None:
-        me = beat.node
-        if beat.kind == "crash" and beat.what is not None:
-            kind, what, _ = beat.what
-            self._happening(TraceStep(me, kind, what, (), (), None, None))
-        event = self._happening(beat)
-        if beat.after is not None:
-            before = attributes_of(beat.before) if beat.before else {}
-            event.patch = patch(before, attributes_of(beat.after)) or None
-            self._look(event, beat)
-        for options, taken in beat.choices:
+    def add_step(self, step: TraceStep) -> None:
+        me = step.node
+        if step.kind == "crash" and step.what is not None:
+            kind, what, _ = step.what
+            self._record_event(TraceStep(me, kind, what, (), (), None, None))
+        event = self._record_event(step)
+        if step.after is not None:
+            before = attributes_of(step.before) if step.before else {}
+            event.patch = patch(before, attributes_of(step.after)) or None
+            self._record_view(event, step)
+        for options, taken in step.choices:
             text = f"of {len(options)} options"
-            self.tell("choose", me, event.i, what=plain(options[taken]), text=text)
-        for to, envelope in beat.sent:
-            sent = self.tell("send", me, event.i, peer=to, what=plain(envelope.message))
+            self.record("choose", me, event.i, what=plain(options[taken]), text=text)
+        for to, envelope in step.sent:
+            sent = self.record("send", me, event.i, peer=to, what=plain(envelope.message))
             self._sent[me, to, envelope] = sent.i
-        for hook, _, *what in beat.ends:
+        for hook, _, *what in step.ends:
             text = " = ".join(str(plain(part)) for part in what)
-            self.tell(hook, me, event.i, what=plain(what[0]), text=text)
-        if beat.error:
-            self.tell("note", me, event.i, text=beat.error)
+            self.record(hook, me, event.i, what=plain(what[0]), text=text)
+        if step.error:
+            self.record("note", me, event.i, text=step.error)
         self._time += STEP_US
 
-    def _happening(self, beat: TraceStep) -> TraceEvent:
-        me = beat.node
-        match beat.kind, beat.what:
+    def _record_event(self, step: TraceStep) -> TraceEvent:
+        me = step.node
+        match step.kind, step.what:
             case "deliver" | "lose" as kind, Envelope(src, message, snapshot) as envelope:
                 cause = self._sent.get((src, me, envelope))
                 with_it = f"with a snapshot up to slot {snapshot}" if snapshot else ""
                 kind = "recv" if kind == "deliver" else "drop"
-                return self.tell(kind, me, cause, peer=src, what=plain(message), text=with_it)
+                return self.record(kind, me, cause, peer=src, what=plain(message), text=with_it)
             case "crash", _:
-                crash = self.tell("crash", me, None)
-                return self.tell("start", me, crash.i, text="restarts")
+                crash = self.record("crash", me, None)
+                return self.record("start", me, crash.i, text="restarts")
             case "stop", _:
-                return self.tell("crash", me, None, text="for good")
+                return self.record("crash", me, None, text="for good")
             case kind, what:
-                return self.tell(kind, me, None, what=plain(what))
+                return self.record(kind, me, None, what=plain(what))
 
-    def _look(self, event: TraceEvent, beat: TraceStep) -> None:
+    def _record_view(self, event: TraceEvent, step: TraceStep) -> None:
         if self._view is not None:
-            was, now = self._views.get(beat.node, {}), plain(self._view(beat.after))
+            was, now = self._views.get(step.node, {}), plain(self._view(step.after))
             event.view = {k: now[k] for k in SHOWN if now[k] != was.get(k)} or None
-            self._views[beat.node] = now
+            self._views[step.node] = now
 
 
 def trace_of(
-    story: Counterexample,
+    counterexample: Counterexample,
     protocol: str,
     property: str,
     *,
     replay: str = "",
     view: Callable[[Any], View] | None = None,
 ) -> tuple[Header, list[TraceEvent]]:
-    """Return `story` as a trace.  `replay`: the command that finds the story again."""
-    telling = _TraceBuilder(view)
-    for number, beat in enumerate(story.beats):
-        if number == story.again:
-            telling.tell("note", None, None, text="from here on, for ever")
-        telling.beat(beat)
-    if story.broken:
-        telling.tell("violation", story.beats[-1].node, None, text=story.broken)
-    nodes = tuple(sorted({beat.node for beat in story.beats}))
+    """Return `counterexample` as a trace.  `replay`: the command that finds the story again."""
+    builder = _TraceBuilder(view)
+    for number, step in enumerate(counterexample.steps):
+        if number == counterexample.again:
+            builder.record("note", None, None, text="from here on, for ever")
+        builder.add_step(step)
+    if counterexample.broken:
+        builder.record("violation", counterexample.steps[-1].node, None, text=counterexample.broken)
+    nodes = tuple(sorted({step.node for step in counterexample.steps}))
     header = Header(
         protocol=protocol, source="checker", nodes=nodes, replay=replay, promise=property
     )
-    return header, telling.events
+    return header, builder.events

@@ -210,14 +210,14 @@ class SystemSpace:
             assert violation.action is not None
             return SystemCounterexample([(None, self._first[violation.action])])
         state = next(first for first in self._first if self.pack(first) == path[0])
-        told = SystemCounterexample([(None, state)])
+        run = SystemCounterexample([(None, state)])
         for key in path[1:]:
             # With symmetry the path holds representatives: follow a real run alongside.
-            told.append(self._step_to(key, state))
-            state = told[-1][1]
+            run.append(self._step_to(key, state))
+            state = run[-1][1]
         if violation.action is not None:
-            told.append(self._step_to(self.expand(path[-1])[violation.action], state))
-        return told
+            run.append(self._step_to(self.expand(path[-1])[violation.action], state))
+        return run
 
     def _step_to(self, key: State, state: Any) -> tuple[Any, Any]:
         """Return the step from `state` to the one that `key` represents."""

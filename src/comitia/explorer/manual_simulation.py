@@ -79,10 +79,10 @@ class ManualSimulation(TracingCluster, Simulation):
     def __init__(self, *arguments: Any) -> None:
         *_, view, _, _, _ = arguments
         super().__init__(*arguments, view=view)
-        self.dice = CopyableRng(self.seed, "network")
-        self.client_dice = CopyableRng(self.seed, "clients")
-        self.node_dice = CopyableRng(self.seed, "nodes")
-        self.chaos.dice = CopyableRng(self.seed, "chaos")
+        self.rng = CopyableRng(self.seed, "network")
+        self.client_rng = CopyableRng(self.seed, "clients")
+        self.node_rng = CopyableRng(self.seed, "nodes")
+        self.injector.rng = CopyableRng(self.seed, "chaos")
         self.laws = False
         self.starts = [0]
         """For each moment, the number of its first trace event."""
@@ -124,7 +124,7 @@ class ManualSimulation(TracingCluster, Simulation):
         self.delay, self.delay_tail = self.least, self.jitter
         self.guard(self.begin)
         for id in sorted(self.liars):
-            self.tell("note", id, what="liar", text="lies")
+            self.record("note", id, what="liar", text="lies")
 
     def advance(self) -> bool:
         """Let the next event happen; return False if there will be none."""
@@ -168,7 +168,7 @@ class ManualSimulation(TracingCluster, Simulation):
                 started = self.told[self.step].kind == "start"
                 self._end(self.hosts[node], {} if started else self.was)
             self.broken = self.name(error)
-            self.tell("violation", node, text=str(self.broken))
+            self.record("violation", node, text=str(self.broken))
 
     # Tracing.
 
@@ -183,7 +183,7 @@ class ManualSimulation(TracingCluster, Simulation):
         Simulation.post(self, src, to, message, kind)
 
     def transmit(self, src: NodeId, to: NodeId, message: Any, kind: int) -> None:
-        sent = self.tell("send", src, peer=to, what=_body(message))
+        sent = self.record("send", src, peer=to, what=_body(message))
         before = self.number
         super().transmit(src, to, message, kind)
         for number in range(before + 1, self.number + 1):
@@ -191,19 +191,19 @@ class ManualSimulation(TracingCluster, Simulation):
         if (src, to) in self.degraded and self.number > before:
             self._apply_link_fault(src, to, before, sent.i)
         if before == self.number:
-            self.tell("drop", to, peer=src, what=_body(message), cause=sent.i)
+            self.record("drop", to, peer=src, what=_body(message), cause=sent.i)
 
     def lost(self, kind: int, host: Host, event: tuple[Any, ...]) -> None:
         super().lost(kind, host, event)
         if kind in NETWORK_EVENTS:
             src, message = event[4], event[5]
             text = "nobody is there"
-            self.tell(
+            self.record(
                 "drop", host.id, peer=src, what=_body(message), cause=self.arriving, text=text
             )
 
     def take_forwarded(self, host: Host, op: Op) -> None:
-        self.step = self.tell("recv", host.id, what=_body(op), cause=self.arriving).i
+        self.step = self.record("recv", host.id, what=_body(op), cause=self.arriving).i
         super().take_forwarded(host, op)
 
     # Clients: each performs one operation, which the user starts.
@@ -322,21 +322,21 @@ class ManualSimulation(TracingCluster, Simulation):
         src, message = event[4], event[5]
         if event[2] == SNAPSHOT:
             self.streaming.discard((src, event[3].id))
-        self.tell("drop", event[3].id, peer=src, what=_body(message), cause=sent, text=text)
+        self.record("drop", event[3].id, peer=src, what=_body(message), cause=sent, text=text)
 
     def repeat(self, message: int) -> None:
         """Duplicate the message that trace event `message` sent."""
         event = self.find_in_flight(message)
         self.at(event[0] - self.time + self.least, *event[2:])
         self.sends[self.number] = message
-        self.tell("dup", event[3].id, peer=event[4], what=_body(event[5]), cause=message)
+        self.record("dup", event[3].id, peer=event[4], what=_body(event[5]), cause=message)
 
     def delay_message(self, message: int, by: int) -> None:
         """Delay the message that trace event `message` sent by `by` microseconds."""
         event = self.find_in_flight(message)
         self._move(event, event[0] + by)
         what, text = _body(event[5]), f"arrives {by // 1000} ms later"
-        self.tell("note", event[3].id, peer=event[4], what=what, cause=message, text=text)
+        self.record("note", event[3].id, peer=event[4], what=what, cause=message, text=text)
 
     # Hosts.
 
@@ -345,7 +345,7 @@ class ManualSimulation(TracingCluster, Simulation):
         if (self.stopped[host.id] > self.time) == stop:
             raise ImpossibleAction(f"n{host.id} is paused" if stop else f"n{host.id} is not paused")
         self.stopped[host.id] = FOREVER if stop else 0
-        self.tell("pause", host.id, what=stop, text="" if stop else "it goes on")
+        self.record("pause", host.id, what=stop, text="" if stop else "it goes on")
 
     def stall(self, host: Host, stop: bool) -> None:
         """Stall the disk of `host` if `stop` is true, otherwise let it complete its writes."""
@@ -355,7 +355,7 @@ class ManualSimulation(TracingCluster, Simulation):
             )
         self.disk_free_at[host.id] = FOREVER if stop else 0
         text = "the disk takes no writes" if stop else "the disk takes writes again"
-        self.tell("note", host.id, what="stalled" if stop else "flushed", text=text)
+        self.record("note", host.id, what="stalled" if stop else "flushed", text=text)
         if not stop and host.id in self.syncing:
             del self.syncing[host.id]
             self.heap = [event for event in self.heap if event[2] != SYNC or event[3] is not host]
@@ -371,13 +371,13 @@ class ManualSimulation(TracingCluster, Simulation):
         corrupt(self, lies, host.id)
         self.stopped[host.id] = 0
         self.guard(lambda: self.start(host))
-        self.tell("note", host.id, what="liar", text="lies")
+        self.record("note", host.id, what="liar", text="lies")
 
     # Links.
 
     def cut(self, links: Sequence[tuple[NodeId, NodeId]]) -> None:
         """Cut these links, and drop the messages in flight on them."""
-        self.chaos.pairs |= set(links)
+        self.injector.pairs |= set(links)
         self._link("partition")
         for event in list(self.heap):
             if event[2] in NETWORK_EVENTS and (event[4], event[3].id) in links:
@@ -390,7 +390,7 @@ class ManualSimulation(TracingCluster, Simulation):
             self.degraded[link] = how
         self.degraded = {link: how for link, how in sorted(self.degraded.items()) if how != "fine"}
         text = ", ".join(f"n{src} to n{to} is {how}" for (src, to), how in self.degraded.items())
-        self.tell("note", None, what="links", text=text or "every link is fine")
+        self.record("note", None, what="links", text=text or "every link is fine")
 
     def _apply_link_fault(self, src: NodeId, to: NodeId, before: int, sent: int) -> None:
         """Delay, duplicate or drop the messages put on a degraded link after number `before`."""
@@ -407,14 +407,14 @@ class ManualSimulation(TracingCluster, Simulation):
 
     def heal_links(self, links: Sequence[tuple[NodeId, NodeId]]) -> None:
         """Restore these cut links, or all of them if `links` is empty."""
-        self.chaos.pairs -= set(links) if links else self.chaos.pairs
+        self.injector.pairs -= set(links) if links else self.injector.pairs
         self._link("heal")
 
     def _link(self, kind: str) -> None:
-        self.chaos.link()
-        cut = sorted(self.chaos.pairs)
+        self.injector.link()
+        cut = sorted(self.injector.pairs)
         text = ", ".join(f"n{src} to n{to}" for src, to in cut) or "every link works"
-        self.tell(kind, None, what=cut, text=text)
+        self.record(kind, None, what=cut, text=text)
 
     # Queries about the run.
 
@@ -424,7 +424,7 @@ class ManualSimulation(TracingCluster, Simulation):
 
     def verdict(self) -> Verdict:
         """Check that the clients' history so far is linearizable."""
-        return check(operations(self.ledger.history), Register())
+        return check(operations(self.log_checker.history), Register())
 
 
 def _request(ask: RequestFactory, f: str, key: str, data: bytes, token: int) -> Request:

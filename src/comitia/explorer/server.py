@@ -179,7 +179,7 @@ def _solution_moments(lesson: str) -> list[int]:
 def _choices(simulation: ManualSimulation, query: RunRequest) -> dict[str, Any]:
     verdict = simulation.verdict()
     refinement = next(
-        (each for each in simulation.watch.late if isinstance(each, Refinement)), None
+        (each for each in simulation.monitor.late if isinstance(each, Refinement)), None
     )
     return {
         "specification": refinement and refinement.shown(simulation.hosts),

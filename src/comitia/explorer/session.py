@@ -247,7 +247,7 @@ def _sync(run: ManualSimulation, protocol: Protocol, node: str) -> None:
 
 
 def _clock(run: ManualSimulation, protocol: Protocol, node: str, ms: str) -> None:
-    run.chaos.jump(_up(run, node), _integer(ms) * 1000)
+    run.injector.jump(_up(run, node), _integer(ms) * 1000)
 
 
 def _lie(run: ManualSimulation, protocol: Protocol, node: str) -> None:

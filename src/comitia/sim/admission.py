@@ -11,16 +11,13 @@ Only runs in which disks are lost use this: elsewhere every link is open from th
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from typing import TYPE_CHECKING, Final
+from collections.abc import Callable, Iterable
+from typing import Any, Final, Protocol
 
-from comitia.kernel import NodeId
+from comitia.kernel import NodeId, View
 from comitia.kernel.admission import Admission, Disk, DiskIdentity, Introduction, without_marks
 from comitia.sim.host import Host
 from comitia.sim.rng import Rng
-
-if TYPE_CHECKING:
-    from comitia.sim.simulation import Simulation
 
 DIAL_INTERVAL: Final = 50
 """How often hosts that have not met dial each other, in parts of the cluster's patience / 1,000."""
@@ -30,40 +27,69 @@ SAVE_EVERY: Final = 5
 """Each time this many such reports were sent, the hosts write down what they heard."""
 
 
+class LinkControl(Protocol):
+    """The part of `FaultInjector` that admission uses."""
+
+    pairs: set[tuple[NodeId, NodeId]]
+    wires: dict[NodeId, int]
+
+    def link(self) -> None: ...
+    def stop(self, host: Host) -> None: ...
+
+
+class AdmissionEnvironment(Protocol):
+    """The part of `Simulation` that admission uses."""
+
+    seed: int
+    time: int
+    faults_on: bool
+    hosts: dict[NodeId, Host]
+    stopped: dict[NodeId, int]
+    disk_replaced: set[NodeId]
+    view: Callable[[Any], View]
+
+    @property
+    def injector(self) -> LinkControl: ...
+    def start(self, host: Host) -> None: ...
+    def let_in(self, host: Host, peer: NodeId) -> None: ...
+    def note(self, kind: str, host: NodeId, text: str) -> None: ...
+    def later(self, mean: int, call: Callable[[Any], None], argument: Any, rng: Rng) -> None: ...
+
+
 class SimulatedAdmission:
     """The papers of all hosts, and which hosts have met."""
 
-    def __init__(self, sim: Simulation, founders: Iterable[NodeId]) -> None:
-        self.sim, self.founders = sim, tuple(founders)
-        self.dice = Rng(sim.seed, "meetings")
+    def __init__(self, sim: AdmissionEnvironment, initial_members: Iterable[NodeId]) -> None:
+        self.sim, self.initial_members = sim, tuple(initial_members)
+        self.rng = Rng(sim.seed, "meetings")
         self.drawn = self.rounds = 0
-        self.papers = {id: self.blank(id) for id in sim.hosts}
+        self.identities = {id: self.new_identity(id) for id in sim.hosts}
         """The papers on each host's disk."""
         self.running: dict[NodeId, Admission] = {}
-        self.strange = {(src, to) for src in sim.hosts for to in sim.hosts if src != to}
+        self.unadmitted = {(src, to) for src in sim.hosts for to in sim.hosts if src != to}
         """Pairs of hosts of which the second has not accepted the first, in their present lives."""
 
-    def blank(self, id: NodeId) -> DiskIdentity:
+    def new_identity(self, id: NodeId) -> DiskIdentity:
         """Return the papers of an empty disk."""
         self.drawn += 1
         return DiskIdentity(b"disk %d of n%d" % (self.drawn, id))
 
-    def found(self) -> None:
+    def bootstrap(self) -> None:
         """Found a cluster: all members meet before anything else happens."""
         for host in self.sim.hosts.values():
             self.start(host)
-        while self.strange or any(admission.founding for admission in self.running.values()):
+        while self.unadmitted or any(admission.founding for admission in self.running.values()):
             for src in self.running:
                 for to in self.running:
                     if src != to:
-                        self.greet(src, to)
+                        self.handshake(src, to)
 
     def start(self, host: Host) -> bool:
         """Begin the process of `host`; return whether its node may start."""
         self.ended(host)  # a node that waits for its cluster may be started again as well
         id = host.id
-        founders = self.founders if id in self.founders else ()
-        admission = Admission(id, "sim", self.papers[id], founders)
+        initial_members = self.initial_members if id in self.initial_members else ()
+        admission = Admission(id, "sim", self.identities[id], initial_members)
         self.drawn += 1  # later processes have greater ids
         if admission.start(host.mark, self.drawn.to_bytes(8, "big")) is not None:
             return False
@@ -77,16 +103,16 @@ class SimulatedAdmission:
         """
         if self.running.pop(host.id, None) is not None:
             for id in self.running:
-                if (host.id, id) not in self.strange and self.awake(id):
+                if (host.id, id) not in self.unadmitted and self.awake(id):
                     self.save(id)
             for id in self.sim.hosts:
                 if id != host.id:
-                    self.strange |= {(id, host.id), (host.id, id)}
-            self.sim.chaos.link()
+                    self.unadmitted |= {(id, host.id), (host.id, id)}
+            self.sim.injector.link()
 
     def save(self, id: NodeId) -> None:
         """Write the knowledge of the process of `id` to its disk."""
-        self.papers[id] = self.running[id].identity
+        self.identities[id] = self.running[id].identity
 
     def awake(self, id: NodeId) -> bool:
         """Return whether the process of `id` runs and is not paused."""
@@ -95,35 +121,37 @@ class SimulatedAdmission:
     def round(self, _: None = None) -> None:
         """Dial the hosts not met yet; now and then report to the others, and write down."""
         self.rounds += 1
-        for src, to in sorted(self.strange):
+        for src, to in sorted(self.unadmitted):
             if self.awake(src) and self.awake(to) and self.reaches(src, to):
-                self.greet(src, to)
+                self.handshake(src, to)
         for id in sorted(self.running):
             if self.rounds % REPORT_EVERY == 0 and self.awake(id):
-                self.tell(id)
+                self.send_progress(id)
             if self.rounds % (REPORT_EVERY * SAVE_EVERY) == 0 and self.awake(id):
                 self.save(id)
         for id, admission in sorted(self.running.items()):
             if self.sim.hosts[id].node is None and not admission.founding:
                 self.sim.start(self.sim.hosts[id])  # the host was waiting for that
         # When no more goes wrong, and all have met, nothing new can be learnt.
-        if self.sim.chaos_on or any({*pair} <= self.running.keys() for pair in self.strange):
-            self.sim.later(DIAL_INTERVAL, self.round, None, self.dice)
+        if self.sim.faults_on or any({*pair} <= self.running.keys() for pair in self.unadmitted):
+            self.sim.later(DIAL_INTERVAL, self.round, None, self.rng)
 
     def reaches(self, src: NodeId, to: NodeId) -> bool:
         """Return whether the two can shake hands, which needs both directions."""
-        cut, wires = self.sim.chaos.pairs, self.sim.chaos.wires
+        cut, wires = self.sim.injector.pairs, self.sim.injector.wires
         return (src, to) not in cut and (to, src) not in cut and wires[src] == wires[to]
 
-    def greet(self, src: NodeId, to: NodeId) -> None:
+    def handshake(self, src: NodeId, to: NodeId) -> None:
         """`src` dials `to`: first `to` hears `src`, then `src` hears `to`."""
-        if self.heard(to, src, self.says(src)) and self.heard(src, to, self.says(to), True):
-            self.strange.discard((src, to))
-            self.sim.chaos.link()
-            if src in self.sim.strangers:
+        if self.accepts(to, src, self.introduction_of(src)) and self.accepts(
+            src, to, self.introduction_of(to), True
+        ):
+            self.unadmitted.discard((src, to))
+            self.sim.injector.link()
+            if src in self.sim.disk_replaced:
                 self.sim.let_in(self.sim.hosts[src], to)
 
-    def says(self, id: NodeId) -> Introduction:
+    def introduction_of(self, id: NodeId) -> Introduction:
         """Return how `id` introduces itself at this moment."""
         host, admission = self.sim.hosts[id], self.running[id]
         admission.mark = host.mark
@@ -132,26 +160,28 @@ class SimulatedAdmission:
             admission.members = frozenset((*view.voters, *view.learners))
         return admission.introduction()
 
-    def tell(self, src: NodeId) -> None:
+    def send_progress(self, src: NodeId) -> None:
         """`src` tells the hosts it has met how far its log is; the report takes time to arrive."""
-        intro = self.says(src)
+        intro = self.introduction_of(src)
         for to in sorted(self.running):
-            if to != src and (src, to) not in self.strange:
-                word = src, to, self.running[src], self.running[to], intro
-                self.sim.later(20, self.told, word, self.dice)
+            if to != src and (src, to) not in self.unadmitted:
+                report = src, to, self.running[src], self.running[to], intro
+                self.sim.later(20, self.receive_progress, report, self.rng)
 
-    def told(self, word: tuple[NodeId, NodeId, Admission, Admission, Introduction]) -> None:
+    def receive_progress(
+        self, report: tuple[NodeId, NodeId, Admission, Admission, Introduction]
+    ) -> None:
         """Such a report arrives, if the connection is still the same."""
-        src, to, sender, receiver, intro = word
+        src, to, sender, receiver, intro = report
         same = self.running.get(src) is sender and self.running.get(to) is receiver
-        if not same or (src, to) in self.strange or not self.reaches(src, to):
+        if not same or (src, to) in self.unadmitted or not self.reaches(src, to):
             return
-        if self.awake(to) and not self.heard(to, src, intro):
-            self.strange |= {(src, to), (to, src)}
-            self.sim.chaos.link()
+        if self.awake(to) and not self.accepts(to, src, intro):
+            self.unadmitted |= {(src, to), (to, src)}
+            self.sim.injector.link()
 
-    def heard(self, id: NodeId, peer: NodeId, intro: Introduction, dialled: bool = False) -> bool:
-        """`peer` introduces itself to `id`; return whether they talk (`net.disk.papers`)."""
+    def accepts(self, id: NodeId, peer: NodeId, intro: Introduction, dialled: bool = False) -> bool:
+        """`peer` introduces itself to `id`; return whether they talk (`net.disk.identity`)."""
         admission = self.running.get(id)
         if admission is None:
             return False  # it has learned from this greeting that it must stop
@@ -166,12 +196,12 @@ class SimulatedAdmission:
             admission.outdated(intro)
             self.save(id)
             self.sim.note("note", id, refusal.reason)
-            self.sim.chaos.stop(self.sim.hosts[id])
+            self.sim.injector.stop(self.sim.hosts[id])
         return False
 
     # Facts that only the simulation knows.
 
     def knows(self, id: NodeId, of: NodeId, disk: bytes) -> Disk | None:
         """Return the entry on the disk of `id` about that `disk` of n`of`."""
-        found = dict(self.papers[id].known).get(of)
+        found = dict(self.identities[id].known).get(of)
         return found if found is not None and found.id == disk else None

@@ -8,7 +8,7 @@ from comitia.sim.workload import Op
 class SimulatedClient:
     """One client: it has one operation open at a time, and repeats it until it is answered."""
 
-    __slots__ = ("attempt", "content", "op", "process", "refused", "seq", "tries")
+    __slots__ = ("attempt", "op", "process", "refused", "seq", "served", "tries")
 
     def __init__(self, process: int) -> None:
         self.process = process
@@ -16,5 +16,5 @@ class SimulatedClient:
         self.op: Op | None = None
         self.refused = True
         """Whether the last attempt certainly had no effect, or there was none."""
-        self.content = False
+        self.served = False
         """Whether this client was served after everything healed."""

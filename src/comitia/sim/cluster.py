@@ -32,11 +32,11 @@ from comitia.kernel.stable_state import Values
 from comitia.sim.host import (
     ANSWER,
     DELIVER,
-    FORESEE,
+    EXECUTE_TENTATIVELY,
     INSTALL,
     KEEP,
-    RECANT,
     REFUSE,
+    ROLL_BACK,
     SEND,
     SEND_SNAPSHOT,
     STEP,
@@ -78,13 +78,13 @@ class Cluster:
         self.time = 0
         """True time in microseconds."""
         self.make, self.workload, self.laws, self.liars = make, workload, laws, liars
-        self.ledger = LogChecker(has_clients=not workload.alone)
+        self.log_checker = LogChecker(has_clients=not workload.alone)
         self.votes: dict[tuple[bytes, Slot, bytes], set[NodeId]] = {}
         """The nodes that have promised a client its operation, by value, slot and vote."""
         self.hosts = {id: Host(self, id, workload.machine()) for id in ids}
         self.nodes: dict[NodeId, Node] = {}
         """The honest nodes that are up."""
-        self.watch = InvariantMonitor(promises)
+        self.monitor = InvariantMonitor(promises)
         self.tokens = 0
         """The number of requests so far.  Operators' requests have negative numbers, as in real
         hosts: when a shortened run is replayed, an answer to an operator is not mistaken for an
@@ -93,13 +93,13 @@ class Cluster:
         self.steps = 0
         self.codec: Codec | None = None
         """The codec that a network would use for messages; known where a protocol is simulated."""
-        self.met: set[type] = set()
+        self.codec_checked: set[type] = set()
         """Kinds of messages that the codec has already encoded and decoded correctly."""
-        self.strangers: set[NodeId] = set()
+        self.disk_replaced: set[NodeId] = set()
         """Hosts whose disk was replaced: they have forgotten their promises, so nothing is promised
         of them, and no member should listen to them.
         """
-        self.bereft: set[NodeId] = set()
+        self.rejoining: set[NodeId] = set()
         """Hosts that lost their disk where the protocol tolerates it: their nodes rejoin."""
 
     # A subclass provides these.
@@ -171,9 +171,9 @@ class Cluster:
     def request(self, host: Host, request: Request) -> None:
         """Hand `request` to the node."""
         assert host.node is not None
-        self.watch.tell("on_request", host.id, request)
+        self.monitor.notify("on_request", host.id, request)
         if isinstance(request, Propose):
-            self.ledger.handed(request.value, 1_000_000 if host.id in self.liars else 1)
+            self.log_checker.handed(request.value, 1_000_000 if host.id in self.liars else 1)
         host.node.on_request(request, host)
         self.finish(host)
 
@@ -201,8 +201,8 @@ class Cluster:
         if survive:
             host.durable = host.pending[survive - 1][0]
             host.mark += survive
-            for _, said in host.pending[:survive]:  # their messages are lost, but not the steps
-                for what, subject, _ in said:
+            for _, outputs in host.pending[:survive]:  # their messages are lost, but not the steps
+                for what, subject, _ in outputs:
                     if what == STEP:
                         self.step_released(subject)
         cut_off = [
@@ -219,12 +219,12 @@ class Cluster:
         """Lose the disk of a host that is down, without anybody noticing."""
         host.durable, host.snapshots = None, {}
 
-    def bereave(self, host: Host) -> None:
+    def lose_disk(self, host: Host) -> None:
         """Lose the disk of a host that is down; its node will be told."""
         self.forget(host)
-        self.bereft.add(host.id)
+        self.rejoining.add(host.id)
 
-    def is_forgetful(self, host: Host) -> bool:
+    def must_rejoin(self, host: Host) -> bool:
         """Return whether this host, which lost a disk, would have to rejoin after a crash."""
         if host.node is None or host.durable is None:
             return True
@@ -238,7 +238,7 @@ class Cluster:
     ) -> None:
         """Give a host that is down another disk: an empty one, or an older copy of its own."""
         host.durable, host.snapshots, host.mark = values, dict(snapshots), mark
-        self.strangers.add(host.id)
+        self.disk_replaced.add(host.id)
 
     def let_in(self, host: Host, peer: NodeId) -> None:
         """Let `peer` listen to a stranger; only another stranger should."""
@@ -251,11 +251,11 @@ class Cluster:
         """Start the process, for the first time or again."""
         node = self.make(host.id, host.options)
         host.boot(node)
-        if host.id in self.bereft and host.durable is None:
+        if host.id in self.rejoining and host.durable is None:
             vars(node)["forgotten"] = True
-        if host.incarnation > 1 and host.id not in self.strangers:
-            self.watch.tell("on_restart", node)
-        if host.id not in self.liars and host.id not in self.strangers:
+        if host.incarnation > 1 and host.id not in self.disk_replaced:
+            self.monitor.notify("on_restart", node)
+        if host.id not in self.liars and host.id not in self.disk_replaced:
             self.nodes[host.id] = node
             self.nodes = dict(sorted(self.nodes.items()))
         node.on_start(host)
@@ -273,27 +273,27 @@ class Cluster:
         if any(not host.incarnation for host in self.hosts.values()):  # not all have started
             fresh = {id: self.make(id, host.options) for id, host in self.hosts.items()}
             nodes = {**fresh, **nodes}
-        self.watch.released(node, nodes)
+        self.monitor.released(node, nodes)
 
     def hold_turn(self, host: Host) -> None:
         """End a step but not its turn: its messages and writes stay in memory."""
         assert host.node is not None
         self.steps += 1
-        self.look(host, host.node)
+        self.check_step(host, host.node)
 
     def turn_over(self, host: Host) -> None:
         """End the turn that was held: no more input comes to it."""
         self.end_turn(host)
 
-    def look(self, host: Host, node: Node) -> None:
+    def check_step(self, host: Host, node: Node) -> None:
         """Evaluate the invariants and the law of values after a step."""
         if self.liars and host.id in self.liars:
             return
-        if self.strangers and host.id in self.strangers:
+        if self.disk_replaced and host.id in self.disk_replaced:
             return
-        host.watched = self.watch.step(node, self.nodes, host.watched, host)
-        if self.watch.late:
-            host.said.append((STEP, node.clone(), None))
+        host.watched = self.monitor.step(node, self.nodes, host.watched, host)
+        if self.monitor.late:
+            host.outputs.append((STEP, node.clone(), None))
         if self.laws:
             if host.law is None:
                 host.law = ImmutabilityCheck(node)
@@ -306,19 +306,19 @@ class Cluster:
         assert node is not None
         self.steps += 1
         node.on_turn(host)
-        self.look(host, node)
+        self.check_step(host, node)
         values = host.values(node)
         if values != host.written:
             self._write(host, node, values)
-        elif host.said:
-            said, host.said = host.said, []
+        elif host.outputs:
+            outputs, host.outputs = host.outputs, []
             if host.pending:
-                host.pending[-1][1].extend(said)
+                host.pending[-1][1].extend(outputs)
             else:
-                self._release(host, said)
+                self._release(host, outputs)
 
     def _write(self, host: Host, node: Node, values: Values) -> None:
-        said, host.said = host.said, []
+        outputs, host.outputs = host.outputs, []
         if node.apart and host.written is not None:
             # An implementation that writes these attributes one group after the other.
             held = dict(zip(node.stable, host.written, strict=True))
@@ -328,7 +328,7 @@ class Cluster:
                 if halfway != values:
                     host.pending.append((halfway, []))
         host.written = values
-        host.pending.append((values, said))
+        host.pending.append((values, outputs))
         self.wrote(host)
 
     def sync(self, host: Host, count: int) -> None:
@@ -336,14 +336,14 @@ class Cluster:
         done, host.pending = host.pending[:count], host.pending[count:]
         host.durable = done[-1][0]
         host.mark += count
-        for _, said in done:
-            self._release(host, said)
+        for _, outputs in done:
+            self._release(host, outputs)
 
-    def _release(self, host: Host, said: Outputs) -> None:
-        for what, subject, object in said:
+    def _release(self, host: Host, outputs: Outputs) -> None:
+        for what, subject, object in outputs:
             if what == SEND:
-                if type(object) not in self.met or subject not in self.hosts:
-                    self.meet(object, subject)
+                if type(object) not in self.codec_checked or subject not in self.hosts:
+                    self.check_sendable(object, subject)
                 self.post(host.id, subject, object)
             elif what == DELIVER:
                 self.deliver(host, subject, object)
@@ -353,38 +353,38 @@ class Cluster:
                 self.refused(host, subject, object)
             elif what == KEEP:
                 self.keep(host)
-            elif what == FORESEE:
+            elif what == EXECUTE_TENTATIVELY:
                 self.execute_tentatively(host, subject, *object)
-            elif what == RECANT:
+            elif what == ROLL_BACK:
                 self.roll_back(host)
             elif what == STEP:
                 self.step_released(subject)
             elif what == SEND_SNAPSHOT:
-                self.meet(object.message)
+                self.check_sendable(object.message)
                 self.post(host.id, subject, object)
             else:
                 assert what == INSTALL, what
                 self.installed(host, subject, object)
 
-    def meet(self, message: Message, to: NodeId | None = None) -> None:
+    def check_sendable(self, message: Message, to: NodeId | None = None) -> None:
         """Test the codec with the first message of each kind; with all, where laws are checked."""
         if to is not None and to not in self.hosts:
             who = " ".join(f"n{id}" for id in self.hosts)
             raise LawBroken(f"{message} is sent to {to!r}, but there are only {who}", "Codec")
-        if self.codec is not None and type(message) not in self.met:
+        if self.codec is not None and type(message) not in self.codec_checked:
             check_message(self.codec, message)
             if not self.laws:
-                self.met.add(type(message))
+                self.codec_checked.add(type(message))
 
     # Clients.
 
     def invoke(self, op: Op) -> None:
         """Let a client begin `op`."""
-        self.ledger.invoke(op, self.time)
+        self.log_checker.invoke(op, self.time)
 
     def end(self, op: Op, happened: str) -> None:
         """Let the client of `op` give up (`info`) or learn that it failed (`fail`)."""
-        self.ledger.end(op, happened, self.time)
+        self.log_checker.end(op, happened, self.time)
 
     def attempt(self, op: Op, host: Host) -> None:
         """Let a client ask `host`, which is up, for `op`."""
@@ -412,9 +412,9 @@ class Cluster:
             return
         if slot <= host.applied:
             raise Violation("Integrity", f"n{host.id} delivers slot {slot} twice in one lifetime")
-        if host.id not in self.strangers:
-            self.watch.tell("on_deliver", host.id, slot, value)
-        op = self.ledger.decided(host.id, slot, host.applied, value)
+        if host.id not in self.disk_replaced:
+            self.monitor.notify("on_deliver", host.id, slot, value)
+        op = self.log_checker.decided(host.id, slot, host.applied, value)
         host.applied = slot
         if host.ahead and host.ahead.pop(slot, value) != value:
             raise Violation("TakenBack", f"n{host.id} has executed something else at slot {slot}")
@@ -440,12 +440,12 @@ class Cluster:
         if not host.ahead:
             host.behind = host.machine.save()
         host.ahead[slot] = value
-        op = self.ledger.asked[value]
+        op = self.log_checker.asked[value]
         place, result = host.machine.apply(slot, op)
         votes = self.votes.setdefault((value, slot, vote), set())
         votes.add(host.id)
         if len(votes | self.liars) >= needed:
-            self.ledger.decided(host.id, slot, slot - 1, value)
+            self.log_checker.decided(host.id, slot, slot - 1, value)
             self.complete(host, op, place, result)
 
     def roll_back(self, host: Host) -> None:
@@ -463,7 +463,7 @@ class Cluster:
 
     def complete(self, host: Host, op: Op, place: Slot, result: Any) -> None:
         """Let `host` answer the client of `op`, which another host may have answered already."""
-        if self.ledger.complete(host.id, op, place, result, self.time):
+        if self.log_checker.complete(host.id, op, place, result, self.time):
             self.completed(op)
 
     def _serve_parked(self, host: Host) -> None:
@@ -476,7 +476,7 @@ class Cluster:
         """Handle a node's report that `request` is done."""
         if host.id in self.liars:
             return
-        self.watch.tell("on_answer", host.id, request, result)
+        self.monitor.notify("on_answer", host.id, request, result)
         op = host.reads.pop(getattr(request, "token", 0), None)
         if op is not None and op.ask is not None:
             self.complete(host, op, host.applied, result)
@@ -484,16 +484,16 @@ class Cluster:
             host.parked.append((result, op))
             self._serve_parked(host)
         elif op is None:
-            self.carried_out(request)
+            self.operator_answered(request)
 
-    def carried_out(self, request: Request) -> None:
+    def operator_answered(self, request: Request) -> None:
         """Handle the answer to `request`, which no client made."""
 
     def refused(self, host: Host, request: Request, reason: str) -> None:
         """Handle a node's report that `request` had no effect."""
         if isinstance(request, Propose):
             if host.id not in self.liars:
-                self.ledger.spent(host.id, request.value, "refuses")
+                self.log_checker.spent(host.id, request.value, "refuses")
             op = host.waiting.pop(request.value, None)
         else:
             op = host.reads.pop(getattr(request, "token", 0), None)
@@ -507,8 +507,8 @@ class Cluster:
         if isinstance(error, Violation):
             return error
         if isinstance(error, Broken):
-            assert self.watch.asking is not None
-            return Violation(type(self.watch.asking).__name__, str(error))
+            assert self.monitor.current is not None
+            return Violation(type(self.monitor.current).__name__, str(error))
         if isinstance(error, LawBroken):
             return Violation(error.law, str(error))
         who, said = locate_error(error)

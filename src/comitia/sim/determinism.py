@@ -47,10 +47,10 @@ class StepRecording(Recording):
         self.noted: list[StepSnapshot] = []
         super().__init__(*arguments)
 
-    def look(self, host: Host, node: Node) -> None:
-        state, said = attributes_of(node), tuple(w for w in host.said if w[0] != STEP)
+    def check_step(self, host: Host, node: Node) -> None:
+        state, said = attributes_of(node), tuple(w for w in host.outputs if w[0] != STEP)
         self.noted.append(StepSnapshot(self.tape[-1], host.id, type(node).__name__, state, said))
-        super().look(host, node)
+        super().check_step(host, node)
 
 
 def simulate_checked(protocol: Protocol, seed: int, settings: Settings) -> Outcome:

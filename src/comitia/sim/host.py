@@ -21,7 +21,18 @@ from comitia.sim.workload import Op, SimulatedStateMachine
 if TYPE_CHECKING:
     from comitia.sim.cluster import Cluster
 
-SEND, SEND_SNAPSHOT, DELIVER, ANSWER, REFUSE, INSTALL, KEEP, FORESEE, RECANT, STEP = range(10)
+(
+    SEND,
+    SEND_SNAPSHOT,
+    DELIVER,
+    ANSWER,
+    REFUSE,
+    INSTALL,
+    KEEP,
+    EXECUTE_TENTATIVELY,
+    ROLL_BACK,
+    STEP,
+) = range(10)
 """The outputs of a node; those of a step are held as tuples (one of these, subject, object).
 
 STEP is the node as it is after a step, for invariants that see a step when it is on disk.
@@ -45,6 +56,7 @@ class Host(Out):
         "ahead",
         "applied",
         "behind",
+        "cluster",
         "durable",
         "id",
         "incarnation",
@@ -56,31 +68,30 @@ class Host(Out):
         "node",
         "offset",
         "options",
+        "outputs",
         "parked",
         "pending",
         "rate",
         "reads",
         "receiving",
         "restore",
-        "said",
         "saving",
         "snapshots",
         "timers",
         "values",
         "waiting",
         "watched",
-        "world",
         "written",
     )
 
-    def __init__(self, world: Cluster, id: NodeId, machine: SimulatedStateMachine) -> None:
-        self.world, self.id, self.machine = world, id, machine
+    def __init__(self, cluster: Cluster, id: NodeId, machine: SimulatedStateMachine) -> None:
+        self.cluster, self.id, self.machine = cluster, id, machine
         self.options: Mapping[str, Any] = {}
         """Options of the protocol in which this host differs from the others."""
         self.node: Node | None = None
         """None while the process is down."""
         self.incarnation = 0
-        self.said: Outputs = []
+        self.outputs: Outputs = []
         self.timers: dict[Timer, Any] = {}
 
         # The disk: its durable state, and the writes handed to it in order, each with the outputs
@@ -139,7 +150,7 @@ class Host(Out):
     def clear(self) -> None:
         """Clear everything that was only in memory: the process died."""
         self.node = None
-        self.said = []
+        self.outputs = []
         self.pending = []
         self.saving = None
         self.timers.clear()
@@ -151,61 +162,61 @@ class Host(Out):
 
     @property
     def now(self) -> Micros:
-        return self.world.clock(self)
+        return self.cluster.clock(self)
 
     def send(self, to: NodeId, message: Message) -> None:
-        self.said.append((SEND, to, message))
+        self.outputs.append((SEND, to, message))
 
     def broadcast(self, to: Iterable[NodeId], message: Message) -> None:
-        say = self.said.append
+        append = self.outputs.append
         for node in to:
-            say((SEND, node, message))
+            append((SEND, node, message))
 
     def send_early(self, to: NodeId, message: Message) -> None:
         # On the wire at once: a crash may lose the state of this very step, never this message.
-        self.world.meet(message)
-        self.world.post(self.id, to, message)
+        self.cluster.check_sendable(message)
+        self.cluster.post(self.id, to, message)
 
     def send_snapshot(self, to: NodeId, message: Message) -> None:
         assert isinstance(self.node, Replica)
         slot = self.node.snapshot_slot
         assert slot in self.snapshots, f"n{self.id} sends a snapshot that its host never reported"
-        self.said.append((SEND_SNAPSHOT, to, Received(message, slot, self.snapshots[slot])))
+        self.outputs.append((SEND_SNAPSHOT, to, Received(message, slot, self.snapshots[slot])))
 
     def install(self, slot: Slot) -> None:
         assert slot == self.receiving, f"n{self.id} installs {slot}, but {self.receiving} came"
         self.installs = True
         self.newest = max(self.newest, slot)  # it may be passed on before this disk has the rest
-        self.said.append((INSTALL, slot, self.snapshots[slot]))
+        self.outputs.append((INSTALL, slot, self.snapshots[slot]))
 
     def keep(self, slot: Slot) -> None:
-        self.said.append((KEEP, slot, None))
+        self.outputs.append((KEEP, slot, None))
 
     def set_timer(self, timer: Timer, after: tuple[int, int]) -> None:
         check_timer_range(after)
-        self.world.arm(self, timer, after)
+        self.cluster.arm(self, timer, after)
 
     def cancel_timer(self, timer: Timer) -> None:
-        self.world.disarm(self, timer)
+        self.cluster.disarm(self, timer)
 
     def choose(self, options: Sequence[T]) -> T:
         check_options(options)
-        return options[self.world.draw(self, options)]
+        return options[self.cluster.draw(self, options)]
 
     def deliver(self, slot: Slot, value: bytes) -> None:
-        self.said.append((DELIVER, slot, value))
+        self.outputs.append((DELIVER, slot, value))
 
     def execute_tentatively(self, slot: Slot, value: bytes, vote: bytes, needed: int) -> None:
-        self.said.append((FORESEE, slot, (value, vote, needed)))
+        self.outputs.append((EXECUTE_TENTATIVELY, slot, (value, vote, needed)))
 
     def roll_back(self) -> None:
-        self.said.append((RECANT, None, None))
+        self.outputs.append((ROLL_BACK, None, None))
 
     def answer(self, request: Request, result: object) -> None:
-        self.said.append((ANSWER, request, result))
+        self.outputs.append((ANSWER, request, result))
 
     def refuse(self, request: Request, reason: str) -> None:
-        self.said.append((REFUSE, request, reason))
+        self.outputs.append((REFUSE, request, reason))
 
 
 @cache

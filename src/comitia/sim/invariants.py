@@ -18,10 +18,10 @@ class InvariantMonitor:
         self.promises = tuple(invariant for invariant in promises if not invariant.released)
         self.late = tuple(invariant for invariant in promises if invariant.released)
         """Invariants that see a step when it is on disk."""
-        self.asking: Invariant | None = None
+        self.current: Invariant | None = None
         """The invariant checked last: the one to name when it raises."""
         names = tuple(sorted({name for invariant in self.promises for name in invariant.watch}))
-        self.look: Callable[[Any], tuple[Any, ...]] = tuple_of(names)
+        self.read_watched: Callable[[Any], tuple[Any, ...]] = tuple_of(names)
         self.watchers = [
             (sum(1 << names.index(name) for name in invariant.watch), invariant)
             for invariant in self.promises
@@ -52,17 +52,17 @@ class InvariantMonitor:
 
         `before` is the return value after the previous step; None after a start.
         """
-        watched = self.look(node)
+        watched = self.read_watched(node)
         if watched != before:
             promises, timed = self._concerned(watched, before)
             for invariant in promises:
-                self.asking = invariant
+                self.current = invariant
                 invariant.on_step(node, nodes)
             for invariant in timed:
-                self.asking = invariant
+                self.current = invariant
                 invariant.on_step_at(node, nodes, out.now)
         for invariant in self.always:
-            self.asking = invariant
+            self.current = invariant
             invariant.on_step(node, nodes)
         return watched
 
@@ -88,14 +88,14 @@ class InvariantMonitor:
     def released(self, node: Node, nodes: Mapping[NodeId, Node]) -> None:
         """A step that led to `node` is on disk; tell the invariants that wait for this."""
         for invariant in self.late:
-            self.asking = invariant
+            self.current = invariant
             invariant.on_step(node, nodes)
 
-    def tell(self, hook: str, *what: Any) -> None:
+    def notify(self, hook: str, *what: Any) -> None:
         """Report another event, which invariants receive through `hook`."""
-        for invariant, told in self.hooks[hook]:
-            self.asking = invariant
-            told(*what)
+        for invariant, callback in self.hooks[hook]:
+            self.current = invariant
+            callback(*what)
 
 
 def overrides(invariant: Invariant, hook: str) -> bool:

@@ -49,13 +49,13 @@ def recover(sim: Simulation, latest: LeaderView, bound: int = LIVENESS_BOUND) ->
 
     Raises Violation when it does not.
     """
-    core, since = sim.chaos.heal(), sim.time
+    core, since = sim.injector.heal(), sim.time
     last, changes = _last_step(sim), not set(CHANGES).isdisjoint(sim.plan.faults)
     while sim.time - since <= bound * 1000 * sim.unit and sim.steps <= last:
         sim.run(20)
         if changes and (view := latest()) is not None:
             members = (*view.voters, *view.learners)
-            core = [id for id in members if id not in sim.chaos.rotten | sim.liars]
+            core = [id for id in members if id not in sim.injector.dead | sim.liars]
         sim.members = core
         if converged(sim, core):
             if sim.seed % CALM_SEEDS == 0 and not sim.workload.alone:
@@ -89,7 +89,7 @@ def _too_busy(sim: Simulation, since: int) -> str:
 
 def converged(sim: Simulation, core: Sequence[NodeId]) -> bool:
     """Return whether every client has written since, and the hosts of `core` have applied it."""
-    if not all(client.content for client in sim.clients):
+    if not all(client.served for client in sim.clients):
         return False
     if sim.workload.alone:
         return True

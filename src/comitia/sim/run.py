@@ -50,7 +50,7 @@ class Settings:
     refines: str | None = None
     """The file of the TLA+ specification that is also checked; empty: the protocol's own."""
 
-    def told(self) -> dict[str, Any]:
+    def as_dict(self) -> dict[str, Any]:
         """Return the settings as they are written into a trace."""
         return {
             "faults": list(self.faults),
@@ -125,7 +125,7 @@ def build(
     adversary: Adversary | None = None,
 ) -> Simulation:
     """Return the simulation of `seed`, not yet begun."""
-    dice = Rng(seed, "plan")
+    rng = Rng(seed, "plan")
     faults = tuple(fault for fault in settings.faults if fault not in protocol.spared)
     idle = not serves(protocol, settings)
     if protocol.ask is not None or idle:  # no log to cut, no leader to move
@@ -135,9 +135,9 @@ def build(
         faults = tuple(f for f in faults if f not in impossible)
     sizes = protocol.sizes if settings.nodes is None else (settings.nodes,)
     clients = 0 if idle else settings.clients
-    plan = draw_plan(dice, faults, sizes, clients, Rng(seed, "identity"))
-    drawn = {name: dice.choose(values) for name, values in sorted(protocol.stress.items())}
-    if dice.below(2):
+    plan = draw_plan(rng, faults, sizes, clients, Rng(seed, "identity"))
+    drawn = {name: rng.choose(values) for name, values in sorted(protocol.stress.items())}
+    if rng.below(2):
         drawn = {}  # production's options are tested as well
     voters = tuple(range(1, plan.voters + 1))
     makers = dict.fromkeys(voters, protocol.make)
@@ -156,14 +156,14 @@ def build(
     # The law of values costs more than everything else: the first seed checks it at every step, and
     # then one seed in 64; the others check, at the end of the run, the values that a step may have
     # shared.
-    laws = dice.below(64) == 0 or seed == 0
+    laws = rng.below(64) == 0 or seed == 0
     rolling = {
         name: values for name, values in protocol.stress.items() if name not in protocol.alike
     }
     sim = kind(seed, plan, make, promises, workload, protocol.view, laws, adversary, rolling)
     sim.codec = protocol.codec
     sim.lies = protocol.lies
-    sim.borne = protocol.lies.borne(plan.voters) if protocol.lies is not None else 0
+    sim.tolerated = protocol.lies.borne(plan.voters) if protocol.lies is not None else 0
     return sim
 
 
@@ -206,7 +206,7 @@ def simulate(protocol: Protocol, seed: int, settings: Settings | None = None) ->
     sim = build(protocol, seed, settings)
     violation = run_to_end(protocol, sim, settings)
     failure = Failure(seed, violation.promise, violation.text, sim.steps) if violation else None
-    served, decided = sim.ledger.done, len(sim.ledger.values)
+    served, decided = sim.log_checker.done, len(sim.log_checker.values)
     return Outcome(seed, sim.steps, sim.events, served, sim.time // 1000, failure, decided)
 
 
@@ -219,7 +219,7 @@ def run_to_end(protocol: Protocol, sim: Simulation, settings: Settings) -> Viola
             recover(sim, partial(latest_leader, protocol, sim))
         for node in sim.nodes.values():
             check_attribute_types(node)
-        sim.ledger.judge()
+        sim.log_checker.judge()
     # Any exception of a node is a finding, an assertion most of all.
     except USER_ERRORS as error:
         return sim.name(error)

@@ -42,7 +42,7 @@ from comitia.sim.host import Host, Received
 from comitia.sim.rng import Rng
 from comitia.sim.workload import Op, Workload
 
-FALLBACK_PATIENCE_MS: Final = 300
+DEFAULT_BASE_TIMEOUT_MS: Final = 300
 """The assumed patience if nodes set no timer when they start."""
 
 
@@ -71,14 +71,14 @@ class Simulation(Cluster):
         self.seed, self.plan = seed, plan
         self.heap: list[tuple[Any, ...]] = []
         self.number = self.events = 0
-        self.dice = Rng(seed, "network")
-        self.client_dice = Rng(seed, "clients")
-        self.node_dice = Rng(seed, "nodes")
+        self.rng = Rng(seed, "network")
+        self.client_rng = Rng(seed, "clients")
+        self.node_rng = Rng(seed, "nodes")
         self.unit = 0
-        self.patience_ms = 0
-        self.chaos = FaultInjector(self, rolling or {})
-        self.chaos_on = True
-        self.losses: DiskLossInjector | None = None
+        self.base_timeout_ms = 0
+        self.injector = FaultInjector(self, rolling or {})
+        self.faults_on = True
+        self.disk_losses: DiskLossInjector | None = None
         """Tracks the lost disks; None in runs that lose none."""
 
         # The network: links are numbered source * width + destination.
@@ -109,26 +109,26 @@ class Simulation(Cluster):
         """The members that clients ask after healing: a removed member hears of no decisions."""
         self.lies: ByzantineFaults | None = None
         """The attacks of a protocol that tolerates lying members."""
-        self.borne = 0
+        self.tolerated = 0
         """This many members may lie, or have forgotten their state, at the same time; if it is not
         0, a member that has lost its disk may rejoin.
         """
         self.rejoins = bool(getattr(make(1, {}), "rejoins", False))
         if not self.rejoins and not IDENTITY.keys().isdisjoint(plan.faults):
-            self.losses = DiskLossInjector(self, SimulatedAdmission(self, ids[: plan.voters]))
+            self.disk_losses = DiskLossInjector(self, SimulatedAdmission(self, ids[: plan.voters]))
 
     # The loop.
 
     def begin(self) -> None:
         """Start the hosts and the clients."""
-        if self.losses is not None:
-            self.losses.meetings.found()
+        if self.disk_losses is not None:
+            self.disk_losses.admissions.bootstrap()
         for host in self.hosts.values():
             self.start(host)
-        self.keep_pace(max(1, self.patience_ms or FALLBACK_PATIENCE_MS))
+        self.keep_pace(max(1, self.base_timeout_ms or DEFAULT_BASE_TIMEOUT_MS))
         for client in self.clients:
-            self.at(self.client_dice.waiting(self.plan.think * self.unit), CLIENT, None, client, 0)
-        self.chaos.begin()
+            self.at(self.client_rng.waiting(self.plan.think * self.unit), CLIENT, None, client, 0)
+        self.injector.begin()
 
     def keep_pace(self, unit: int) -> None:
         """Set `unit`, in which the plan counts: a 1,000th of the patience, in microseconds."""
@@ -151,7 +151,7 @@ class Simulation(Cluster):
         self.time = event[0]
         kind, host = event[2], event[3]
         if host is None:
-            self.happen(kind, event[4], event[5])
+            self.handle_global_event(kind, event[4], event[5])
         elif host.node is None:
             self.lost(kind, host, event)
         elif self.stopped[host.id] > self.time:
@@ -160,16 +160,16 @@ class Simulation(Cluster):
         elif kind == MESSAGE:
             self.receive(host, event[4], event[5])
         elif kind == TIMER:
-            self.ring(host, event[4], event[5])
+            self.handle_timer(host, event[4], event[5])
         else:
-            self.do(kind, host, event[4], event[5])
+            self.handle_host_event(kind, host, event[4], event[5])
 
     def at(self, delay: int, kind: int, host: Host | None, a: Any, b: Any) -> None:
         """Schedule an event after `delay`."""
         self.number += 1
         heappush(self.heap, (self.time + delay, self.number, kind, host, a, b))
 
-    def do(self, kind: int, host: Host, a: Any, b: Any) -> None:
+    def handle_host_event(self, kind: int, host: Host, a: Any, b: Any) -> None:
         """Handle the rarer events of a host that is up."""
         if kind == SYNC:
             if a == host.incarnation:
@@ -187,7 +187,7 @@ class Simulation(Cluster):
             if a == host.incarnation:
                 self.saved(host)
 
-    def happen(self, kind: int, a: Any, b: Any) -> None:
+    def handle_global_event(self, kind: int, a: Any, b: Any) -> None:
         """Handle events that belong to no host."""
         if kind == CLIENT:
             self.client_acts(a, b)
@@ -195,7 +195,7 @@ class Simulation(Cluster):
             a(b)
         else:
             assert kind == CHAOS, kind
-            self.chaos.strike(a, b)
+            self.injector.strike(a, b)
 
     def lost(self, kind: int, host: Host, event: tuple[Any, ...]) -> None:
         """Handle an event of a host that is down."""
@@ -224,7 +224,7 @@ class Simulation(Cluster):
             heappush(self.heap, (self.time, self.number, kind, self.hosts[to], src, message))
             return
         link = src * self.width + to
-        bits = self.dice.bits
+        bits = self.rng.bits
         if self.blocked[link] or bits() < self.loss:
             if kind == SNAPSHOT:
                 self.streaming.discard((src, to))
@@ -247,7 +247,7 @@ class Simulation(Cluster):
         host = self.hosts[to]
         heappush(self.heap, (arrival, self.number, kind, host, src, message))
         if kind != SNAPSHOT and self.duplicate and bits() < self.duplicate:
-            again = arrival + self.dice.waiting(self.delay_tail * 4)
+            again = arrival + self.rng.waiting(self.delay_tail * 4)
             self.number += 1
             heappush(self.heap, (again, self.number, kind, host, src, message))
 
@@ -265,7 +265,7 @@ class Simulation(Cluster):
     def keep(self, host: Host) -> None:
         if host.saving is None and "compact" in self.plan.faults:
             super().keep(host)
-            self.chaos.save_later(host)
+            self.injector.save_later(host)
 
     def snapshot_arrived(self, host: Host, src: NodeId, received: Received) -> None:
         """A snapshot has arrived completely and is durable: tell the node."""
@@ -277,14 +277,14 @@ class Simulation(Cluster):
     # event].
 
     def draw(self, host: Host, options: Sequence[Any]) -> int:
-        return self.node_dice.below(len(options))
+        return self.node_rng.below(len(options))
 
     def arm(self, host: Host, timer: Timer, after: tuple[int, int]) -> None:
         low, high = after
-        if not self.unit and high > self.patience_ms:
-            self.patience_ms = high
+        if not self.unit and high > self.base_timeout_ms:
+            self.base_timeout_ms = high
         span = (high - low) * 1000
-        delay = low * 1000 + (self.dice.bits() * (span + 1) >> 32 if span else 0)
+        delay = low * 1000 + (self.rng.bits() * (span + 1) >> 32 if span else 0)
         due = self.time + (delay * 1024 // host.rate)
         entry = host.timers.get(timer)
         if entry is not None and entry[1] <= due:
@@ -295,7 +295,7 @@ class Simulation(Cluster):
         self.number += 1
         heappush(self.heap, (due, self.number, TIMER, host, timer, entry))
 
-    def ring(self, host: Host, timer: Timer, entry: list[int]) -> None:
+    def handle_timer(self, host: Host, timer: Timer, entry: list[int]) -> None:
         """Handle a timer's event: fire, wait on if the timer was set again, or do nothing."""
         if host.timers.get(timer) is not entry:
             return
@@ -309,12 +309,12 @@ class Simulation(Cluster):
     # Turns and the disk.
 
     def finish(self, host: Host) -> None:
-        if self.hold and self.chaos_on:
+        if self.hold and self.faults_on:
             held = host.id in self.open_turns
-            if not held and self.dice.bits() < self.hold:
+            if not held and self.rng.bits() < self.hold:
                 held = True
                 self.open_turns.add(host.id)
-                self.at(self.dice.waiting(self.unit * 3), TURN, host, host.incarnation, None)
+                self.at(self.rng.waiting(self.unit * 3), TURN, host, host.incarnation, None)
             if held:
                 self.hold_turn(host)
                 return
@@ -330,7 +330,7 @@ class Simulation(Cluster):
     def begin_sync(self, host: Host) -> None:
         """Write everything handed to the disk so far in one sync; later writes wait."""
         self.syncing[host.id] = len(host.pending)
-        delay = self.sync_least + self.dice.waiting(self.sync_tail)
+        delay = self.sync_least + self.rng.waiting(self.sync_tail)
         delay *= self.slow_sync[host.id]
         delay = max(delay, self.disk_free_at[host.id] - self.time)
         self.at(delay, SYNC, host, host.incarnation, None)
@@ -345,8 +345,8 @@ class Simulation(Cluster):
         self.open_turns.discard(host.id)
         self.syncing.pop(host.id, None)
         super().crash(host, survive)
-        if self.losses is not None:
-            self.losses.meetings.ended(host)
+        if self.disk_losses is not None:
+            self.disk_losses.admissions.ended(host)
 
     def replace_disk(
         self, host: Host, values: Values | None, snapshots: Mapping[Slot, Any], mark: int
@@ -354,8 +354,8 @@ class Simulation(Cluster):
         super().replace_disk(host, values, snapshots, mark)
         self.cut_off(host)
 
-    def bereave(self, host: Host) -> None:
-        super().bereave(host)
+    def lose_disk(self, host: Host) -> None:
+        super().lose_disk(host)
         self.cut_off(host)
 
     def cut_off(self, host: Host) -> None:
@@ -371,13 +371,13 @@ class Simulation(Cluster):
         heapify(self.heap)
         self.streaming = {(src, to) for src, to in self.streaming if to != host.id}
 
-    def later(self, mean: int, call: Callable[[Any], None], argument: Any, dice: Rng) -> None:
+    def later(self, mean: int, call: Callable[[Any], None], argument: Any, rng: Rng) -> None:
         """Call a part of the simulation after a while: `mean` is in parts of the patience."""
-        self.at(1 + dice.waiting(mean * self.unit), CALL, None, call, argument)
+        self.at(1 + rng.waiting(mean * self.unit), CALL, None, call, argument)
 
-    def carried_out(self, request: Request) -> None:
-        if self.losses is not None:
-            self.losses.done(request)
+    def operator_answered(self, request: Request) -> None:
+        if self.disk_losses is not None:
+            self.disk_losses.done(request)
 
     def ask(self, host: Host, request: Request) -> None:
         """Let an operator ask the node of `host`, unless its process is stopped."""
@@ -386,7 +386,7 @@ class Simulation(Cluster):
 
     # Clients.
 
-    def write_on(self, think: int) -> None:
+    def resume_writes(self, think: int) -> None:
         """Let the clients that had finished continue, with pauses of about `think`."""
         self.writing, self.plan = True, replace(self.plan, think=think)
         for client in self.clients:
@@ -398,25 +398,25 @@ class Simulation(Cluster):
         if attempt != client.attempt:
             return
         client.attempt += 1
-        dice, unit = self.client_dice, self.unit
+        rng, unit = self.client_rng, self.unit
         op = client.op
         if op is None:
             client.seq += 1
-            op = client.op = self.workload.operation(client.process, client.seq, dice)
+            op = client.op = self.workload.operation(client.process, client.seq, rng)
             client.tries = 0
             self.invoke(op)
         elif op.ask is not None and client.tries and not client.refused:
             self.give_up(client, op)  # a repeated request might be executed twice
             return
-        elif client.tries >= 6 and self.chaos_on and dice.below(4) == 0:
+        elif client.tries >= 6 and self.faults_on and rng.below(4) == 0:
             self.give_up(client, op)
             return
         client.refused = False
         client.tries += 1
         # Patience grows: more attempts do not help an overloaded cluster.
-        patience = 8 if op.ask is not None else min(client.tries, 8)
+        backoff = 8 if op.ask is not None else min(client.tries, 8)
         self.at(
-            unit * 500 * patience + dice.waiting(unit * 200),
+            unit * 500 * backoff + rng.waiting(unit * 200),
             CLIENT,
             None,
             client,
@@ -424,7 +424,7 @@ class Simulation(Cluster):
         )
         hosts = [self.hosts[id] for id in self.members] or self.hosts.values()
         up = [host for host in hosts if host.node is not None]
-        if up and self.stopped[(host := dice.choose(up)).id] <= self.time:
+        if up and self.stopped[(host := rng.choose(up)).id] <= self.time:
             self.attempt(op, host)
         else:
             client.refused = True
@@ -443,15 +443,15 @@ class Simulation(Cluster):
         if client is not None and client.op is op:
             client.attempt += 1
             client.refused = refused
-            delay = self.client_dice.waiting(self.unit * 100)
+            delay = self.client_rng.waiting(self.unit * 100)
             self.at(delay, CLIENT, None, client, client.attempt)
 
     def completed(self, op: Op) -> None:
         client = self.by_process[op.client]
         client.op = None
         client.attempt += 1
-        if self.chaos_on or self.writing or not op.data:
-            delay = self.client_dice.waiting(self.plan.think * self.unit)
+        if self.faults_on or self.writing or not op.data:
+            delay = self.client_rng.waiting(self.plan.think * self.unit)
             self.at(delay, CLIENT, None, client, client.attempt)
         else:
-            client.content = True
+            client.served = True

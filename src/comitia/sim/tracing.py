@@ -34,7 +34,7 @@ class TracingCluster(Cluster):
         """The event being handled; it is the cause of everything sent and delivered meanwhile."""
         self.sent: dict[tuple[NodeId, NodeId], list[tuple[Any, int]]] = defaultdict(list)
 
-    def tell(self, kind: str, node: NodeId | None = None, **fields: Any) -> TraceEvent:
+    def record(self, kind: str, node: NodeId | None = None, **fields: Any) -> TraceEvent:
         """Append an event to the trace."""
         cause = fields.pop("cause", self.step)
         event = TraceEvent(len(self.told), self.time, kind, node, cause, **fields)
@@ -42,7 +42,7 @@ class TracingCluster(Cluster):
         return event
 
     def _begin(self, kind: str, host: Host, **fields: Any) -> dict[str, Any]:
-        event = self.tell(kind, host.id, **fields)
+        event = self.record(kind, host.id, **fields)
         self.step = event.i
         return attributes_of(host.node) if host.node is not None else {}
 
@@ -95,7 +95,7 @@ class TracingCluster(Cluster):
 
     def start(self, host: Host) -> None:
         text = "restarts" if host.incarnation else ""
-        self.step = self.tell("start", host.id, text=text).i
+        self.step = self.record("start", host.id, text=text).i
         super().start(host)
         assert host.node is not None
         self._end(host, {})
@@ -103,33 +103,33 @@ class TracingCluster(Cluster):
     def crash(self, host: Host, survive: int) -> None:
         lost = len(host.pending) - survive
         text = f"{lost} writes were not on disk yet" if lost else ""
-        self.tell("crash", host.id, text=text)
+        self.record("crash", host.id, text=text)
         self.views.pop(host.id, None)
         super().crash(host, survive)
 
     def upgrade(self, host: Host, options: Mapping[str, Any]) -> None:
         said = ", ".join(f"{name}={value}" for name, value in options.items())
-        self.tell("note", host.id, text=f"another version is installed {said}".rstrip())
+        self.record("note", host.id, text=f"another version is installed {said}".rstrip())
         super().upgrade(host, options)
 
     def forget(self, host: Host) -> None:
-        self.tell("note", host.id, text="the disk is lost")
+        self.record("note", host.id, text="the disk is lost")
         super().forget(host)
 
     def replace_disk(
         self, host: Host, values: Values | None, snapshots: Mapping[Slot, Any], mark: int
     ) -> None:
         disk = "an empty disk" if values is None else "an older copy of its disk"
-        self.tell("note", host.id, text=f"it gets {disk}")
+        self.record("note", host.id, text=f"it gets {disk}")
         super().replace_disk(host, values, snapshots, mark)
 
     def let_in(self, host: Host, peer: NodeId) -> None:
-        self.tell("note", host.id, text=f"n{peer} listens to it")
+        self.record("note", host.id, text=f"n{peer} listens to it")
         super().let_in(host, peer)
 
     def sync(self, host: Host, count: int) -> None:
         if self.step is None:
-            self.step = self.tell("sync", host.id).i
+            self.step = self.record("sync", host.id).i
             super().sync(host, count)
             self.step = None
         else:
@@ -142,48 +142,50 @@ class TracingCluster(Cluster):
 
     def saved(self, host: Host) -> None:
         assert host.saving is not None
-        self.step = self.tell("snapshot", host.id, what=host.saving[0]).i
+        self.step = self.record("snapshot", host.id, what=host.saving[0]).i
         super().saved(host)
         self.step = None
 
     # The effects of steps.
 
     def post(self, src: NodeId, to: NodeId, message: Any) -> None:
-        event = self.tell("send", src, peer=to, what=_kind(message))
+        event = self.record("send", src, peer=to, what=_kind(message))
         self.sent[src, to].append((message, event.i))
         super().post(src, to, message)
 
     def draw(self, host: Host, options: Sequence[Any]) -> int:
         index = super().draw(host, options)
-        self.tell("choose", host.id, what=plain(options[index]), text=f"of {len(options)} options")
+        self.record(
+            "choose", host.id, what=plain(options[index]), text=f"of {len(options)} options"
+        )
         return index
 
     def deliver(self, host: Host, slot: Slot, value: bytes) -> None:
-        self.tell("deliver", host.id, what={"slot": slot, "value": plain(value)})
+        self.record("deliver", host.id, what={"slot": slot, "value": plain(value)})
         super().deliver(host, slot, value)
 
     def answered(self, host: Host, request: Request, result: Any) -> None:
-        self.tell("answer", host.id, what=plain(request), text=repr(plain(result)))
+        self.record("answer", host.id, what=plain(request), text=repr(plain(result)))
         super().answered(host, request, result)
 
     def refused(self, host: Host, request: Request, reason: str) -> None:
-        self.tell("refuse", host.id, what=plain(request), text=reason)
+        self.record("refuse", host.id, what=plain(request), text=reason)
         super().refused(host, request, reason)
 
     def installed(self, host: Host, slot: Slot, state: Any) -> None:
-        self.tell("install", host.id, what=slot)
+        self.record("install", host.id, what=slot)
         super().installed(host, slot, state)
 
     # Clients, and the world around.
 
     def invoke(self, op: Op) -> None:
-        self.tell("invoke", what=_op_fields(op), text=f"client {op.client}")
+        self.record("invoke", what=_op_fields(op), text=f"client {op.client}")
         super().invoke(op)
 
     def complete(self, host: Host, op: Op, place: Slot, result: Any) -> None:
-        waiting = self.ledger.open.get(op.client)
+        waiting = self.log_checker.open.get(op.client)
         if waiting is not None and waiting[0] is op:
-            self.tell(
+            self.record(
                 "ok",
                 host.id,
                 what={**_op_fields(op), "result": plain(result)},
@@ -192,11 +194,11 @@ class TracingCluster(Cluster):
         super().complete(host, op, place, result)
 
     def end(self, op: Op, happened: str) -> None:
-        self.tell(happened, what=_op_fields(op), text=f"client {op.client}")
+        self.record(happened, what=_op_fields(op), text=f"client {op.client}")
         super().end(op, happened)
 
     def note(self, kind: str, host: NodeId, text: str) -> None:
-        self.tell(kind, host or None, text=text)
+        self.record(kind, host or None, text=text)
 
 
 class TracedReplay(TracingCluster, Replay):
@@ -205,7 +207,7 @@ class TracedReplay(TracingCluster, Replay):
     def play(self, tape: Sequence[Input]) -> Violation | None:
         violation = super().play(tape)
         if violation is not None:
-            self.tell("violation", self.input.host or None, text=str(violation))
+            self.record("violation", self.input.host or None, text=str(violation))
         return violation
 
 
@@ -214,5 +216,5 @@ def _kind(message: Any) -> str:
 
 
 def _op_fields(op: Op) -> dict[str, Any]:
-    told = {"f": op.f, "key": op.key}
-    return told if op.value is None else {**told, "value": plain(op.value)}
+    fields = {"f": op.f, "key": op.key}
+    return fields if op.value is None else {**fields, "value": plain(op.value)}

@@ -57,7 +57,7 @@ class Workload(Protocol):
     alone: bool
     """Every operation is independent: there is no log that all hosts must have applied."""
 
-    def operation(self, client: int, seq: int, dice: Rng) -> Op:
+    def operation(self, client: int, seq: int, rng: Rng) -> Op:
         """Return the next operation of `client`."""
 
     def machine(self) -> SimulatedStateMachine:
@@ -74,9 +74,9 @@ class Registers:
         """`reads` is the percentage of operations that read."""
         self.keys, self.reads = keys, reads
 
-    def operation(self, client: int, seq: int, dice: Rng) -> Op:
-        key = f"r{dice.below(self.keys)}"
-        kind = dice.below(100)
+    def operation(self, client: int, seq: int, rng: Rng) -> Op:
+        key = f"r{rng.below(self.keys)}"
+        kind = rng.below(100)
         if kind < self.reads:
             return Op(client, seq, "read", key, None, b"")
         value = client * 10_000 + seq
@@ -127,10 +127,10 @@ class RequestWorkload(Registers):
         super().__init__(keys, reads=40 if "read" in verbs else 0)
         self.ask, self.deletes = ask, 20 if "delete" in verbs else 0
 
-    def operation(self, client: int, seq: int, dice: Rng) -> Op:
-        op = super().operation(client, seq, dice)
+    def operation(self, client: int, seq: int, rng: Rng) -> Op:
+        op = super().operation(client, seq, rng)
         ask, value, verb = self.ask, op.data or None, op.f
-        if verb == "write" and self.deletes and dice.below(100) < self.deletes:
+        if verb == "write" and self.deletes and rng.below(100) < self.deletes:
             value, verb = None, "delete"
 
         def request(token: int) -> Request:

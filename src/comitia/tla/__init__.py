@@ -4,7 +4,7 @@
 
     spec = tla.load("TwoPhase.tla", constants={"RM": {"r1", "r2"}}, invariants=["TCConsistent"])
     report = spec.check()
-    assert report.outcome == "holds", report.story
+    assert report.outcome == "holds", report.counterexample
 
 Values of TLA+ are Python's own: numbers, `str`, `bool`, `frozenset`, `tuple` for sequences, and
 `Function`, a `dict` that can be hashed, for records and other functions.

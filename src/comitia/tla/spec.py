@@ -486,7 +486,7 @@ class Spec:
         """Explore every reachable state, and judge invariants and properties.
 
         `jobs`: processes; None for one on each core.  `report.outcome` is "holds", "broken" or
-        "cut"; `report.story` is the shortest run to what is broken.
+        "cut"; `report.counterexample` is the shortest run to what is broken.
         """
         from comitia.tla.checking.state_space import check
 

@@ -90,7 +90,7 @@ class SavedBehaviour(msgspec.Struct, kw_only=True, omit_defaults=True):
 
     def of(self, spec: Spec, report: Report) -> SavedBehaviour:
         """Return the same with the run of `report`, for readers in any folder."""
-        run = [spec.state(state) for _, state in report.story]
+        run = [spec.state(state) for _, state in report.counterexample]
         return msgspec.structs.replace(
             self,
             specification=str(Path(self.specification).resolve()),
@@ -98,7 +98,7 @@ class SavedBehaviour(msgspec.Struct, kw_only=True, omit_defaults=True):
             steps=step_names(spec, run),
             property=report.property,
             reason=report.reason,
-            again=report.story.again,
+            again=report.counterexample.again,
         )
 
     def write(self, path: Path) -> None:

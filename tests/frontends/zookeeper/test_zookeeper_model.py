@@ -70,7 +70,7 @@ def times(mutant: str = "") -> System:
 
 def test_a_client_stops_believing_in_its_session_before_it_ends() -> None:
     report = breadth_first(SystemSpace(times()))
-    assert report.outcome == "holds", report.story
+    assert report.outcome == "holds", report.counterexample
 
 
 @pytest.mark.parametrize("mutant", ["answers every ping", "counts from the decision"])
@@ -185,7 +185,7 @@ def wires(upgraded: bool = True, marks: bool = False) -> System:
 @pytest.mark.parametrize("upgraded", [False, True])
 def test_writes_of_two_clients_are_linearizable_however_connections_break(upgraded: bool) -> None:
     report = breadth_first(SystemSpace(wires(upgraded)))
-    assert report.outcome == "holds", report.story
+    assert report.outcome == "holds", report.counterexample
 
 
 def test_a_member_that_takes_a_write_for_a_repetition_is_caught() -> None:

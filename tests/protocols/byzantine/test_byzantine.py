@@ -331,7 +331,7 @@ def test_a_general_who_believes_everybody_is_told_what_loyal_generals_never_said
 @pytest.mark.parametrize("command", ORDERS)
 def test_om_1_holds_in_every_order_of_messages(traitor: int, command: str) -> None:
     report = breadth_first(space_of(oral(traitor=traitor, command=command), PROTOCOL.invariants))
-    assert report.outcome == Outcome.HOLDS, report.story
+    assert report.outcome == Outcome.HOLDS, report.counterexample
 
 
 def test_the_checker_finds_the_lie_that_three_generals_do_not_cope_with() -> None:
@@ -403,4 +403,4 @@ def test_the_run_on_the_page_is_the_one_that_the_checker_finds() -> None:
     page = Path(__file__).parents[3] / "docs" / "byzantine.md"
     report = breadth_first(space_of(three_generals(), PROTOCOL.invariants))
     again = "put there what is printed by: comitia check byzantine three_generals"
-    assert f"```text\n{report.story}\n```" in page.read_text(), again
+    assert f"```text\n{report.counterexample}\n```" in page.read_text(), again

@@ -24,7 +24,7 @@ def explore(model: Model, states: int = 400_000) -> Report:
 
 def test_two_phase_commit_is_consistent_although_members_crash() -> None:
     report = explore(models.two_phase(managers=2, crashes=1))
-    assert report.outcome is Outcome.HOLDS, report.story
+    assert report.outcome is Outcome.HOLDS, report.counterexample
 
 
 def test_two_phase_commit_blocks_when_the_manager_dies_after_the_votes() -> None:
@@ -40,13 +40,13 @@ def test_three_phase_commit_splits_when_messages_are_late() -> None:
 @pytest.mark.slow
 def test_paxos_commit_is_consistent_with_three_acceptors_and_a_second_leader() -> None:
     report = explore(models.paxos_commit())
-    assert report.outcome is Outcome.HOLDS, report.story
+    assert report.outcome is Outcome.HOLDS, report.counterexample
     assert report.states > 4_000, "not only the run without a take-over"
 
 
 def test_paxos_commit_with_one_acceptor_is_two_phase_commit_and_consistent() -> None:
     report = explore(models.paxos_commit(acceptors=1, both=True))
-    assert report.outcome is Outcome.HOLDS, report.story
+    assert report.outcome is Outcome.HOLDS, report.counterexample
 
 
 @pytest.mark.slow
@@ -176,7 +176,7 @@ class CommitsAfterSilence(ThreePhaseResource):
 
 def test_the_specification_of_three_phase_commit_allows_its_split_and_no_mutant() -> None:
     report = explored(PROTOCOL, two_phase_with(ThreePhaseResource, ThreePhaseManager), 100_000)
-    assert report.outcome is Outcome.HOLDS, report.story
+    assert report.outcome is Outcome.HOLDS, report.counterexample
     for model in (
         two_phase_with(ThreePhaseResource, SkipsAPhase),
         two_phase_with(CommitsAfterSilence, ThreePhaseManager),
@@ -207,7 +207,7 @@ def test_paxos_commit_does_not_block_when_a_leader_dies_after_the_votes() -> Non
         eventually={"decided": models.decided},
     )
     report = explore(model)
-    assert report.outcome is Outcome.HOLDS, report.story
+    assert report.outcome is Outcome.HOLDS, report.counterexample
 
 
 class Deaf(Node):

@@ -34,7 +34,7 @@ def explore(model: Model) -> Report:
 )
 def test_every_order_of_events_ends_with_one_outcome(model) -> None:
     report = explore(model())
-    assert report.outcome is Outcome.HOLDS, f"{report}\n{report.story}"
+    assert report.outcome is Outcome.HOLDS, f"{report}\n{report.counterexample}"
 
 
 def of(owner: type, mutant: Mutant) -> Mutant:

@@ -224,7 +224,7 @@ def test_a_seed_that_once_found_a_mistake_finds_none(seed: int) -> None:
 @pytest.mark.slow
 def test_in_every_order_of_events_one_command_is_chosen_for_a_slot() -> None:
     report = breadth_first(space_of(agreement(), PROTOCOL.invariants))
-    assert report.outcome == "holds", report.story
+    assert report.outcome == "holds", report.counterexample
     assert report.states > 10_000
 
 
@@ -233,7 +233,7 @@ def test_in_every_order_of_events_one_command_is_chosen_for_a_slot() -> None:
 @pytest.mark.parametrize("model", [holes(), reconfiguration(), agreement(crashes=1)])
 def test_larger_worlds_keep_every_promise_in_every_order(model: Model) -> None:
     report = breadth_first(space_of(model, PROTOCOL.invariants))
-    assert report.outcome == "holds", report.story
+    assert report.outcome == "holds", report.counterexample
     assert report.states > 100_000
 
 

@@ -83,14 +83,14 @@ def test_fast_paxos_chooses_one_value_in_every_order_and_recovers_collisions(
     acceptors: int,
 ) -> None:
     report = explored(100_000, acceptors=acceptors)
-    assert report.outcome is Outcome.HOLDS, report.story
+    assert report.outcome is Outcome.HOLDS, report.counterexample
     assert report.states > 5_000
 
 
 @pytest.mark.campaign
 def test_fast_paxos_chooses_one_value_although_two_members_coordinate() -> None:
     report = explored(2_000_000, acceptors=3, coordinators=2)
-    assert report.outcome is Outcome.HOLDS, report.story
+    assert report.outcome is Outcome.HOLDS, report.counterexample
 
 
 @pytest.mark.slow

@@ -37,13 +37,13 @@ def explore(model: Model, states: int = 600_000) -> Report:
 @pytest.mark.slow
 def test_one_value_is_chosen_by_majorities_in_every_order() -> None:
     report = explore(models.agreement(ballots=1))
-    assert report.outcome is Outcome.HOLDS, report.story
+    assert report.outcome is Outcome.HOLDS, report.counterexample
     assert report.states > 5_000
 
 
 def test_one_value_is_chosen_although_members_crash() -> None:
     report = explore(models.agreement(acceptors=1, ballots=2, crashes=1))
-    assert report.outcome is Outcome.HOLDS, report.story
+    assert report.outcome is Outcome.HOLDS, report.counterexample
 
 
 FLEXIBLE = {
@@ -56,7 +56,7 @@ FLEXIBLE = {
 @pytest.mark.parametrize("system", FLEXIBLE.values(), ids=FLEXIBLE)
 def test_any_quorums_do_whose_two_phases_meet(system: ReadWrite) -> None:
     report = explore(synod(system, ballots=1))
-    assert report.outcome is Outcome.HOLDS, report.story
+    assert report.outcome is Outcome.HOLDS, report.counterexample
 
 
 def missing(members: int, read: int, write: int) -> ReadWrite:

@@ -26,7 +26,7 @@ def seen(monkeypatch: pytest.MonkeyPatch) -> Counter[str]:
     """Count disks that are lost, and replicas that take part again."""
     monkeypatch.setattr(rejoining, "VIEW_TICKS", 3)
     counts = Counter[str]()
-    lose, remember = Simulation.bereave, PbftReplica.remember
+    lose, remember = Simulation.lose_disk, PbftReplica.remember
 
     def losing(self: Any, host: Any) -> None:
         counts["lost"] += 1
@@ -37,7 +37,7 @@ def seen(monkeypatch: pytest.MonkeyPatch) -> Counter[str]:
         remember(self)
         counts["rejoined"] += before and not self.forgotten
 
-    monkeypatch.setattr(Simulation, "bereave", losing)
+    monkeypatch.setattr(Simulation, "lose_disk", losing)
     monkeypatch.setattr(PbftReplica, "remember", remembering)
     return counts
 
@@ -67,7 +67,7 @@ def test_who_has_forgotten_splits_nobody_even_beside_as_many_liars_as_are_borne(
             LOST.faults, nodes, steps=3000, liars=(nodes - 1) // 3, attacks=attacks, liveness=False
         )
         sim = build(PROTOCOL, seed, settings)
-        sim.borne += 1
+        sim.tolerated += 1
         violation = run_to_end(PROTOCOL, sim, settings)
         assert violation is None, f"seed {seed}: {violation}"
     assert seen["lost"] > 10, seen

@@ -14,7 +14,7 @@ from comitia.sim.mutants import edited
 @pytest.mark.parametrize("hides", [False, True])
 def test_what_was_executed_survives_a_change_of_view_in_any_order(hides: bool) -> None:
     report = breadth_first(space_of(acknowledged(hides=hides), PROTOCOL.invariants))
-    assert report.outcome == "holds", report.story
+    assert report.outcome == "holds", report.counterexample
     assert report.states > 1000
 
 
@@ -29,4 +29,4 @@ def test_a_null_request_too_early_loses_what_was_executed() -> None:
     broken = type("Broken", (Impatient,), mutant.attributes)
     report = breadth_first(space_of(acknowledged(broken, hides=True), PROTOCOL.invariants))
     assert report.outcome == "broken", report.states
-    assert "StatesAgree" in str(report.story)
+    assert "StatesAgree" in str(report.counterexample)

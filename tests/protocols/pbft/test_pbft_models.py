@@ -173,7 +173,7 @@ def overtaken(replica: type[Bounded] = Restless) -> Model:
 )
 def test_one_liar_breaks_nothing_in_any_order(model: Callable[[], Model], states: int) -> None:
     report = explore(model())
-    assert report.outcome == "holds", report.story
+    assert report.outcome == "holds", report.counterexample
     assert report.states > states
 
 
@@ -291,4 +291,4 @@ def test_a_mutant_is_caught_by_its_shortest_run(
 ) -> None:
     broken = type("Broken", (replica,), mutant.attributes)
     report = explore(model(broken))
-    assert (report.outcome, report.depth) == ("broken", steps), report.story
+    assert (report.outcome, report.depth) == ("broken", steps), report.counterexample

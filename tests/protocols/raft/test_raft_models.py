@@ -127,14 +127,14 @@ def with_mutant(model: Model, mutant: Mutant) -> Model:
 @pytest.mark.slow
 def test_elections_keep_every_promise_in_every_order_with_a_crash() -> None:
     report = explore(elections())
-    assert report.outcome == "holds", report.story
+    assert report.outcome == "holds", report.counterexample
     assert report.states > 10_000
 
 
 @pytest.mark.slow
 def test_replication_keeps_every_promise_in_every_order() -> None:
     report = explore(replication(terms=1))
-    assert report.outcome == "holds", report.story
+    assert report.outcome == "holds", report.counterexample
     assert report.states > 1_000
 
 
@@ -142,7 +142,7 @@ def test_replication_keeps_every_promise_in_every_order() -> None:
 def test_when_timers_are_slow_enough_somebody_leads_in_the_end() -> None:
     for model in (elects(), elects(terms=2), elects(servers=4)):
         report = explore(model)
-        assert report.outcome == "holds", report.story
+        assert report.outcome == "holds", report.counterexample
 
 
 def vote_in_silence(server: Raft, src: NodeId, message: RequestVote, out: Out) -> None:
@@ -166,13 +166,13 @@ def test_timers_that_are_faster_than_messages_elect_nobody() -> None:
     report = explore(model)
     assert report.property == "eventually somebody leads"
     assert report.reason.startswith("a fair run goes round from step ")
-    assert "-- from here on, for ever --" in str(report.story)
+    assert "-- from here on, for ever --" in str(report.counterexample)
 
 
 @pytest.mark.slow
 def test_a_snapshot_replaces_another_history_in_every_order() -> None:
     report = explore(snapshots())
-    assert report.outcome == "holds", report.story
+    assert report.outcome == "holds", report.counterexample
     assert report.states > 50_000
 
 
@@ -181,7 +181,7 @@ def test_a_snapshot_replaces_another_history_in_every_order() -> None:
 @pytest.mark.parametrize("crashes", [0, 1])
 def test_a_later_leader_keeps_what_an_earlier_one_committed_in_every_order(crashes: int) -> None:
     report = on_all_cores(space_of(replication(crashes=crashes), PROTOCOL.invariants))
-    assert report.outcome == "holds", report.story
+    assert report.outcome == "holds", report.counterexample
     assert report.states > (10_000_000 if crashes else 600_000)
 
 
@@ -238,7 +238,7 @@ def test_the_shortest_story_of_a_mutant_is_found(
 ) -> None:
     report = explore(with_mutant(model, mutant))
     assert (report.property, report.depth) == (property, depth)
-    assert len(report.story) == len(model.nodes) + len(model.prologue) + depth - 1
+    assert len(report.counterexample) == len(model.nodes) + len(model.prologue) + depth - 1
 
 
 # Controls: where mutants die, Raft itself lives.
@@ -261,7 +261,7 @@ def cut_before(model: Model, step: ScriptedStep) -> Model:
 )
 def test_nothing_breaks_in_the_elections_in_which_mutants_die(model: Model) -> None:
     report = explore(replace(model, sometimes={}))
-    assert report.outcome == "holds", report.story
+    assert report.outcome == "holds", report.counterexample
 
 
 @pytest.mark.slow
@@ -284,7 +284,7 @@ def test_nothing_breaks_in_the_elections_in_which_mutants_die(model: Model) -> N
 def test_nothing_breaks_as_deep_as_the_last_mutant_dies(model: Model, depth: int) -> None:
     space = space_of(replace(model, sometimes={}), PROTOCOL.invariants)
     report = breadth_first(space, Limits(depth=depth + 1))
-    assert report.outcome == "cut", report.story
+    assert report.outcome == "cut", report.counterexample
     assert report.depth == depth + 1
 
 
@@ -298,5 +298,5 @@ def test_raft_refuses_the_changes_with_which_the_stories_of_two_mutants_begin(mo
 @pytest.mark.timeout(3600)
 def test_two_leaders_at_once_answer_reads_as_they_must_in_every_order() -> None:
     report = explore(reads())
-    assert report.outcome == "holds", report.story
+    assert report.outcome == "holds", report.counterexample
     assert report.states == 1_167_871

@@ -20,7 +20,7 @@ def explore(model: Model) -> Report:
 @pytest.mark.slow
 def test_while_no_time_passes_one_client_holds_the_lock() -> None:
     report = explore(models.no_time_passes())
-    assert report.outcome is Outcome.HOLDS, report.story
+    assert report.outcome is Outcome.HOLDS, report.counterexample
 
 
 @pytest.mark.slow
@@ -36,19 +36,21 @@ def test_while_no_time_passes_one_client_holds_the_lock() -> None:
 )
 def test_what_is_known_to_be_wrong_is_found(model: Callable[[], Model]) -> None:
     report = explore(model())
-    assert (report.outcome, report.property) == (Outcome.BROKEN, model().breaks), report.story
+    assert (report.outcome, report.property) == (Outcome.BROKEN, model().breaks), (
+        report.counterexample
+    )
 
 
 @pytest.mark.slow
 def test_a_master_that_forgets_gives_the_lock_to_a_second_client() -> None:
     report = breadth_first(space_of(models.forgetful_master(), ()))
-    assert (report.outcome, report.property) == (Outcome.BROKEN, "OneHolder"), report.story
+    assert (report.outcome, report.property) == (Outcome.BROKEN, "OneHolder"), report.counterexample
 
 
 @pytest.mark.slow
 def test_two_clients_hold_the_lock_and_the_resource_takes_no_stale_write() -> None:
     report = explore(models.fenced())
-    assert report.outcome is Outcome.HOLDS, report.story
+    assert report.outcome is Outcome.HOLDS, report.counterexample
 
 
 class WritesAnyNumber(Master):
@@ -65,4 +67,6 @@ class WritesAnyNumber(Master):
 @pytest.mark.slow
 def test_a_lock_that_came_late_must_not_vouch_for_a_number() -> None:
     report = explore(models.fenced(master=WritesAnyNumber))
-    assert (report.outcome, report.property) == (Outcome.BROKEN, "TokensGrow"), report.story
+    assert (report.outcome, report.property) == (Outcome.BROKEN, "TokensGrow"), (
+        report.counterexample
+    )

@@ -15,4 +15,4 @@ def test_the_specification_refuses(model) -> None:
 
 def test_the_specification_allows_a_pause_since_it_trusts_no_clock() -> None:
     report = explored(PROTOCOL, models.pause(), 2_000)
-    assert report.outcome is not Outcome.BROKEN, report.story
+    assert report.outcome is not Outcome.BROKEN, report.counterexample

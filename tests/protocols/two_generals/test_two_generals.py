@@ -100,7 +100,7 @@ def test_the_checker_finds_the_run_in_which_one_attacks_alone(
     report = breadth_first(space_of(model(messengers), PROTOCOL.invariants))
     assert report.property == "AttackTogether"
     assert "attacks alone" in report.reason
-    assert len(report.story) > 2
+    assert len(report.counterexample) > 2
 
 
 @pytest.mark.parametrize("messengers", HANDSHAKES)
@@ -175,7 +175,7 @@ def test_the_run_on_the_page_is_the_one_that_the_checker_finds() -> None:
     page = Path(__file__).parents[3] / "docs" / "two_generals.md"
     report = breadth_first(space_of(cautious(3), PROTOCOL.invariants))
     again = "put there what is printed by: comitia check two_generals"
-    assert f"```text\n{report.story}\n```" in page.read_text(), again
+    assert f"```text\n{report.counterexample}\n```" in page.read_text(), again
 
 
 def test_in_the_simulator_lost_messengers_sometimes_leave_one_to_attack_alone() -> None:

@@ -20,7 +20,7 @@ MUTANTS = [
 @pytest.mark.parametrize("model", PROTOCOL.models)
 def test_the_specification_allows(model) -> None:
     report = explored(PROTOCOL, replace(model(), ends=anything), 10_000)
-    assert report.outcome is Outcome.HOLDS, report.story
+    assert report.outcome is Outcome.HOLDS, report.counterexample
 
 
 @pytest.mark.parametrize("mutant", MUTANTS, ids=str)

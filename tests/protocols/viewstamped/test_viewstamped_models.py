@@ -31,14 +31,14 @@ def explore(model: Model) -> Report:
 @pytest.mark.slow
 def test_a_change_of_view_keeps_every_promise_in_every_order() -> None:
     report = explore(views())
-    assert report.outcome == "holds", report.story
+    assert report.outcome == "holds", report.counterexample
     assert report.states > 100_000
 
 
 @pytest.mark.campaign
 def test_a_primary_that_crashes_at_any_moment_keeps_every_promise_in_every_order() -> None:
     report = explore(crashes())
-    assert report.outcome == "holds", report.story
+    assert report.outcome == "holds", report.counterexample
     assert report.states == 3_620_012
 
 
@@ -56,7 +56,7 @@ def test_state_transfer_loses_nothing_in_any_order_of_what_follows() -> None:
     assert (report.outcome, report.property) == ("broken", "CommittedSurvive")
     ours = replace(paper, nodes=views().nodes, breaks="")
     report = breadth_first(space_of(ours, PROTOCOL.invariants), Limits(depth=8))
-    assert report.outcome == "cut", report.story
+    assert report.outcome == "cut", report.counterexample
     assert report.states > 10_000
 
 

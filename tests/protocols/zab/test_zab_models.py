@@ -42,14 +42,14 @@ def explore(of: Model) -> Report:
 @pytest.mark.slow
 def test_broadcast_keeps_every_promise_in_every_order() -> None:
     report = explore(broadcast())
-    assert report.outcome == "holds", report.story
+    assert report.outcome == "holds", report.counterexample
     assert report.states > 1_000
 
 
 @pytest.mark.slow
 def test_recovery_keeps_every_promise_in_every_order() -> None:
     report = explore(recovery())
-    assert report.outcome == "holds", report.story
+    assert report.outcome == "holds", report.counterexample
     assert report.states > 1_000
 
 
@@ -70,7 +70,7 @@ class LeadsRegardless(OracleServer):
 @pytest.mark.campaign
 def test_two_epochs_and_a_crash_keep_every_promise_in_every_order() -> None:
     report = explore(succession())
-    assert report.outcome == "holds", report.story
+    assert report.outcome == "holds", report.counterexample
     assert report.states > 50_000
 
 
@@ -79,7 +79,7 @@ def test_two_epochs_and_a_crash_keep_every_promise_in_every_order() -> None:
 @pytest.mark.parametrize("bigger", [epochs(), epochs(crashes=1), relapse()], ids=str)
 def test_two_epochs_from_the_start_and_with_a_history_keep_every_promise(bigger: Model) -> None:
     report = explore(bigger)
-    assert report.outcome == "holds", report.story
+    assert report.outcome == "holds", report.counterexample
     assert report.states > 40_000
 
 
@@ -186,7 +186,7 @@ def test_a_search_of_every_order_finds_the_mistake(
 ) -> None:
     report = explore(with_mistake(of, mistake))
     assert report.outcome == "broken"
-    assert broken in report.property, report.story
+    assert broken in report.property, report.counterexample
     print(f"{report.states} states, {report.depth} deep")
 
 
@@ -200,7 +200,7 @@ class HistoryFirst(Second):
 def test_a_crash_between_two_writes_does_no_harm_when_the_history_is_the_first() -> None:
     """So it is the order of the two that `epoch_first` shows to be wrong, not that they are two."""
     report = explore(in_turn({1: Heir, 2: Heir, 3: HistoryFirst}, 0, crashes=1))
-    assert report.outcome == "holds", report.story
+    assert report.outcome == "holds", report.counterexample
     assert report.states > 100_000
 
 

@@ -61,12 +61,12 @@ class InvariantTable:
         self._records: Interner[tuple[int, ...]] = Interner()
         self.first = self.record(first)
         """The record at the start."""
-        self._louds: Interner[tuple[tuple[Any, ...], tuple[int, ...]]] = ExactInterner()
+        self._observations: Interner[tuple[tuple[Any, ...], tuple[int, ...]]] = ExactInterner()
         self._verdicts: dict[Any, int | Violation] = {}
 
     def numbers(self) -> list[Interner[Any]]:
         """Return all that gives out numbers here."""
-        return [*self._memories, self._records, self._louds]
+        return [*self._memories, self._records, self._observations]
 
     def _keep(self, which: int, invariant: Invariant) -> int:
         memory = vars(invariant)
@@ -101,7 +101,7 @@ class InvariantTable:
         """Return the number of the record that the memories of these invariants form."""
         return self._records.number(tuple(self._keep(k, p) for k, p in enumerate(promises)))
 
-    def loud(
+    def observation(
         self, heard: Sequence[tuple[Any, ...]], before: Node | None, after: Node | None
     ) -> int | None:
         """Return a number for the information that a step gives to invariants, None if there is
@@ -112,27 +112,30 @@ class InvariantTable:
         """
         told = tuple(event for event in heard if self._listen[f"on_{event[0]}"])
         woken = self._woken(before, after)
-        return self._louds.number((told, woken)) if told or woken else None
+        return self._observations.number((told, woken)) if told or woken else None
 
-    def observe(self, record: int, loud: int, me: NodeId, faces: tuple[int, ...]) -> int:
-        """Return the record after a step of `me` that led to `faces`; raise Violation when the step
-        breaks an invariant.
+    def observe(self, record: int, observation: int, me: NodeId, value_ids: tuple[int, ...]) -> int:
+        """Return the record of the invariants' memories after a step of node `me`.
+
+        `value_ids` are the nodes after the step.  Raises Violation if it breaks an invariant.
         """
-        _, woken = self._louds.values[loud]
-        key = (record, loud, me, faces) if woken else (record, loud)
+        _, woken = self._observations.values[observation]
+        key = (record, observation, me, value_ids) if woken else (record, observation)
         verdict = self._verdicts.get(key)
         if verdict is None:
             if len(self._verdicts) >= MAX_CACHED_VERDICTS:
                 self._verdicts.clear()
-            verdict = self._verdicts[key] = self._judge(record, loud, me, faces)
+            verdict = self._verdicts[key] = self._judge(record, observation, me, value_ids)
         if isinstance(verdict, Violation):
             raise Violation(verdict.property, verdict.reason)
         return verdict
 
     @assigns_numbers
-    def _judge(self, record: int, loud: int, me: NodeId, faces: tuple[int, ...]) -> int | Violation:
-        heard, woken = self._louds.values[loud]
-        nodes = self._nodes(faces) if woken else {}
+    def _judge(
+        self, record: int, observation: int, me: NodeId, value_ids: tuple[int, ...]
+    ) -> int | Violation:
+        heard, woken = self._observations.values[observation]
+        nodes = self._nodes(value_ids) if woken else {}
         promises = [invariant.clone() for invariant in self.promises(record)]
         invariant: Invariant | None = None
         try:

@@ -46,7 +46,7 @@ DOWN = -1
 class LocalState(NamedTuple):
     """A node and the data that its host keeps for it."""
 
-    face: int
+    value_id: int
     timers: tuple[Timer, ...]
     applied: Slot
     snapshot: Slot
@@ -115,7 +115,7 @@ class NodeSpace:
         """`codec`: the codec that a network would use for the messages, where it is known."""
         self.id, self.make, self._within = id, make, within
         self.envelopes, self.scripts, self._codec = envelopes, scripts, codec
-        self.faces: Interner[Any] = ExactInterner()
+        self.node_values: Interner[Any] = ExactInterner()
         self.nodes: list[Node] = []
         """The node of each face; it never takes a step itself, only its clones do."""
         self.locals: Interner[LocalState] = Interner()
@@ -137,7 +137,7 @@ class NodeSpace:
             set(),
         )
 
-    def face(self, node: Node) -> int:
+    def number_node(self, node: Node) -> int:
         """Return the number of `node`, which must not take any step from then on."""
         attributes = vars(node)
         # Nodes of one class differ in their names as well: a default in the class is bound late.
@@ -146,7 +146,9 @@ class NodeSpace:
             self._names[bound] = " ".join(sorted(bound)), sorted(bound)
         label, names = self._names[bound]
         try:
-            number = self.faces.number((type(node), label, *map(attributes.__getitem__, names)))
+            number = self.node_values.number(
+                (type(node), label, *map(attributes.__getitem__, names))
+            )
         except TypeError:
             ImmutabilityCheck(node)  # the error names the attribute
             raise
@@ -224,8 +226,8 @@ class NodeSpace:
 
     @assigns_numbers
     def _make_step(self, local: int, event: NodeEvent) -> StepResult:
-        face, timers, applied, snapshot = self.locals.values[local]
-        before = self.nodes[face]
+        value_id, timers, applied, snapshot = self.locals.values[local]
+        before = self.nodes[value_id]
         if event.kind == "stop":
             down = self.locals.number(LocalState(DOWN, (), 0, 0))
             return StepResult(down, (), (), (), 0, True, "")
@@ -259,10 +261,10 @@ class NodeSpace:
             for group in node.apart[: crash.written]:
                 for name in group:
                     setattr(node, name, getattr(after, name))
-        return self.nodes[self.face(node)]
+        return self.nodes[self.number_node(node)]
 
     def _node(self, local: int) -> Node:
-        return self.nodes[self.locals.values[local].face]
+        return self.nodes[self.locals.values[local].value_id]
 
     def _after(self, step: StepResult) -> Node:
         """Return the node as `step` has left it: the disk gets dead values, too."""
@@ -298,7 +300,7 @@ class NodeSpace:
     def _run(self, node: Node, out: OutputRecorder, event: NodeEvent) -> StepResult:
         error, out.chosen = "", event.chosen
         try:
-            self._tell(node, out, event)
+            self._dispatch(node, out, event)
             node.on_turn(out)
         except TooManyOutcomes:
             raise
@@ -310,7 +312,9 @@ class NodeSpace:
         for request in out.refused:
             number = self.scripts.number(request)
             refused |= 0 if number is None else 1 << number
-        real = LocalState(self.face(node), tuple(sorted(out.timers)), out.applied, out.snapshot)
+        real = LocalState(
+            self.number_node(node), tuple(sorted(out.timers)), out.applied, out.snapshot
+        )
         return StepResult(
             self._settle(node, real),
             tuple((to, self.envelopes.number(envelope)) for to, envelope in out.sent),
@@ -341,12 +345,12 @@ class NodeSpace:
         rest = node.clone()
         for name, value in dead(node).items():
             setattr(rest, name, value)
-        settled = self.locals.number(local._replace(face=self.face(rest)))
+        settled = self.locals.number(local._replace(value_id=self.number_node(rest)))
         if settled != number:
             self.twins.met(number, settled)
         return settled
 
-    def _tell(self, node: Node, out: OutputRecorder, event: NodeEvent) -> None:
+    def _dispatch(self, node: Node, out: OutputRecorder, event: NodeEvent) -> None:
         match event.kind:
             case "start":
                 node.on_start(out)
@@ -370,7 +374,7 @@ class NodeSpace:
         """Return (event, box after, waiting after) for all events that are possible in `seat`."""
         local_number, box, waiting, _ = self.seats.values[seat]
         local = self.locals.values[local_number]
-        if local.face == DOWN:
+        if local.value_id == DOWN:
             return []
         events = [(NodeEvent("deliver", e), rest, waiting) for e, rest in inbox.takes(box)]
         events += [(NodeEvent("timer", timer), box, waiting) for timer in local.timers]

@@ -46,9 +46,9 @@ class Move(NamedTuple):
     """The number to add to the state: the new seat of the moving node, and the cost of the move."""
     sends: tuple[tuple[int, int], ...]
     """(index of the node, number of the bundle)."""
-    loud: int | None
+    observation: int | None
     """The information for invariants, numbered by the observers."""
-    face: int
+    value_id: int
     error: str
     event: NodeEvent
 
@@ -62,7 +62,7 @@ class MoveEffect(NamedTuple):
     asked: int
     """The requests that clients next ask of the node."""
     sends: tuple[tuple[int, int], ...]
-    loud: int | None
+    observation: int | None
 
 
 class Memo(dict[int, Any]):
@@ -99,9 +99,11 @@ class NodeTable:
         if model.network not in tuple(Network):
             known = ", ".join(Network)
             raise WrongModel(f"there is no network {model.network!r}: {known}")
-        self.strangers: set[tuple[NodeId, NodeId]] = set()
+        self.unknown_receivers: set[tuple[NodeId, NodeId]] = set()
         """(sender, receiver) of messages to unknown nodes."""
-        self.observers = InvariantTable((*promises, *model.invariants), model.clients, self._up)
+        self.invariant_table = InvariantTable(
+            (*promises, *model.invariants), model.clients, self._up
+        )
         self.envelopes: Interner[Envelope] = ExactInterner()
         self.scripts = ClientScripts(model.clients)
         self.inbox = inbox_of(model.network, lambda number: self.envelopes.values[number].src)
@@ -114,7 +116,7 @@ class NodeTable:
         self._ignored: set[type] = set()
         """The classes of the ignored messages that have stayed for this reason."""
         crashes = model.crashes + sum(line[1] is Fate.CRASH for line in model.prologue)
-        self.places = [
+        self.spaces = [
             NodeSpace(
                 id, make, model.within, self.envelopes, self.scripts, model.dead, crashes, codec
             )
@@ -126,17 +128,17 @@ class NodeTable:
         self._record_shift = BITS * len(self.ids)
         self._budget_shift = self._record_shift + BITS
         self.stale = (
-            StaleMessageFilter(self._heeds) if drop_stale and not self.inbox.ordered else None
+            StaleMessageFilter(self._has_effect) if drop_stale and not self.inbox.ordered else None
         )
         self.forgotten = 0
         """How often the seats were forgotten."""
         self.forget_seats()
 
-    def _up(self, faces: tuple[int, ...]) -> dict[NodeId, Node]:
+    def _up(self, value_ids: tuple[int, ...]) -> dict[NodeId, Node]:
         return {
-            place.id: place.nodes[face]
-            for place, face in zip(self.places, faces, strict=True)
-            if face != DOWN
+            space.id: space.nodes[value_id]
+            for space, value_id in zip(self.spaces, value_ids, strict=True)
+            if value_id != DOWN
         }
 
     def brings(self, bundle: int) -> tuple[int, ...]:
@@ -145,12 +147,12 @@ class NodeTable:
 
     def warm(self) -> None:
         """Find the moves of all known seats, so that a child process need not."""
-        for index, place in enumerate(self.places):
-            known = len(place.seats.values)
+        for index, space in enumerate(self.spaces):
+            known = len(space.seats.values)
             for seat in range(self._warm[index], known):
                 self._moves[index][seat]
                 if self.model.crashes or self.model.stops:
-                    self._deaths[index][seat]
+                    self._fault_moves[index][seat]
             self._warm[index] = known
 
     def forget_seats(self) -> None:
@@ -158,12 +160,12 @@ class NodeTable:
         count = range(len(self.ids))
         self.forgotten += 1
         self._warm = [0 for _ in count]
-        for place in self.places:
-            place.seats = Interner()
+        for space in self.spaces:
+            space.seats = Interner()
         self._moves = [Memo(partial(self._find_moves, index)) for index in count]
-        self._deaths = [Memo(partial(self._find_deaths, index)) for index in count]
+        self._fault_moves = [Memo(partial(self._find_fault_moves, index)) for index in count]
         self._cuts = [Memo(partial(self._find_cuts, index)) for index in count]
-        self._faces: list[dict[int, int]] = [{} for _ in count]
+        self._value_ids: list[dict[int, int]] = [{} for _ in count]
         self.puts = Memo(lambda bundle: Memo(partial(self._put, bundle)))
         """For each bundle, and each seat of its receiver: the number to add to the state."""
 
@@ -171,17 +173,17 @@ class NodeTable:
         """Return the number of `seat`, without its stale messages."""
         if self.stale is not None:
             seat = seat._replace(box=self.stale.trim(index, seat.local, seat.box))
-        place = self.places[index]
-        number = place.seats.number(seat)
-        self._faces[index][number] = place.locals.values[seat.local].face
+        space = self.spaces[index]
+        number = space.seats.number(seat)
+        self._value_ids[index][number] = space.locals.values[seat.local].value_id
         return number
 
-    def _heeds(self, index: int, local: int, envelope: int) -> bool:
+    def _has_effect(self, index: int, local: int, envelope: int) -> bool:
         """Return whether the delivery of `envelope` in `local` changes anything."""
-        place = self.places[index]
-        if place.locals.values[local].face == DOWN:
+        space = self.spaces[index]
+        if space.locals.values[local].value_id == DOWN:
             return False
-        step = place.step(local, NodeEvent("deliver", envelope))
+        step = space.step(local, NodeEvent("deliver", envelope))
         if step.choices:
             return True
         if not step.within:
@@ -198,23 +200,23 @@ class NodeTable:
     def put(self, index: int, seat: int, bundle: int) -> int:
         """Return the seat that `seat` becomes when `bundle` is brought to it."""
         _, envelopes, requests = self._bundles.values[bundle]
-        place = self.places[index]
-        local, box, waiting, offered = place.seats.values[seat]
-        if place.locals.values[local].face == DOWN:
+        space = self.spaces[index]
+        local, box, waiting, offered = space.seats.values[seat]
+        if space.locals.values[local].value_id == DOWN:
             return seat
         news = requests & ~offered
-        box = self.inbox.put(box, [e for e in envelopes if not self._under_way(e, box)])
+        box = self.inbox.put(box, [e for e in envelopes if not self._snapshot_in_flight(e, box)])
         return self.sit(index, Seat(local, box, waiting | news, offered | news))
 
-    def _under_way(self, envelope: int, box: Box) -> bool:
+    def _snapshot_in_flight(self, envelope: int, box: Box) -> bool:
         return bool(self.envelopes.values[envelope].snapshot) and envelope in box
 
     def _find_moves(self, index: int, seat: int) -> tuple[Move, ...]:
-        place = self.places[index]
-        events = place.events(seat, self.inbox)
+        space = self.spaces[index]
+        events = space.events(seat, self.inbox)
         moves = [self._move(index, seat, event, box, rest) for event, box, rest in events]
         if self.model.lossy and not self._only_late:
-            now = place.seats.values[seat]
+            now = space.seats.values[seat]
             for envelope, box in self.inbox.losses(now.box):
                 after = self.sit(index, now._replace(box=box))
                 delta = (after - seat) << self._shifts[index]
@@ -223,10 +225,10 @@ class NodeTable:
 
     def _find_cuts(self, index: int, seat: int) -> list[NodeEvent]:
         """Return the events that the bound of the model excludes."""
-        place = self.places[index]
-        local = place.seats.values[seat].local
-        events = place.events(seat, self.inbox)
-        return [event for event, _, _ in events if not place.step(local, event).within]
+        space = self.spaces[index]
+        local = space.seats.values[seat].local
+        events = space.events(seat, self.inbox)
+        return [event for event, _, _ in events if not space.step(local, event).within]
 
     def _may_fall_idle(self, index: int, seat: int) -> bool:
         """Return whether all events of `seat` are messages that may have been lost or ignored."""
@@ -238,22 +240,22 @@ class NodeTable:
             for kind, what, *_ in events
         )
 
-    def _find_deaths(self, index: int, seat: int) -> tuple[tuple[Move, ...], tuple[Move, ...]]:
+    def _find_fault_moves(self, index: int, seat: int) -> tuple[tuple[Move, ...], tuple[Move, ...]]:
         """Return (crashes, stops)."""
-        place = self.places[index]
-        now = place.seats.values[seat]
-        if place.locals.values[now.local].face == DOWN:
+        space = self.spaces[index]
+        now = space.seats.values[seat]
+        if space.locals.values[now.local].value_id == DOWN:
             return (), ()
         stop = self._move(index, seat, NodeEvent("stop"), (), 0)
         moments = [(NodeEvent("crash"), now.box, now.waiting)]
-        for event, box, waiting in place.events(seat, self.inbox):
-            early = place.step(now.local, event).early
-            for written in [0] * bool(early) + place.halfway(now.local, event):
+        for event, box, waiting in space.events(seat, self.inbox):
+            early = space.step(now.local, event).early
+            for written in [0] * bool(early) + space.halfway(now.local, event):
                 moments.append((NodeEvent("crash", event, written), box, waiting))
         crashes = [
             self._move(index, seat, variant, self._left(index, box), waiting)
             for crash, box, waiting in moments
-            for variant in place.variants(now.local, crash)
+            for variant in space.variants(now.local, crash)
         ]
         return tuple(move for move in crashes if move), (stop,) if stop else ()
 
@@ -265,14 +267,14 @@ class NodeTable:
         return tuple(e for e in box if self.envelopes.values[e].src != me)
 
     def _move(self, index: int, seat: int, event: NodeEvent, box: Box, waiting: int) -> Move | None:
-        place = self.places[index]
-        now = place.seats.values[seat]
+        space = self.spaces[index]
+        now = space.seats.values[seat]
         effect = self._effects[index].get((now.local, event), ...)
         if effect is ...:
             effect = self._effects[index][now.local, event] = self._effect(index, now.local, event)
         if effect is None:
             return None
-        step, own, asked, sends, loud = effect
+        step, own, asked, sends, observation = effect
         waiting |= step.refused | asked & ~now.offered
         after = Seat(step.local, self.inbox.put(box, own), waiting, now.offered | asked)
         if self.stale is not None:
@@ -282,63 +284,69 @@ class NodeTable:
             delta -= CRASH << self._budget_shift
         elif event.kind == "stop":
             delta -= STOP << self._budget_shift
-        return Move(delta, sends, loud, place.locals.values[step.local].face, step.error, event)
+        return Move(
+            delta, sends, observation, space.locals.values[step.local].value_id, step.error, event
+        )
 
     def _effect(self, index: int, local: int, event: NodeEvent) -> MoveEffect | None:
         """Return None if `event` is no move in `local`."""
-        place = self.places[index]
-        step = place.step(local, event)
-        if not step.within or self._leaves_no_trace(place, local, event):
+        space = self.spaces[index]
+        step = space.step(local, event)
+        if not step.within or self._is_no_op(space, local, event):
             return None
-        own = tuple(e for to, e in step.sent if to == place.id)
+        own = tuple(e for to, e in step.sent if to == space.id)
         sends = self._sends(index, step, False)
         # Invariants never hear of an ignored message, which the search may or may not deliver.
         ignored = event.kind == "deliver" and step.is_silent(local)
-        loud = None if ignored else self._loud(index, local, event)
-        return MoveEffect(step, own, self._asked(step, place.id), sends, loud)
+        observation = None if ignored else self._observation(index, local, event)
+        return MoveEffect(step, own, self._asked(step, space.id), sends, observation)
 
     @assigns_numbers
-    def _loud(self, index: int, local: int, event: NodeEvent) -> int | None:
+    def _observation(self, index: int, local: int, event: NodeEvent) -> int | None:
         """Return the number of the information that a step gives to invariants."""
-        place = self.places[index]
-        step = place.outcome(local, event)
-        before: Node | None = place.nodes[place.locals.values[local].face]
+        space = self.spaces[index]
+        step = space.outcome(local, event)
+        before: Node | None = space.nodes[space.locals.values[local].value_id]
         heard = list(step.ends)
         if event.kind == "request":
-            heard.insert(0, ("request", place.id, place.request(event)))
+            heard.insert(0, ("request", space.id, space.request(event)))
         elif event.kind == "crash":
-            heard.insert(0, ("restart", place.restored(local, event)))
+            heard.insert(0, ("restart", space.restored(local, event)))
             if event.what is not None and event.what.kind == "request":
-                heard.insert(0, ("request", place.id, place.request(event.what)))
+                heard.insert(0, ("request", space.id, space.request(event.what)))
             before = None
-        heard += self._messages(place, event, step)
-        face = place.locals.values[step.local].face
-        return self.observers.loud(heard, before, None if face == DOWN else place.nodes[face])
+        heard += self._messages(space, event, step)
+        value_id = space.locals.values[step.local].value_id
+        return self.invariant_table.observation(
+            heard, before, None if value_id == DOWN else space.nodes[value_id]
+        )
 
     @assigns_numbers
-    def _loud_at_start(self, index: int, chosen: tuple[int, ...]) -> int | None:
-        place = self.places[index]
-        step = place.start(chosen)
-        node = place.nodes[place.locals.values[step.local].face]
-        return self.observers.loud([*step.ends, *self._messages(place, None, step)], None, node)
+    def _observation_at_start(self, index: int, chosen: tuple[int, ...]) -> int | None:
+        space = self.spaces[index]
+        step = space.start(chosen)
+        node = space.nodes[space.locals.values[step.local].value_id]
+        return self.invariant_table.observation(
+            [*step.ends, *self._messages(space, None, step)], None, node
+        )
 
     def _messages(
-        self, place: NodeSpace, event: NodeEvent | None, step: StepResult
+        self, space: NodeSpace, event: NodeEvent | None, step: StepResult
     ) -> list[tuple[Any, ...]]:
         """Return the messages of a step, for invariants that ask for them."""
-        if not self.observers.see_messages:
+        if not self.invariant_table.see_messages:
             return []
         envelopes, received = self.envelopes.values, None
         if event is not None and event.kind == "deliver":
             received = envelopes[event.what].src, envelopes[event.what].message
         sent = tuple((to, envelopes[number].message) for to, number in step.sent)
-        return [("messages", place.id, received, sent)]
+        return [("messages", space.id, received, sent)]
 
-    def _leaves_no_trace(self, place: NodeSpace, local: int, event: NodeEvent) -> bool:
+    def _is_no_op(self, space: NodeSpace, local: int, event: NodeEvent) -> bool:
         """Return whether `event` has no effect, whatever the node chooses, and stays possible."""
-        if not place.step(local, event).is_silent(local):
+        if not space.step(local, event).is_silent(local):
             return False
-        steps = [place.step(local, it) for it in place.variants(local, event._replace(chosen=()))]
+        steps = [space.step(local, it) for it in space.variants(local, event._replace(chosen=()))]
         steps = [step for step in steps if step.within or not self.model.final]
         if not all(step.is_silent(local) for step in steps):
             return False
@@ -362,7 +370,9 @@ class NodeTable:
     def _sends(self, index: int, step: StepResult, own: bool) -> tuple[tuple[int, int], ...]:
         """Return the messages of `step` to the other nodes, and to the node itself if `own`."""
         sends = []
-        self.strangers |= {(self.ids[index], to) for to, _ in step.sent if to not in self.ids}
+        self.unknown_receivers |= {
+            (self.ids[index], to) for to, _ in step.sent if to not in self.ids
+        }
         for other, id in enumerate(self.ids):
             if other == index and not own:
                 continue

@@ -64,9 +64,9 @@ def apply_prologue(
 
 def _is_silent(world: World, state: State, index: int, move: Move) -> bool:
     """Return whether the node ignores the event: a line means another one if it can."""
-    place = world.places[index]
-    local = place.seats.values[world.seats(state)[index]].local
-    step = place.step(local, move.event)
+    space = world.spaces[index]
+    local = space.seats.values[world.seats(state)[index]].local
+    step = space.step(local, move.event)
     return step.is_silent(local) and not step.choices
 
 
@@ -94,7 +94,7 @@ def _fits(world: World, index: int, move: Move, line: ScriptedStep) -> bool:
         case str():
             return event.kind == "timer" and event.what == what
         case Request():
-            return event.kind == "request" and world.places[index].request(event) == what
+            return event.kind == "request" and world.spaces[index].request(event) == what
         case _ if event.kind == "deliver":
             src, message, _ = world.envelopes.values[event.what]
             if source and source[0] != src:
@@ -119,7 +119,7 @@ def _describe_move(world: World, index: int, move: Move) -> str:
             envelope: Envelope = world.envelopes.values[what]
             return f"{show(envelope.message)} from n{envelope.src}"
         case "request":
-            return show(world.places[index].request(move.event))
+            return show(world.spaces[index].request(move.event))
         case "timer":
             return str(what)
         case _:

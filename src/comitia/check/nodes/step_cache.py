@@ -37,7 +37,7 @@ class CacheDelta:
     dead_end: State | None
     keeps_dead_values: bool
 
-    def read(self, world: World) -> Iterator[None]:
+    def apply_to(self, world: World) -> Iterator[None]:
         """Teach `world`, which has read all earlier notes; yield after each call."""
         owners = world.owners()
         for owner, method, arguments in self.calls:
@@ -53,7 +53,7 @@ class CacheDelta:
         if self.keeps_dead_values:
             world.keep_dead_values()
 
-    def fit(self, world: World) -> bool:
+    def matches(self, world: World) -> bool:
         """Return whether `world` has numbered as many values as the writer of these notes."""
         return _counts(world) == self.counts
 
@@ -66,7 +66,7 @@ class CacheDeltaWriter:
         self._noted: dict[int, int] = {}
         """By the identity of a table: how many of its entries are in earlier notes."""
 
-    def notes(self, sources: Iterable[NumberingCall]) -> CacheDelta:
+    def next_delta(self, sources: Iterable[NumberingCall]) -> CacheDelta:
         """Return the next notes; `sources` are those since the last ones."""
         world = self._world
         if self._forgotten != world.forgotten:

@@ -29,7 +29,7 @@ from comitia.kernel import Codec, Fate, Invariant, Model, Network, Node, NodeId
 class World(NodeTable):
     """The space of a `Model`."""
 
-    _places: SymmetryGroup | None = None
+    _symmetry: SymmetryGroup | None = None
     _start_alike = True
     _hid_an_end = False
     keeps_dead_values = False
@@ -67,12 +67,12 @@ class World(NodeTable):
         self._spare = _spare(model, self._budget_shift) if subsume and not runs else {}
         if symmetric and model.symmetry is not None and not runs:
             plain = World(model, invariants, drop_stale=False, symmetric=False, codec=codec)
-            check_symmetry(plain, places := SymmetryGroup(plain, model.symmetry))
+            check_symmetry(plain, group := SymmetryGroup(plain, model.symmetry))
             first = set(plain.initial())
-            self._start_alike = all(first.issuperset(places.images(state)) for state in first)
-            self._places = SymmetryGroup(self, model.symmetry)
+            self._start_alike = all(first.issuperset(group.images(state)) for state in first)
+            self._symmetry = SymmetryGroup(self, model.symmetry)
             if self.stale is not None:
-                self.stale.mirror = self._places.mirror
+                self.stale.mirror = self._symmetry.mirror
 
     def doubtful(self) -> bool:
         return self._end_is_doubtful() or (self.stale is not None and self.stale.wrong > 0)
@@ -91,7 +91,7 @@ class World(NodeTable):
         repeats = {"timer", "request"}
         if self.model.network == Network.DUPLICATING:
             repeats.add("deliver")
-        return any(place.idle & repeats for place in self.places)
+        return any(space.idle & repeats for space in self.spaces)
 
     def may_hide_an_end(self, states: Iterable[State]) -> bool:
         """Return whether one of `states`, all those of a pass, would be an unexpected end without
@@ -106,7 +106,8 @@ class World(NodeTable):
         return any(
             not all(is_expected(self.model, it) for it in self._images(self.nodes(state)))
             for state in states
-            if all(seats[state >> shift & MASK] for seats, shift in idle) and self._unharmed(state)
+            if all(seats[state >> shift & MASK] for seats, shift in idle)
+            and self._is_fault_free(state)
         )
 
     def doubt_ends(self, all_end: bool) -> None:
@@ -114,8 +115,8 @@ class World(NodeTable):
         self._hid_an_end = not all_end or self._lacks_steps()
 
     def confirmed(self) -> bool:
-        if self._places is not None:
-            self._places.compare_twins()
+        if self._symmetry is not None:
+            self._symmetry.compare_twins()
         wrong = self.stale is not None and self.stale.next_pass()
         if self._end_is_doubtful():
             wrong, self._keeps_cuts, self._dropped_cut = True, True, False
@@ -131,36 +132,36 @@ class World(NodeTable):
     def keep_dead_values(self) -> None:
         """Ignore the model's `dead` from now on."""
         self.keeps_dead_values = True
-        for place in self.places:
-            place.keep_dead_values()
+        for space in self.spaces:
+            space.keep_dead_values()
 
     def forget_seats(self) -> None:
         super().forget_seats()
-        if self._places is not None:
-            self._places.forget_seats()
+        if self._symmetry is not None:
+            self._symmetry.forget_seats()
 
     def tables(self) -> list[dict[int, Any]]:
         """Return all that `expand` knows about seats, except `puts`."""
-        images = [] if self._places is None else self._places.tables()
-        return [*self._moves, *self._deaths, *self._cuts, *self._faces, *images]
+        images = [] if self._symmetry is None else self._symmetry.tables()
+        return [*self._moves, *self._fault_moves, *self._cuts, *self._value_ids, *images]
 
     def owners(self) -> list[object]:
         """Return the objects that have a `source`."""
-        return [self, self.observers, self._places, *self.places]
+        return [self, self.invariant_table, self._symmetry, *self.spaces]
 
     def numbers(self) -> list[Interner[Any]]:
         """Return all that gives numbers to the model's own values."""
-        local = [it for place in self.places for it in (place.faces, place.locals)]
-        return [self.envelopes, *local, *self.observers.numbers()]
+        local = [it for space in self.spaces for it in (space.node_values, space.locals)]
+        return [self.envelopes, *local, *self.invariant_table.numbers()]
 
     @property
     def symmetric(self) -> bool:
         """Return whether this world uses the symmetry of its model."""
-        return self._places is not None
+        return self._symmetry is not None
 
     def representative(self, state: State) -> State:
         """Return the state that represents all states equal to `state` by symmetry."""
-        return state if self._places is None else self._places.representative(state)
+        return state if self._symmetry is None else self._symmetry.representative(state)
 
     # ---- states ----
 
@@ -171,7 +172,7 @@ class World(NodeTable):
     def nodes(self, state: State) -> dict[NodeId, Node]:
         """Return the nodes that are up in `state`; callers must not let them take steps."""
         return self._up(
-            tuple(memo[seat] for memo, seat in zip(self._faces, self.seats(state), strict=True))
+            tuple(memo[seat] for memo, seat in zip(self._value_ids, self.seats(state), strict=True))
         )
 
     def initial(self) -> list[State]:
@@ -198,7 +199,7 @@ class World(NodeTable):
         spent = fates.count(Fate.CRASH) * CRASH + fates.count(Fate.STOP) * STOP
         begun = [
             RunPrefix(starts, (), self._first(starts) + (spent << self._budget_shift))
-            for starts in product(*(place.starts() for place in self.places))
+            for starts in product(*(space.starts() for space in self.spaces))
         ]
         try:
             return apply_prologue(self, begun, lines)
@@ -212,23 +213,25 @@ class World(NodeTable):
 
     def _first(self, events: tuple[NodeEvent, ...]) -> State:
         self.tried = events
-        state = self.observers.first << self._record_shift
+        state = self.invariant_table.first << self._record_shift
         state |= (self.model.crashes * CRASH + self.model.stops * STOP) << self._budget_shift
         starts = [
-            (it, it.start(event.chosen)) for it, event in zip(self.places, events, strict=True)
+            (it, it.start(event.chosen)) for it, event in zip(self.spaces, events, strict=True)
         ]
-        for index, (place, step) in enumerate(starts):
-            self._must_be_sound(step, place.id)
-            waiting = self.scripts.first(place.id)
+        for index, (space, step) in enumerate(starts):
+            self._must_be_sound(step, space.id)
+            waiting = self.scripts.first(space.id)
             seat = self.sit(index, Seat(step.local, (), waiting, waiting))
             state |= seat << self._shifts[index]
         for index, (_, step) in enumerate(starts):
             for other, bundle in self._sends(index, step, True):
                 state += self.puts[bundle][state >> self._shifts[other] & MASK]
-        faces = tuple(memo[seat] for memo, seat in zip(self._faces, self.seats(state), strict=True))
+        value_ids = tuple(
+            memo[seat] for memo, seat in zip(self._value_ids, self.seats(state), strict=True)
+        )
         for index, event in enumerate(events):
-            if (loud := self._loud_at_start(index, event.chosen)) is not None:
-                state = self._observe(state, index, loud, faces)
+            if (observation := self._observation_at_start(index, event.chosen)) is not None:
+                state = self._observe(state, index, observation, value_ids)
         return state
 
     def _must_be_sound(self, step: StepResult, node: NodeId) -> None:
@@ -246,18 +249,20 @@ class World(NodeTable):
             moves = self._moves[index][seat]
             if budget:
                 alive = alive or bool(moves)
-                moves += self._affordable(index, seat, budget)
-            for delta, sends, loud, face, error, _ in moves:
+                moves += self._allowed_faults(index, seat, budget)
+            for delta, sends, observation, value_id, error, _ in moves:
                 after = state + delta
                 for other, bundle in sends:
                     after += puts[bundle][seats[other]]
                 if error:
                     raise Violation(f"n{self.ids[index]} works", error, len(successors))
-                if loud is not None:
-                    faces = [memo[seat] for memo, seat in zip(self._faces, seats, strict=True)]
-                    faces[index] = face
+                if observation is not None:
+                    value_ids = [
+                        memo[seat] for memo, seat in zip(self._value_ids, seats, strict=True)
+                    ]
+                    value_ids[index] = value_id
                     try:
-                        after = self._observe(after, index, loud, tuple(faces))
+                        after = self._observe(after, index, observation, tuple(value_ids))
                     except Violation as violation:
                         violation.action = len(successors)
                         raise
@@ -266,8 +271,8 @@ class World(NodeTable):
             self._end(state)
         return (
             successors
-            if self._places is None
-            else list(map(self._places.representative, successors))
+            if self._symmetry is None
+            else list(map(self._symmetry.representative, successors))
         )
 
     def _end(self, state: State) -> None:
@@ -276,7 +281,7 @@ class World(NodeTable):
             self._cuts[index][seat] for index, seat in enumerate(self.seats(state))
         )
         # A crashed node may have forgotten its obligations: only the `ends` of a model covers that.
-        if cut or not (self._unharmed(state) or self.model.ends):
+        if cut or not (self._is_fault_free(state) or self.model.ends):
             return
         images = self._images(self.nodes(state))
         if (
@@ -297,13 +302,13 @@ class World(NodeTable):
                 raise NumberingFrozenError
             self.dead_end = state
 
-    def _unharmed(self, state: State) -> bool:
+    def _is_fault_free(self, state: State) -> bool:
         """Return whether no node has crashed or stopped on the way to `state`."""
         return state >> self._budget_shift == self.model.crashes * CRASH + self.model.stops * STOP
 
     def _images(self, nodes: dict[NodeId, Node]) -> list[dict[NodeId, Node]]:
         """Return the nodes of a state, and of the others that it represents by symmetry."""
-        return [nodes] if self._places is None else [nodes, *self._places.exchanged(nodes)]
+        return [nodes] if self._symmetry is None else [nodes, *self._symmetry.exchanged(nodes)]
 
     def steps(self, state: State) -> list[tuple[int, Move, State | None]]:
         """Return (index of the node, move, successor) in the order of `expand`, whose slower but
@@ -312,7 +317,7 @@ class World(NodeTable):
         found: list[tuple[int, Move, State | None]] = []
         seats, budget = self.seats(state), state >> self._budget_shift
         for index, seat in enumerate(seats):
-            for move in self._moves[index][seat] + self._affordable(index, seat, budget):
+            for move in self._moves[index][seat] + self._allowed_faults(index, seat, budget):
                 after = state + move.delta
                 for other, bundle in move.sends:
                     after += self.puts[bundle][seats[other]]
@@ -320,18 +325,20 @@ class World(NodeTable):
         return found
 
     def _seen(self, after: State, index: int, move: Move) -> State | None:
-        if move.loud is None:
+        if move.observation is None:
             return after
-        faces = [memo[seat] for memo, seat in zip(self._faces, self.seats(after), strict=True)]
+        value_ids = [
+            memo[seat] for memo, seat in zip(self._value_ids, self.seats(after), strict=True)
+        ]
         try:
-            return self._observe(after, index, move.loud, tuple(faces))
+            return self._observe(after, index, move.observation, tuple(value_ids))
         except Violation:
             return None
 
     def grown(self) -> str:
         values: dict[str, set[Any]] = {}
-        for place in self.places:
-            for node in place.nodes:
+        for space in self.spaces:
+            for node in space.nodes:
                 for name, value in vars(node).items():
                     values.setdefault(f"{type(node).__name__}.{name}", set()).add(value)
         name = max(values, key=lambda name: len(values[name]))
@@ -340,15 +347,15 @@ class World(NodeTable):
     def cautions(self) -> list[str]:
         cautions = [
             f"n{one} sends messages to n{other}, who is not in the model"
-            for one, other in sorted(self.strangers, key=str)
+            for one, other in sorted(self.unknown_receivers, key=str)
         ]
         cautions += [
-            f"n{place.id} reads its clock, which stands still in a model: leases are not checked"
-            for place in self.places
-            if place.read_clock
+            f"n{space.id} reads its clock, which stands still in a model: leases are not checked"
+            for space in self.spaces
+            if space.read_clock
         ]
-        kinds = {type(node) for place in self.places for node in place.nodes}
-        if not any(local.timers for place in self.places for local in place.locals.values):
+        kinds = {type(node) for space in self.spaces for node in space.nodes}
+        if not any(local.timers for space in self.spaces for local in space.locals.values):
             idle = sorted(kind.__name__ for kind in kinds if kind.on_timer is not Node.on_timer)
             cautions += [
                 f"no timer is ever set, so {name}.on_timer is never called" for name in idle
@@ -360,15 +367,17 @@ class World(NodeTable):
     ) -> Counterexample:
         return build_counterexample(self, path, violation, again)
 
-    def _affordable(self, index: int, seat: int, budget: int) -> tuple[Move, ...]:
+    def _allowed_faults(self, index: int, seat: int, budget: int) -> tuple[Move, ...]:
         if not budget:
             return ()  # not even looked at: the consequences of a crash must not count as possible
-        crashes, stops = self._deaths[index][seat]
+        crashes, stops = self._fault_moves[index][seat]
         return (crashes if budget % STOP else ()) + (stops if budget >= STOP else ())
 
-    def _observe(self, state: State, index: int, loud: int, faces: tuple[int, ...]) -> State:
+    def _observe(
+        self, state: State, index: int, observation: int, value_ids: tuple[int, ...]
+    ) -> State:
         record = state >> self._record_shift & MASK
-        after = self.observers.observe(record, loud, self.ids[index], faces)
+        after = self.invariant_table.observe(record, observation, self.ids[index], value_ids)
         return state + ((after - record) << self._record_shift)
 
     def inspect(self, state: State) -> None:
@@ -381,7 +390,7 @@ class World(NodeTable):
     def holds(self, property: Callable[[Mapping[NodeId, Any]], bool], state: State) -> bool:
         """Many states differ only in their messages, so the answers are remembered."""
         asked: tuple[int, ...] = (id(property),)
-        for memo, shift in zip(self._faces, self._shifts, strict=False):
+        for memo, shift in zip(self._value_ids, self._shifts, strict=False):
             asked += (memo[state >> shift & MASK],)
         known = self._answers.get(asked)
         if known is None:

@@ -69,18 +69,18 @@ class DeadValueCheck:
         self._crashes = 0
 
     def compare(
-        self, place: NodeSpace, twin: int, event: NodeEvent, known: StepResult, step: StepResult
+        self, space: NodeSpace, twin: int, event: NodeEvent, known: StepResult, step: StepResult
     ) -> None:
         """Raise NotDead when the twin's step differs from that of the state it represents."""
         if step._replace(real=known.real) == known or (step.error and known.error):
             return
-        dead = sorted(_differences(place, twin, self._stands_for[twin]))
-        raise NotDead(f"n{place.id} still reads one of {', '.join(dead)} on {event.kind}")
+        dead = sorted(_differences(space, twin, self._stands_for[twin]))
+        raise NotDead(f"n{space.id} still reads one of {', '.join(dead)} on {event.kind}")
 
 
-def _differences(place: NodeSpace, twin: int, others: dict[int, int]) -> set[str]:
+def _differences(space: NodeSpace, twin: int, others: dict[int, int]) -> set[str]:
     """Return the attributes in which a twin differs from the nodes that it represents."""
-    faces = [place.locals.values[local].face for local in (twin, *others)]
-    first, *rest = (attributes_of(place.nodes[face]) for face in faces)
+    value_ids = [space.locals.values[local].value_id for local in (twin, *others)]
+    first, *rest = (attributes_of(space.nodes[value_id]) for value_id in value_ids)
     names: set[str] = {k for other in rest for k in first if first[k] != other.get(k)}
     return names

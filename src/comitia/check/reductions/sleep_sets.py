@@ -39,8 +39,8 @@ class ActionFootprint(NamedTuple):
 
     node: int
     event: object
-    loud: bool
-    dear: bool
+    visible: bool
+    spends_fault: bool
     """Whether the action spends a crash."""
     takes: int
     """The envelope that the action takes away, -1 for none."""
@@ -128,8 +128,13 @@ class SleepSets(BreadthFirst):
             for envelope in self.space.brings(bundle)
         )
         # A stop wakes no invariant, but they see one node fewer after it.
-        loud, dear = move.loud is not None or kind == "stop", kind in ("crash", "stop")
-        return self._actions.number(ActionFootprint(index, move.event, loud, dear, takes, sends))
+        visible, spends_fault = (
+            move.observation is not None or kind == "stop",
+            kind in ("crash", "stop"),
+        )
+        return self._actions.number(
+            ActionFootprint(index, move.event, visible, spends_fault, takes, sends)
+        )
 
     def _independent(self, one: int, other: int) -> bool:
         key = (one, other)
@@ -138,8 +143,8 @@ class SleepSets(BreadthFirst):
             a, b = self._actions.values[one], self._actions.values[other]
             found = self._apart[key] = not (
                 a.node == b.node
-                or (a.loud and b.loud)
-                or (a.dear and b.dear)
+                or (a.visible and b.visible)
+                or (a.spends_fault and b.spends_fault)
                 or (b.node, b.takes) in a.sends
                 or (a.node, a.takes) in b.sends
                 or (self.space.inbox.ordered and (_loses(a, b) or _loses(b, a)))
@@ -149,7 +154,7 @@ class SleepSets(BreadthFirst):
 
 def _loses(crash: ActionFootprint, other: ActionFootprint) -> bool:
     """Return whether `crash` ends a node to which `other` sends."""
-    return crash.dear and any(to == crash.node for to, _ in other.sends)
+    return crash.spends_fault and any(to == crash.node for to, _ in other.sends)
 
 
 def with_sleep_sets(

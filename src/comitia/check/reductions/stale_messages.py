@@ -33,9 +33,9 @@ Local = tuple[int, int]
 class StaleMessageFilter:
     """Knows the messages that nodes will never heed again."""
 
-    def __init__(self, heeds: Callable[[int, int, int], bool]) -> None:
+    def __init__(self, has_effect: Callable[[int, int, int], bool]) -> None:
         """`heeds(index, local, envelope)` returns whether the delivery would be a transition."""
-        self._heeds = heeds
+        self._has_effect = has_effect
         self.mirror: Mirror | None = None
         """With symmetry: the equivalents of these local states and envelopes at other nodes."""
         self._after: dict[Local, set[Local]] = {}
@@ -53,7 +53,7 @@ class StaleMessageFilter:
         for envelope in box:
             if envelope in live or envelope in self._dropped.get((index, local), ()):
                 continue
-            judge = self._revive if self._heeds(index, local, envelope) else self._drop
+            judge = self._revive if self._has_effect(index, local, envelope) else self._drop
             judge((index, local), envelope)
             if self.mirror is not None:
                 for other, (image,), (twin,) in self.mirror(index, (local,), (envelope,)):
@@ -94,7 +94,7 @@ class StaleMessageFilter:
             dropped = self._dropped.setdefault(local, set())
             if envelope not in dropped:
                 dropped.add(envelope)
-                if envelope in self._live.get(local, ()) or self._heeds(*local, envelope):
+                if envelope in self._live.get(local, ()) or self._has_effect(*local, envelope):
                     self.wrong += 1
                     self._revive(local, envelope)
                 waiting += self._after.get(local, ())

@@ -11,18 +11,15 @@ from collections.abc import Iterator, Mapping
 from functools import partial
 from itertools import permutations
 from random import Random
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from comitia.check.nodes.local_states import DOWN, LocalState, Seat
 from comitia.check.nodes.log_invariants import LogInvariant
 from comitia.check.nodes.node_table import Memo, NodeTable
 from comitia.check.nodes.output_recorder import Envelope
 from comitia.check.state_encoding import BITS, MASK, assigns_numbers
-from comitia.check.state_space import State, Violation, WrongModel
+from comitia.check.state_space import Space, State, Violation, WrongModel
 from comitia.kernel import Invariant, Node, NodeId, Propose, Symmetry, replace
-
-if TYPE_CHECKING:
-    from comitia.check.nodes.world import World
 
 
 class NotSymmetric(WrongModel):
@@ -32,16 +29,16 @@ class NotSymmetric(WrongModel):
 class SymmetryGroup:
     """The exchanges of nodes that a symmetry allows."""
 
-    def __init__(self, cast: NodeTable, symmetry: Symmetry) -> None:
-        self._cast, self._renames = cast, symmetry.renames
+    def __init__(self, table: NodeTable, symmetry: Symmetry) -> None:
+        self._table, self._renames = table, symmetry.renames
         ids = sorted(symmetry.nodes)
         if len(ids) > 5:
             raise WrongModel("`symmetry` has too many changes of places to try them all")
         self.changes: list[dict[NodeId, NodeId]] = [
             dict(zip(ids, order, strict=True)) for order in permutations(ids) if list(order) != ids
         ]
-        index = {id: k for k, id in enumerate(cast.ids)}
-        self._targets = [[index[new.get(id, id)] for id in cast.ids] for new in self.changes]
+        index = {id: k for k, id in enumerate(table.ids)}
+        self._targets = [[index[new.get(id, id)] for id in table.ids] for new in self.changes]
         self._locals = [
             [Memo(partial(self._local, change, k)) for k in index.values()]
             for change in range(len(self.changes))
@@ -80,15 +77,15 @@ class SymmetryGroup:
 
     def compare_twins(self) -> None:
         """Raise NotDead if a dead value is read once its node has changed places with another."""
-        places, news = self._cast.places, True
+        spaces, news = self._table.spaces, True
         while news:
             news = False
-            for index, place in enumerate(places):
-                for local, twin, crashes in place.twins.pairs():
+            for index, space in enumerate(spaces):
+                for local, twin, crashes in space.twins.pairs():
                     for other, (image, its_twin), _ in self.mirror(index, (local, twin), ()):
-                        news |= places[other].twins.met(image, its_twin, crashes)
-            for place in places:
-                place.compare_twins()
+                        news |= spaces[other].twins.met(image, its_twin, crashes)
+            for space in spaces:
+                space.compare_twins()
 
     def representative(self, state: State) -> State:
         """Return the smallest of all states that an exchange makes of `state`."""
@@ -122,20 +119,20 @@ class SymmetryGroup:
 
     @assigns_numbers
     def _local(self, change: int, index: int, local: int) -> int:
-        place = self._cast.places[index]
-        target = self._cast.places[self._targets[change][index]]
-        face, timers, applied, snapshot = place.locals.values[local]
-        if face != DOWN:
-            face = target.face(self._node(self.changes[change], place.nodes[face]))
-        return target.locals.number(LocalState(face, timers, applied, snapshot))
+        space = self._table.spaces[index]
+        target = self._table.spaces[self._targets[change][index]]
+        value_id, timers, applied, snapshot = space.locals.values[local]
+        if value_id != DOWN:
+            value_id = target.number_node(self._node(self.changes[change], space.nodes[value_id]))
+        return target.locals.number(LocalState(value_id, timers, applied, snapshot))
 
     def _seat(self, change: int, index: int, seat: int) -> int:
-        cast, new = self._cast, self.changes[change]
-        local, box, waiting, offered = cast.places[index].seats.values[seat]
+        table, new = self._table, self.changes[change]
+        local, box, waiting, offered = table.spaces[index].seats.values[seat]
         local = self._locals[change][index][local]
-        box = cast.inbox.put((), [self._envelopes[change][envelope] for envelope in box])
+        box = table.inbox.put((), [self._envelopes[change][envelope] for envelope in box])
         waiting, offered = self._requests(new, waiting), self._requests(new, offered)
-        return cast.sit(self._targets[change][index], Seat(local, box, waiting, offered))
+        return table.sit(self._targets[change][index], Seat(local, box, waiting, offered))
 
     def _node(self, new: Mapping[NodeId, NodeId], node: Node) -> Node:
         twin = node.clone()
@@ -146,13 +143,13 @@ class SymmetryGroup:
 
     @assigns_numbers
     def _envelope(self, new: Mapping[NodeId, NodeId], number: int) -> int:
-        src, message, snapshot = self._cast.envelopes.values[number]
+        src, message, snapshot = self._table.envelopes.values[number]
         if changed := self._changed(new, message):
             message = replace(message, **changed)
-        return self._cast.envelopes.number(Envelope(new.get(src, src), message, snapshot))
+        return self._table.envelopes.number(Envelope(new.get(src, src), message, snapshot))
 
     def _requests(self, new: Mapping[NodeId, NodeId], mask: int) -> int:
-        renamed, scripts = 0, self._cast.scripts
+        renamed, scripts = 0, self._table.scripts
         for number, (node, request) in enumerate(scripts.requests):
             if mask >> number & 1:
                 if changed := self._changed(new, request):
@@ -166,22 +163,22 @@ class SymmetryGroup:
     @assigns_numbers
     def _record(self, new: Mapping[NodeId, NodeId], record: int) -> int:
         twins: list[Invariant] = []
-        for invariant in self._cast.observers.promises(record):
+        for invariant in self._table.invariant_table.promises(record):
             twin = invariant.clone()
             for name, value in self._changed(new, invariant).items():
                 setattr(twin, name, value)
             if isinstance(twin, LogInvariant):
                 twin.rename(self._values(new))
             twins.append(twin)
-        return self._cast.observers.record(twins)
+        return self._table.invariant_table.record(twins)
 
     def _values(self, new: Mapping[NodeId, NodeId]) -> Mapping[bytes, bytes]:
         """Return the proposals of clients, each with the one that takes its place."""
-        proposals = [r for _, r in self._cast.scripts.requests if isinstance(r, Propose)]
+        proposals = [r for _, r in self._table.scripts.requests if isinstance(r, Propose)]
         return {r.value: self._changed(new, r).get("value", r.value) for r in proposals}
 
 
-def check_symmetry(world: World, places: SymmetryGroup, states: int = 300) -> None:
+def check_symmetry(world: Space, group: SymmetryGroup, states: int = 300) -> None:
     """Raise NotSymmetric when an exchange of nodes is no symmetry for some states of `world`: the
     first ones, and as many again on random runs, since an omission in a model may only show later.
 
@@ -191,24 +188,24 @@ def check_symmetry(world: World, places: SymmetryGroup, states: int = 300) -> No
     seen = set(world.initial())
     waiting = sorted(seen)
     for state in waiting:
-        fresh = [after for after in _compared(world, places, state) if after not in seen]
+        fresh = [after for after in _compared(world, group, state) if after not in seen]
         if len(seen) < states:
             seen.update(fresh)
             waiting += dict.fromkeys(fresh)
     chance = Random(1)
     walk: list[State] = []
     for _ in range(states):
-        walk = _compared(world, places, chance.choice(walk)) if walk else world.initial()
+        walk = _compared(world, group, chance.choice(walk)) if walk else world.initial()
 
 
-def _compared(world: World, places: SymmetryGroup, state: State) -> list[State]:
+def _compared(world: Space, group: SymmetryGroup, state: State) -> list[State]:
     """Return the successors of `state`, which represent those of its images as well; none where a
     step breaks an invariant, as a step of every image must: the search will reach it, and tell the
     story.
     """
     successors = _expanded(world, state)
-    images = [places.images(after) for after in successors or ()]
-    for number, (new, image) in enumerate(zip(places.changes, places.images(state), strict=True)):
+    images = [group.images(after) for after in successors or ()]
+    for number, (new, image) in enumerate(zip(group.changes, group.images(state), strict=True)):
         expected = None if successors is None else sorted(each[number] for each in images)
         if _expanded(world, image) != expected:
             moved = ", ".join(f"n{a} as n{b}" for a, b in new.items() if a != b)
@@ -219,7 +216,7 @@ def _compared(world: World, places: SymmetryGroup, state: State) -> list[State]:
     return successors or []
 
 
-def _expanded(world: World, state: State) -> list[State] | None:
+def _expanded(world: Space, state: State) -> list[State] | None:
     try:
         return sorted(world.expand(state))
     except Violation:

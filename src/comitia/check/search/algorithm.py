@@ -170,14 +170,16 @@ class Search(ABC):
         when = f", due since step {due}" if due else ""
         violation = Violation(name, f"a fair run {how} without it{when}")
         report = self.broken(path, violation)
-        report.story = self.space.story(path + loop, violation, len(path) if loop else None)
+        report.counterexample = self.space.story(
+            path + loop, violation, len(path) if loop else None
+        )
         return report
 
     def broken(self, path: list[State], violation: Violation) -> Report:
         """Return the report that the run through `path` leads to `violation`."""
         report = self.report(Outcome.BROKEN, violation)
         report.depth = len(path) + (violation.action is not None)
-        report.story = self.space.story(path, violation)
+        report.counterexample = self.space.story(path, violation)
         return report
 
     def _notes(self) -> list[str]:

@@ -12,9 +12,9 @@ def draw_byzantine_nodes(
     lies: ByzantineFaults, seed: int, voters: tuple[NodeId, ...], count: int | None
 ) -> frozenset[NodeId]:
     """Return the lying members of the run of `seed`: `count`, or as many as the dice say."""
-    dice = Rng(seed, "liars")
-    drawn = dice.between(0, lies.borne(len(voters)))
-    return frozenset(dice.some(list(voters), drawn if count is None else count))
+    rng = Rng(seed, "liars")
+    drawn = rng.between(0, lies.borne(len(voters)))
+    return frozenset(rng.some(list(voters), drawn if count is None else count))
 
 
 class Adversary:

@@ -51,7 +51,7 @@ def _records(host: Host, count: int) -> list[bytes]:
     return records
 
 
-def check_torn_write(host: Host, survive: int, dice: Rng) -> None:
+def check_torn_write(host: Host, survive: int, rng: Rng) -> None:
     """Check that the bytes left by a crash that `survive` writes outlive give exactly their state
     back.
 
@@ -61,7 +61,7 @@ def check_torn_write(host: Host, survive: int, dice: Rng) -> None:
     assert codec is not None
     whole = _records(host, survive)
     next_one = b"".join(_records(host, survive + 1)[len(whole) :])
-    torn = next_one[: dice.below(len(next_one))] if next_one else b""
+    torn = next_one[: rng.below(len(next_one))] if next_one else b""
     values, count = _recover(codec, b"".join(whole) + torn)
     expected = host.pending[survive - 1][0] if survive else host.durable
     assert count == len(whole), f"n{host.id}: {count} records recovered of {len(whole)}"
@@ -69,28 +69,28 @@ def check_torn_write(host: Host, survive: int, dice: Rng) -> None:
         assert values == expected, f"n{host.id}: the disk gives back {values!r}, not {expected!r}"
 
 
-def detects_bit_rot(host: Host, survive: int, dice: Rng) -> bool:
+def detects_bit_rot(host: Host, survive: int, rng: Rng) -> bool:
     """Flip one bit of the bytes that a crash leaves; return whether reading them back notices."""
     records = _records(host, survive)
     data = bytearray(b"".join(records))
     if not data:
         return True
-    bit = dice.below(8 * len(data))
+    bit = rng.below(8 * len(data))
     data[bit // 8] ^= 1 << bit % 8
     return _detects_damage(host, bytes(data), len(records))
 
 
-def detects_misdirected_write(host: Host, survive: int, dice: Rng) -> bool:
+def detects_misdirected_write(host: Host, survive: int, rng: Rng) -> bool:
     """Write one record of those that a crash leaves to the place of another; return whether reading
     notices.  If there is only one record, one from an earlier use of its place replaces it.
     """
     records = _records(host, survive)
     if not records:
         return True
-    landed = dice.below(len(records))
+    landed = rng.below(len(records))
     stray = _frame(records[landed][8:], len(records))
     if len(records) > 1:
-        stray = records[dice.choose([i for i in range(len(records)) if i != landed])]
+        stray = records[rng.choose([i for i in range(len(records)) if i != landed])]
     start = sum(map(len, records[:landed]))
     data = b"".join(records)
     data = data[:start] + stray + data[start + len(stray) :]

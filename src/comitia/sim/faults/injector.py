@@ -54,9 +54,9 @@ class FaultInjector:
 
     def __init__(self, simulation: Simulation, rolling: Mapping[str, Sequence[Any]]) -> None:
         self.sim, self.plan = simulation, simulation.plan
-        self.dice = Rng(simulation.seed, "chaos")
+        self.rng = Rng(simulation.seed, "chaos")
         self.on = set(self.plan.faults)
-        self.rotten: set[NodeId] = set()
+        self.dead: set[NodeId] = set()
         """Hosts that found a damaged record and refuse to start again."""
         self.cuts = 0
         self.pairs: set[tuple[NodeId, NodeId]] = set()
@@ -75,24 +75,24 @@ class FaultInjector:
 
     def begin(self) -> None:
         """The cluster has started: set the constants of the run, and schedule the first strikes."""
-        sim, dice = self.sim, self.dice
+        sim, rng = self.sim, self.rng
         sim.loss, sim.duplicate, sim.hold = self.plan.loss, self.plan.duplicate, self.plan.batch
         if "slow" in self.on:
             for link in range(len(sim.slow)):
-                sim.slow[link] = dice.choose((1, 1, 1, 4, 20))
+                sim.slow[link] = rng.choose((1, 1, 1, 4, 20))
         if "clock" in self.on:
             for host in sim.hosts.values():
-                host.offset += dice.between(0, 1_000_000 * sim.unit)
-                self.set_rate(host, 1024 + dice.between(-20, 20))
-                if dice.below(2):
+                host.offset += rng.between(0, 1_000_000 * sim.unit)
+                self.set_rate(host, 1024 + rng.between(-20, 20))
+                if rng.below(2):
                     sim.at(self.lasting(), CHAOS, None, "swing", host)
         for name in RECURRING:
             if name in self.on:
                 self.again(name)
-        if sim.losses is not None:
-            sim.losses.begin()
+        if sim.disk_losses is not None:
+            sim.disk_losses.begin()
         elif "lost_disk" in self.on:
-            sim.later(300, self.do_lost_disk, None, dice)
+            sim.later(300, self.do_lost_disk, None, rng)
 
     def set_rate(self, host: Host, rate: int) -> None:
         """Let the clock of `host` run at another speed from this moment, without a jump."""
@@ -103,30 +103,30 @@ class FaultInjector:
     def again(self, name: str) -> None:
         """Schedule the next strike of the fault `name`."""
         mean = self.plan.calm * self.sim.unit * RARER.get(name, 1)
-        if name == "membership" and self.dice.below(4):
+        if name == "membership" and self.rng.below(4):
             mean = 100 * self.sim.unit  # changes come in bursts: one after the other, or refused
-        self.sim.at(1 + self.dice.waiting(mean), CHAOS, None, name, None)
+        self.sim.at(1 + self.rng.waiting(mean), CHAOS, None, name, None)
 
     def strike(self, name: str, target: Any) -> None:
         """Let the fault `name` strike; once the chaos is over, only restarts still happen."""
         if name in ("restart", "mend"):
             getattr(self, f"do_{name}")(target)
-        elif self.sim.chaos_on and name == "cut":
-            self.cut(target, 1 + self.dice.waiting(self.sim.unit * 100))
-        elif self.sim.chaos_on and name == "swing":
+        elif self.sim.faults_on and name == "cut":
+            self.cut(target, 1 + self.rng.waiting(self.sim.unit * 100))
+        elif self.sim.faults_on and name == "swing":
             self.set_rate(target, 2048 - target.rate)  # as much too slow as it was too fast
             self.sim.at(self.lasting(), CHAOS, None, "swing", target)
-        elif self.sim.chaos_on and name == "roll":
+        elif self.sim.faults_on and name == "roll":
             self.roll()
-        elif self.sim.chaos_on and name == "await":
+        elif self.sim.faults_on and name == "await":
             self.do_await(target)
-        elif self.sim.chaos_on:
+        elif self.sim.faults_on:
             getattr(self, f"do_{name}")()
             self.again(name)
 
     def lasting(self) -> int:
         """Return how long a lasting fault lasts."""
-        return 1 + self.dice.waiting(self.plan.long * self.sim.unit)
+        return 1 + self.rng.waiting(self.plan.long * self.sim.unit)
 
     def up(self) -> list[Host]:
         """The hosts whose process is up."""
@@ -134,10 +134,10 @@ class FaultInjector:
 
     def victim(self) -> Host | None:
         """Return a host that is up, half of the time a leader, where a fault does most harm."""
-        up, leaders, often = self.up(), self.leaders(), self.dice.below(2)
+        up, leaders, often = self.up(), self.leaders(), self.rng.below(2)
         if not up:
             return None
-        return self.dice.choose(leaders if leaders and often else up)
+        return self.rng.choose(leaders if leaders and often else up)
 
     # Network.
 
@@ -153,11 +153,11 @@ class FaultInjector:
     def link(self) -> None:
         """Block links that are cut, or whose ends do not know or understand each other."""
         sim, wires = self.sim, self.wires
-        strange = sim.losses.meetings.strange if sim.losses is not None else ()
+        unadmitted = sim.disk_losses.admissions.unadmitted if sim.disk_losses is not None else ()
         sim.blocked = bytearray(len(sim.blocked))
         for src in wires:
             for to in wires:
-                if (src, to) in self.pairs or wires[src] != wires[to] or (src, to) in strange:
+                if (src, to) in self.pairs or wires[src] != wires[to] or (src, to) in unadmitted:
                     sim.blocked[src * sim.width + to] = 1
 
     def do_mend(self, cut: int) -> None:
@@ -168,8 +168,8 @@ class FaultInjector:
 
     def _halves(self) -> tuple[list[NodeId], list[NodeId]]:
         ids = list(self.sim.hosts)
-        part = self.dice.some(ids, self.dice.between(1, len(ids) - 1))
-        if self.dice.below(2) and (alone := self.victim()):
+        part = self.rng.some(ids, self.rng.between(1, len(ids) - 1))
+        if self.rng.below(2) and (alone := self.victim()):
             part = [alone.id]
         return part, [id for id in ids if id not in part]
 
@@ -180,25 +180,25 @@ class FaultInjector:
 
     def do_oneway(self) -> None:
         here, there = self._halves()
-        if self.dice.below(2):
+        if self.rng.below(2):
             here, there = there, here
         self.cut({(a, b) for a in here for b in there}, self.lasting())
 
     def do_bridge(self) -> None:
-        a, b = self.dice.some(list(self.sim.hosts), 2)
+        a, b = self.rng.some(list(self.sim.hosts), 2)
         self.cut({(a, b), (b, a)}, self.lasting())
 
     def do_flap(self) -> None:
         here, there = self._halves()
         pairs = {(a, b) for a in here for b in there}
         both = pairs | {(b, a) for a, b in pairs}
-        for _ in range(self.dice.between(2, 6)):
-            self.sim.at(self.dice.waiting(self.sim.unit * 1000), CHAOS, None, "cut", both)
+        for _ in range(self.rng.between(2, 6)):
+            self.sim.at(self.rng.waiting(self.sim.unit * 1000), CHAOS, None, "cut", both)
 
     def do_clog(self) -> None:
         sim = self.sim
-        src, to = self.dice.some(list(sim.hosts), 2)
-        if self.dice.below(2):
+        src, to = self.rng.some(list(sim.hosts), 2)
+        if self.rng.below(2):
             src, to = to, src
         sim.clear_at[src * sim.width + to] = sim.time + self.lasting()
 
@@ -214,9 +214,9 @@ class FaultInjector:
     # Processes.
 
     def do_crash(self) -> None:
-        writing, often = [host for host in self.up() if host.pending], self.dice.below(2)
+        writing, often = [host for host in self.up() if host.pending], self.rng.below(2)
         if writing and often:
-            self.crash(self.dice.choose(writing))  # a crash during a write does much harm as well
+            self.crash(self.rng.choose(writing))  # a crash during a write does much harm as well
         elif victim := self.victim():
             self.crash(victim)
 
@@ -226,45 +226,45 @@ class FaultInjector:
 
     def crash(self, host: Host) -> None:
         """Kill the process; a supervisor starts it again after a while."""
-        sim, dice = self.sim, self.dice
-        survive = dice.between(0, len(host.pending))
+        sim, rng = self.sim, self.rng
+        survive = rng.between(0, len(host.pending))
         if "torn" in self.on:
-            check_torn_write(host, survive, dice)
+            check_torn_write(host, survive, rng)
         damages = [damage for name, damage in DAMAGES.items() if name in self.on]
-        if damages and self._may_rot(host) and dice.chance(ALWAYS // 8):
-            noticed = dice.choose(damages)(host, survive, dice)
+        if damages and self._may_rot(host) and rng.chance(ALWAYS // 8):
+            noticed = rng.choose(damages)(host, survive, rng)
             assert noticed, f"n{host.id} did not notice a damaged record"
-            self.rotten.add(host.id)
+            self.dead.add(host.id)
         sim.crash(host, survive)
-        if host.id not in self.rotten:
-            long = self.lasting() if dice.below(2) else 1 + dice.waiting(sim.unit * 30)
+        if host.id not in self.dead:
+            long = self.lasting() if rng.below(2) else 1 + rng.waiting(sim.unit * 30)
             sim.at(long, CHAOS, None, "restart", host)
 
     def _may_rot(self, host: Host) -> bool:
         # Enough disks stay good that no decision is lost: then every loss is a bug.
-        if self.sim.losses is not None:
-            return host.durable is not None and self.sim.losses.bearable(host)
-        enough = len(self.rotten) < (self.plan.voters - 1) // 2
+        if self.sim.disk_losses is not None:
+            return host.durable is not None and self.sim.disk_losses.tolerable(host)
+        enough = len(self.dead) < (self.plan.voters - 1) // 2
         return enough and "membership" not in self.on and host.durable is not None
 
     def do_restart(self, host: Host) -> None:
-        losses = self.sim.losses
-        if host.node is None and host.id not in self.rotten:
+        disk_losses = self.sim.disk_losses
+        if host.node is None and host.id not in self.dead:
             self.sim.stopped[host.id] = 0
-            if losses is None or losses.meetings.start(host):
+            if disk_losses is None or disk_losses.admissions.start(host):
                 self.sim.start(host)
 
     def stop(self, host: Host) -> None:
         """End the process of `host` for good: it never starts again."""
-        self.rotten.add(host.id)
+        self.dead.add(host.id)
         if host.node is not None:
             self.sim.crash(host, len(host.pending))
-        elif self.sim.losses is not None:
-            self.sim.losses.meetings.ended(host)  # it was waiting for its cluster
+        elif self.sim.disk_losses is not None:
+            self.sim.disk_losses.admissions.ended(host)  # it was waiting for its cluster
 
     def do_amnesia(self) -> None:
         if up := self.up():
-            host = self.dice.choose(up)
+            host = self.rng.choose(up)
             self.sim.crash(host, 0)
             self.sim.forget(host)
             self.sim.at(self.lasting(), CHAOS, None, "restart", host)
@@ -276,11 +276,11 @@ class FaultInjector:
             self.sim.note("pause", host.id, f"for {lasts // 1000} ms")
 
     def do_jump(self) -> None:
-        host = self.sim.hosts[self.dice.between(1, len(self.sim.hosts))]
+        host = self.sim.hosts[self.rng.between(1, len(self.sim.hosts))]
         self.jump(host, self.lasting())
 
     def do_backwards(self) -> None:
-        host = self.sim.hosts[self.dice.between(1, len(self.sim.hosts))]
+        host = self.sim.hosts[self.rng.between(1, len(self.sim.hosts))]
         self.jump(host, -self.lasting())
 
     def jump(self, host: Host, by: int) -> None:
@@ -295,26 +295,26 @@ class FaultInjector:
         tolerate its forgetting as they tolerate liars.
         """
         sim = self.sim
-        if not sim.chaos_on:
+        if not sim.faults_on:
             return
-        forgetful = {id for id in sim.bereft if sim.is_forgetful(sim.hosts[id])}
-        bearable = [host for host in self.up() if host.id not in sim.liars | forgetful]
-        if bearable and len(sim.liars | forgetful) < sim.borne:
-            host = self.dice.choose(bearable)
+        forgetful = {id for id in sim.rejoining if sim.must_rejoin(sim.hosts[id])}
+        tolerable = [host for host in self.up() if host.id not in sim.liars | forgetful]
+        if tolerable and len(sim.liars | forgetful) < sim.tolerated:
+            host = self.rng.choose(tolerable)
             sim.crash(host, 0)
-            sim.bereave(host)
+            sim.lose_disk(host)
             sim.note("note", host.id, "its disk is lost")
-            sim.at(1 + self.dice.waiting(sim.unit * 100), CHAOS, None, "restart", host)
-        sim.later(1000, self.do_lost_disk, None, self.dice)
+            sim.at(1 + self.rng.waiting(sim.unit * 100), CHAOS, None, "restart", host)
+        sim.later(1000, self.do_lost_disk, None, self.rng)
 
     def do_slow_disk(self) -> None:
-        host = self.sim.hosts[self.dice.between(1, len(self.sim.hosts))]
-        self.sim.slow_sync[host.id] = self.dice.choose((1, 10, 100))
+        host = self.sim.hosts[self.rng.between(1, len(self.sim.hosts))]
+        self.sim.slow_sync[host.id] = self.rng.choose((1, 10, 100))
 
     def do_full(self) -> None:
         """Fill the disk of a host: pending writes wait until there is space again."""
         if up := self.up():
-            host = self.dice.choose(up)
+            host = self.rng.choose(up)
             self.sim.disk_free_at[host.id] = self.sim.time + self.lasting()
 
     # Operators and hosts.
@@ -329,13 +329,13 @@ class FaultInjector:
             and not getattr(host.node, "keeps", False)
         ]
         if idle:
-            host = self.dice.choose(idle)
+            host = self.rng.choose(idle)
             self.sim.save(host)
             self.save_later(host)
 
     def save_later(self, host: Host) -> None:
         """Schedule the moment at which the snapshot that `host` has begun is on disk."""
-        delay = self.dice.waiting(self.sim.unit * 50)
+        delay = self.rng.waiting(self.sim.unit * 50)
         self.sim.at(delay, SAVED, host, host.incarnation, None)
 
     def leaders(self) -> list[Host]:
@@ -345,10 +345,10 @@ class FaultInjector:
     def do_upgrade(self) -> None:
         """Begin a rolling upgrade: other options, half of the time another wire format as well."""
         if not self.outdated:
-            dice = self.dice
-            self.options = {name: dice.choose(values) for name, values in self.rolling.items()}
-            self.wire += dice.below(2)
-            ids, first = list(self.sim.hosts), dice.below(len(self.sim.hosts))
+            rng = self.rng
+            self.options = {name: rng.choose(values) for name, values in self.rolling.items()}
+            self.wire += rng.below(2)
+            ids, first = list(self.sim.hosts), rng.below(len(self.sim.hosts))
             self.outdated = ids[first:] + ids[:first]
             self.roll()
 
@@ -357,8 +357,8 @@ class FaultInjector:
         if self.outdated:
             host = self.sim.hosts[self.outdated.pop()]
             self.install(host)
-            sim, dice = self.sim, self.dice
-            sim.at(1 + dice.waiting(sim.unit * 30), CHAOS, None, "restart", host)
+            sim, rng = self.sim, self.rng
+            sim.at(1 + rng.waiting(sim.unit * 30), CHAOS, None, "restart", host)
             sim.at(self.lasting(), CHAOS, None, "roll", None)
 
     def install(self, host: Host) -> None:
@@ -372,16 +372,16 @@ class FaultInjector:
     def do_membership(self) -> None:
         """Let an operator change the members: at once, or as soon as the next leader is elected."""
         if leaders := self.leaders():
-            if self.dice.below(2):
-                self.reconfigure(self.dice.choose(leaders))
+            if self.rng.below(2):
+                self.reconfigure(self.rng.choose(leaders))
             elif not self.eager:
                 self.eager = True
                 self.do_await(max(self.sim.view(host.node).epoch for host in leaders))
         elif asked := [host for host in self.up() if not isinstance(host.node, Replica)]:
             # This protocol has no leader: any member may be asked to add or remove one node.
-            host = self.dice.choose(asked)
+            host = self.rng.choose(asked)
             members = getattr(host.node, "members", ())
-            other = self.dice.between(1, len(self.sim.hosts))
+            other = self.rng.between(1, len(self.sim.hosts))
             if host.id in members:
                 self.sim.tokens += 1
                 target = frozenset(members) ^ {other}
@@ -392,7 +392,7 @@ class FaultInjector:
         later = [host for host in self.leaders() if self.sim.view(host.node).epoch > epoch]
         if later:
             self.eager = False
-            self.reconfigure(self.dice.choose(later))
+            self.reconfigure(self.rng.choose(later))
         else:
             self.sim.at(5 * self.sim.unit, CHAOS, None, "await", epoch)
 
@@ -402,15 +402,15 @@ class FaultInjector:
         if sim.lies is not None:
             self.reconfigure_by_all(sim.lies, leader)
             return
-        if self.dice.below(2):
+        if self.rng.below(2):
             # One more or less than this leader knows of: an operator looks before asking.
             known = sim.view(leader.node).voters
-            voters = sorted({*known} ^ {self.dice.choose(ids)}) or ids
+            voters = sorted({*known} ^ {self.rng.choose(ids)}) or ids
         else:
-            count = self.dice.between(min(2, self.plan.voters), len(ids))
-            voters = self.dice.some(ids, count)
+            count = self.rng.between(min(2, self.plan.voters), len(ids))
+            voters = self.rng.some(ids, count)
         rest = [id for id in ids if id not in voters]
-        learners = self.dice.some(rest, self.dice.between(0, len(rest)))
+        learners = self.rng.some(rest, self.rng.between(0, len(rest)))
         sim.tokens += 1
         sim.ask(leader, Reconfigure(-sim.tokens, frozenset(voters), frozenset(learners)))
 
@@ -419,10 +419,10 @@ class FaultInjector:
         members that tolerates as many liars as before.
         """
         sim, ids = self.sim, list(self.sim.hosts)
-        voters = frozenset(sim.view(leader.node).voters) ^ {self.dice.choose(ids)}
-        if self.dice.below(4) == 0:
-            voters = frozenset(self.dice.some(ids, self.dice.between(1, len(ids))))
-        if lies.borne(len(voters)) >= sim.borne:
+        voters = frozenset(sim.view(leader.node).voters) ^ {self.rng.choose(ids)}
+        if self.rng.below(4) == 0:
+            voters = frozenset(self.rng.some(ids, self.rng.between(1, len(ids))))
+        if lies.borne(len(voters)) >= sim.tolerated:
             for host in self.up():
                 sim.tokens += 1
                 sim.ask(host, Reconfigure(-sim.tokens, voters))
@@ -430,15 +430,15 @@ class FaultInjector:
     def do_transfer(self) -> None:
         if leaders := self.leaders():
             self.sim.tokens += 1
-            to = self.dice.between(1, len(self.sim.hosts))
-            self.sim.ask(self.dice.choose(leaders), Transfer(-self.sim.tokens, to))
+            to = self.rng.between(1, len(self.sim.hosts))
+            self.sim.ask(self.rng.choose(leaders), Transfer(-self.sim.tokens, to))
 
     # The end of it.
 
     def heal(self) -> list[NodeId]:
         """Mend everything that can be mended; return the hosts that must serve and agree."""
         sim = self.sim
-        sim.chaos_on = False
+        sim.faults_on = False
         sim.note("heal", 0, FAULTS_OVER)
         for id in self.outdated:
             self.install(sim.hosts[id])
@@ -452,9 +452,9 @@ class FaultInjector:
         sim.disk_free_at = dict.fromkeys(sim.disk_free_at, 0)
         for host in sim.hosts.values():
             sim.stopped[host.id] = min(sim.stopped[host.id], sim.time)
-        core = [id for id in sim.hosts if id not in self.rotten and id not in sim.strangers]
+        core = [id for id in sim.hosts if id not in self.dead and id not in sim.disk_replaced]
         if "minority" in self.on and self.on.isdisjoint(CHANGES):
-            core = self.dice.some(core, self.plan.voters // 2 + 1)
+            core = self.rng.some(core, self.plan.voters // 2 + 1)
         for host in sim.hosts.values():
             if host.id in core and host.node is None:
                 self.do_restart(host)

@@ -120,7 +120,7 @@ class Plan:
 
 
 def draw_plan(
-    dice: Rng,
+    rng: Rng,
     allowed: Iterable[str],
     sizes: tuple[int, ...],
     clients: int | None,
@@ -128,43 +128,43 @@ def draw_plan(
 ) -> Plan:
     """Draw the plan of one run; the faults of `IDENTITY` are drawn with dice of their own."""
     # One seed in 16 keeps everything on: some bugs need every fault at once.
-    density = ALWAYS if dice.below(16) == 0 else ALWAYS // 2
+    density = ALWAYS if rng.below(16) == 0 else ALWAYS // 2
     # Draw for every fault there is, allowed or not: allowing one does not shift the draws of the
     # others.
-    drawn = {name: dice.chance(density) for name in (*DRAWN, *EXTREME)}
+    drawn = {name: rng.chance(density) for name in (*DRAWN, *EXTREME)}
     drawn.update((name, True) for name in EXTREME)
     allowed = set(allowed)
     faults = tuple(name for name in drawn if name in allowed and drawn[name])
     if identity is not None:
         faults = _with_lost_disks(identity, faults, allowed)
-    voters = sizes[dice.below(60) * len(sizes) // 60]
-    drawn_clients = dice.between(1, 6)
-    loss, duplicate = threshold(dice.between(1, 30), 100), threshold(dice.between(1, 50), 100)
-    delay, late = dice.between(0, 10), dice.choose((2, 10, 60, 250))
-    sync = dice.between(0, 5), dice.choose((1, 5, 40))
-    batch = threshold(dice.between(5, 60), 100)
+    voters = sizes[rng.below(60) * len(sizes) // 60]
+    drawn_clients = rng.between(1, 6)
+    loss, duplicate = threshold(rng.between(1, 30), 100), threshold(rng.between(1, 50), 100)
+    delay, late = rng.between(0, 10), rng.choose((2, 10, 60, 250))
+    sync = rng.between(0, 5), rng.choose((1, 5, 40))
+    batch = threshold(rng.between(5, 60), 100)
     return Plan(
         voters=voters,
         spares=2 if "membership" in faults or "replace" in faults else 0,
         clients=drawn_clients if clients is None else clients,
-        think=dice.choose((5, 30, 100, 300)),
+        think=rng.choose((5, 30, 100, 300)),
         faults=faults,
         loss=loss if "loss" in faults else 0,
         duplicate=duplicate if "duplicate" in faults else 0,
         delay=(delay, late if "delay" in faults else 2),
         sync=sync if "sync" in faults else (0, 0),
         batch=batch if "batch" in faults else 0,
-        calm=dice.choose((1_000, 3_000, 10_000)),
-        long=dice.choose((200, 1_000, 4_000)),
+        calm=rng.choose((1_000, 3_000, 10_000)),
+        long=rng.choose((200, 1_000, 4_000)),
     )
 
 
-def _with_lost_disks(dice: Rng, faults: tuple[str, ...], allowed: set[str]) -> tuple[str, ...]:
+def _with_lost_disks(rng: Rng, faults: tuple[str, ...], allowed: set[str]) -> tuple[str, ...]:
     """Return `faults` with some of `IDENTITY` added, in one run out of two.
 
     Members then change by replacement only: the simulation must know which of them may lose a disk.
     """
-    lost = tuple(name for name in IDENTITY if dice.below(4) and name in allowed)
-    if dice.below(2) or not lost or ("membership" in faults and dice.below(2)):
+    lost = tuple(name for name in IDENTITY if rng.below(4) and name in allowed)
+    if rng.below(2) or not lost or ("membership" in faults and rng.below(2)):
         return faults
     return (*(name for name in faults if name != "membership"), *lost)

@@ -44,13 +44,13 @@ class CatchUpScenario:
     def play(self, last_step: int) -> None:
         """Run the scenario.  Raises Violation when the member is sent snapshot after snapshot."""
         sim, began = self.sim, self.sim.time
-        sim.write_on(think=5)
+        sim.resume_writes(think=5)
         sim.members = [id for id in self.members if id != self.away]
-        sim.chaos.part(self.away)
+        sim.injector.part(self.away)
         if not self.write(MISSED_SLOTS, last_step):
             return  # few are left to decide anything, and some of them may not hear each other
         sim.transfer = sim.time - began
-        sim.chaos.do_mend(sim.chaos.cuts)
+        sim.injector.do_mend(sim.injector.cuts)
         before = sim.installs[self.away]
         if (
             self.write(CATCH_UP_SLOTS, last_step)
@@ -58,7 +58,8 @@ class CatchUpScenario:
         ):
             raise Violation(
                 "CatchesUp",
-                f"n{self.away} was away while {MISSED_SLOTS} slots were decided; while {CATCH_UP_SLOTS} more were, "
+                f"n{self.away} was away while {MISSED_SLOTS} slots were decided; "
+                f"while {CATCH_UP_SLOTS} more were, "
                 f"it was sent the whole state {sim.installs[self.away] - before} times",
             )
 
@@ -70,22 +71,22 @@ class CatchUpScenario:
             if self.sim.steps > last_step or not self.sim.heap:
                 return False
             self.sim.run(10)
-            self.tend()
+            self.compact_logs()
         return True
 
-    def tend(self) -> None:
+    def compact_logs(self) -> None:
         """Let members hear of each other, and cut their logs."""
         sim = self.sim
         now = sim.time / sim.unit  # quick: simulated logs may keep nothing behind a snapshot
         for id in self.members:
             host, laggards = sim.hosts[id], self.laggards[id]
             for peer in self.members:
-                if self.away not in (id, peer) or not sim.chaos.pairs:
+                if self.away not in (id, peer) or not sim.injector.pairs:
                     laggards.heard(peer, sim.hosts[peer].applied, host.applied, now, host.newest)
             long = host.applied - host.newest >= SNAPSHOT_EVERY
             if long and host.node is not None and host.saving is None and not laggards.behind:
                 sim.save(host)
-                sim.chaos.save_later(host)
+                sim.injector.save_later(host)
 
 
 def check_catch_up(sim: Simulation, latest: Callable[[], View | None], last_step: int) -> None:

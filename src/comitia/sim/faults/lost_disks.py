@@ -37,7 +37,7 @@ COPIES = 3
 class DiskCopy(NamedTuple):
     """A copy of a disk, possibly made while its host was writing."""
 
-    papers: DiskIdentity
+    identity: DiskIdentity
     values: Values
     snapshots: dict[Slot, Any]
     mark: int
@@ -46,11 +46,11 @@ class DiskCopy(NamedTuple):
 class DiskLossInjector:
     """Tracks the disks that are gone, and the operator who replaces their members."""
 
-    def __init__(self, sim: Simulation, meetings: SimulatedAdmission) -> None:
-        self.sim, self.meetings = sim, meetings
-        self.dice = Rng(sim.seed, "losses")
+    def __init__(self, sim: Simulation, admissions: SimulatedAdmission) -> None:
+        self.sim, self.admissions = sim, admissions
+        self.rng = Rng(sim.seed, "losses")
         self.copies: dict[NodeId, list[DiskCopy]] = {id: [] for id in sim.hosts}
-        self.voters = frozenset(meetings.founders)
+        self.voters = frozenset(admissions.initial_members)
         """The members, as far as the operator knows."""
         self.target: frozenset[NodeId] | None = None
         """The members that the operator wants, until the cluster says that the change is done."""
@@ -60,9 +60,9 @@ class DiskLossInjector:
     @property
     def gone(self) -> set[NodeId]:
         """The members that have lost their disk."""
-        return self.sim.strangers | self.sim.chaos.rotten
+        return self.sim.disk_replaced | self.sim.injector.dead
 
-    def bearable(self, host: Host) -> bool:
+    def tolerable(self, host: Host) -> bool:
         """Return whether the disk of `host` may be lost as well."""
         lost = (self.gone | {host.id}) & self.voters
         spared = self.target is not None or host.id in self.gone or host.id not in self.voters
@@ -74,7 +74,7 @@ class DiskLossInjector:
 
     def begin(self) -> None:
         """Let hosts keep meeting, and the faults that the seed has drawn strike again and again."""
-        self.meetings.round()
+        self.admissions.round()
         on, calm = self.sim.plan.faults, self.sim.plan.calm
         for name, mean, strike in (
             ("lost_disk", calm, self.do_lost_disk),
@@ -87,11 +87,11 @@ class DiskLossInjector:
 
     def again(self, what: tuple[int, Callable[[], None]]) -> None:
         """Schedule the next strike of this fault."""
-        self.sim.later(what[0], self.strike, what, self.dice)
+        self.sim.later(what[0], self.strike, what, self.rng)
 
     def strike(self, what: tuple[int, Callable[[], None]]) -> None:
         """Let the fault strike."""
-        if self.sim.chaos_on:
+        if self.sim.faults_on:
             what[1]()
             self.again(what)
 
@@ -99,13 +99,13 @@ class DiskLossInjector:
 
     def do_lost_disk(self) -> None:
         """Restart a host with an empty disk, under its old number."""
-        bearable = [host for host in self.sim.hosts.values() if self.bearable(host)]
-        if not bearable:
+        tolerable = [host for host in self.sim.hosts.values() if self.tolerable(host)]
+        if not tolerable:
             return
-        host = self.dice.choose(bearable)
-        disk = self.meetings.papers[host.id].disk
-        if all(self.meetings.knows(id, host.id, disk) for id in self.others(host)):
-            self.swap(host, None, {}, self.meetings.blank(host.id), 0)
+        host = self.rng.choose(tolerable)
+        disk = self.admissions.identities[host.id].disk
+        if all(self.admissions.knows(id, host.id, disk) for id in self.others(host)):
+            self.swap(host, None, {}, self.admissions.new_identity(host.id), 0)
 
     def do_copy(self) -> None:
         """Copy the disk of a host, possibly in the middle of its work.
@@ -113,21 +113,21 @@ class DiskLossInjector:
         Such a copy may hold writes that no sync has made durable yet.  Half of the time the log is
         copied a while after the identity papers.
         """
-        host = self.sim.hosts[self.dice.between(1, len(self.sim.hosts))]
-        papers = self.meetings.papers[host.id]
-        if self.dice.below(2):
-            self.copy((host, papers))
+        host = self.sim.hosts[self.rng.between(1, len(self.sim.hosts))]
+        identity = self.admissions.identities[host.id]
+        if self.rng.below(2):
+            self.copy((host, identity))
         else:
-            self.sim.later(300, self.copy, (host, papers), self.dice)
+            self.sim.later(300, self.copy, (host, identity), self.rng)
 
     def copy(self, begun: tuple[Host, DiskIdentity]) -> None:
         """Copy the log and the snapshots of a host, after its papers."""
-        host, papers = begun
-        count = self.dice.between(0, len(host.pending))
+        host, identity = begun
+        count = self.rng.between(0, len(host.pending))
         values = host.pending[count - 1][0] if count else host.durable
-        if values is not None and papers.disk == self.meetings.papers[host.id].disk:
+        if values is not None and identity.disk == self.admissions.identities[host.id].disk:
             copies = self.copies[host.id]
-            copies.append(DiskCopy(papers, values, dict(host.snapshots), host.mark + count))
+            copies.append(DiskCopy(identity, values, dict(host.snapshots), host.mark + count))
             del copies[:-COPIES]
 
     def do_old_disk(self) -> None:
@@ -135,13 +135,13 @@ class DiskLossInjector:
         found = [
             (host, copy)
             for host in self.sim.hosts.values()
-            if self.bearable(host)
+            if self.tolerable(host)
             for copy in self.copies[host.id]
             if self.is_known_to_be_old(host, copy)
         ]
         if found:
-            host, copy = self.dice.choose(found)
-            self.swap(host, copy.values, copy.snapshots, copy.papers, copy.mark)
+            host, copy = self.rng.choose(found)
+            self.swap(host, copy.values, copy.snapshots, copy.identity, copy.mark)
 
     def is_known_to_be_old(self, host: Host, copy: DiskCopy) -> bool:
         """Return whether all others have heard of a later state of the disk of `host` than `copy`
@@ -152,9 +152,9 @@ class DiskLossInjector:
         """
         if self.alone(host, copy):
             return False
-        last = copy.papers.lives[-1]
+        last = copy.identity.lives[-1]
         for id in self.others(host):
-            heard = self.meetings.knows(id, host.id, copy.papers.disk)
+            heard = self.admissions.knows(id, host.id, copy.identity.disk)
             # Later processes have greater ids.
             if heard is None or (heard.life, heard.mark) <= (last.id, copy.mark):
                 return False
@@ -168,16 +168,16 @@ class DiskLossInjector:
         return set(self.sim.view(node).voters) <= {host.id}
 
     def swap(
-        self, host: Host, values: Values | None, snapshots: Any, papers: DiskIdentity, mark: int
+        self, host: Host, values: Values | None, snapshots: Any, identity: DiskIdentity, mark: int
     ) -> None:
         """Kill the process of `host`, and start it again with another disk."""
         sim = self.sim
         if host.node is not None:
-            sim.crash(host, self.dice.between(0, len(host.pending)))
+            sim.crash(host, self.rng.between(0, len(host.pending)))
         sim.replace_disk(host, values, snapshots, mark)
-        self.meetings.papers[host.id] = papers
+        self.admissions.identities[host.id] = identity
         self.copies[host.id].clear()
-        sim.at(1 + self.dice.waiting(sim.unit * 300), CHAOS, None, "restart", host)
+        sim.at(1 + self.rng.waiting(sim.unit * 300), CHAOS, None, "restart", host)
 
     # The operator.
 
@@ -185,9 +185,9 @@ class DiskLossInjector:
         """Replace lost members until as many as at the start have a disk, one change at a time."""
         lost = sorted(self.voters & self.gone)
         if self.target is None and lost:
-            self.target = self.voters - {self.dice.choose(lost)}
+            self.target = self.voters - {self.rng.choose(lost)}
             # Without a log members come and go one at a time.
-            at_once = self.dice.below(4) and not self.sim.workload.alone
+            at_once = self.rng.below(4) and not self.sim.workload.alone
             if at_once and self.unused:
                 self.target |= {self.unused.pop(0)}
         elif self.target is None and len(self.voters) < self.sim.plan.voters and self.unused:
@@ -200,15 +200,15 @@ class DiskLossInjector:
         sim = self.sim
         asked = [sim.hosts[id] for id in sorted(self.voters & target - self.gone)]
         if not sim.workload.alone:
-            asked = [host for host in sim.chaos.leaders() if host.id not in self.gone]
+            asked = [host for host in sim.injector.leaders() if host.id not in self.gone]
         asked = [host for host in asked if host.node is not None]
         if asked:
             sim.tokens += 1
-            sim.ask(self.dice.choose(asked), Reconfigure(-sim.tokens, target))
+            sim.ask(self.rng.choose(asked), Reconfigure(-sim.tokens, target))
 
     def done(self, request: Request) -> None:
         """The cluster says that `request` is done: switch the replaced member off."""
         if isinstance(request, Reconfigure) and request.voters == self.target:
             self.voters, self.target = self.target, None
             for id in sorted(self.gone - self.voters):
-                self.sim.chaos.stop(self.sim.hosts[id])
+                self.sim.injector.stop(self.sim.hosts[id])

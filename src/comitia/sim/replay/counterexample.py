@@ -27,9 +27,9 @@ TAIL = 25
 """At most this many steps of a story are shown, if shrinking left more."""
 
 RECOVERY_TRIALS = tuple(
-    (bound, attempts, luck)
+    (bound, attempts, variation)
     for bound, attempts in ((20, 3_000), (LIVENESS_BOUND, 300))
-    for luck in range(4)
+    for variation in range(4)
 )
 """The recovery bounds with which a story is searched for, and how often: most clusters that fail to
 recover within the whole bound also fail within a tenth of it, which is ten times faster to run.
@@ -71,21 +71,21 @@ class ShrunkFailure:
         if self.healed is not None or self.header.promise not in LIVENESS_INVARIANTS:
             yield f"shrunk to {self.steps} steps:"
         yield f"  started: {' '.join(sorted(f'n{event.node}' for event in given))}"
-        told = list(self._told(self.events[: self.healed]))
-        hidden = max(0, len(told) - TAIL) if self.steps > TAIL else 0
+        shown = list(self._event_lines(self.events[: self.healed]))
+        hidden = max(0, len(shown) - TAIL) if self.steps > TAIL else 0
         if hidden:
             yield f"  ... {hidden} earlier steps are in the trace"
-        yield from told[hidden:]
+        yield from shown[hidden:]
         if self.healed is not None:
-            after = list(self._told(self.events[self.healed : -1]))
+            after = list(self._event_lines(self.events[self.healed : -1]))
             yield "  then everything heals, and the cluster should recover:"
-            yield from after[: max(0, TAIL - len(told))]
+            yield from after[: max(0, TAIL - len(shown))]
             yield f"  ... {len(after)} steps from there are in the trace"
         if self.header.promise in LIVENESS_INVARIANTS:
             yield f"  {failure.text}"
         yield f"replay:  {self.header.replay}"
 
-    def _told(self, events: list[TraceEvent]) -> Iterator[str]:
+    def _event_lines(self, events: list[TraceEvent]) -> Iterator[str]:
         """Return the events that a person is shown: first starts are taken for granted."""
         for event in events:
             if event.kind not in HIDDEN and (event.kind != "start" or event.text):
@@ -101,16 +101,16 @@ def explain(
     If the story stays long, the next `elsewhere` seeds are searched, repeatedly, for a shorter run
     that breaks the same invariant: most mistakes also show themselves in a few steps.
     """
-    told = _shrink_failure(protocol, failure, settings)
+    shown = _shrink_failure(protocol, failure, settings)
     seeds = iter(range(failure.seed + 1, failure.seed + 1 + elsewhere))
-    while told.steps > TAIL and told.failure.promise not in LIVENESS_INVARIANTS:
-        found = _shorter(protocol, told.failure, settings, seeds)
+    while shown.steps > TAIL and shown.failure.promise not in LIVENESS_INVARIANTS:
+        found = _shorter(protocol, shown.failure, settings, seeds)
         if found is None:
             break
         again = _shrink_failure(protocol, *found)
-        if again.steps < told.steps:
-            told = again
-    return told
+        if again.steps < shown.steps:
+            shown = again
+    return shown
 
 
 def _shorter(
@@ -144,19 +144,19 @@ def _shrink_failure(protocol: Protocol, failure: Failure, settings: Settings) ->
         if shrinker.fails(tape) is None:  # a cause that no node was told of cannot be on its tape
             return _without_trace(protocol, failure, settings)
         tape = shrinker.shrink(tape)
-    telling: TracedReplay = _replay(recording, partial(TracedReplay, view=protocol.view))
-    violation = telling.play(tape)
-    healed = len(telling.told) if after else None
+    traced: TracedReplay = _replay(recording, partial(TracedReplay, view=protocol.view))
+    violation = traced.play(tape)
+    healed = len(traced.told) if after else None
     if violation is not None:
         failure = replace(failure, text=violation.text)
     elif after:
-        telling.play(after)
-        telling.tell("violation", text=f"{failure.promise}: {failure.text}")
+        traced.play(after)
+        traced.record("violation", text=f"{failure.promise}: {failure.text}")
     steps = sum(not is_first_start(input, index, tape) for index, input in enumerate(tape))
-    header = _header(protocol, failure, settings, telling)
+    header = _header(protocol, failure, settings, traced)
     defaults = _defaults(input.arguments for input in (*tape, *after))
     has_view = protocol.view is not plain_view
-    return ShrunkFailure(failure, settings, steps, header, telling.told, healed, defaults, has_view)
+    return ShrunkFailure(failure, settings, steps, header, traced.told, healed, defaults, has_view)
 
 
 def _without_trace(protocol: Protocol, failure: Failure, settings: Settings) -> ShrunkFailure:
@@ -166,7 +166,7 @@ def _without_trace(protocol: Protocol, failure: Failure, settings: Settings) -> 
         source="simulator",
         nodes=(),
         seed=failure.seed,
-        settings=settings.told(),
+        settings=settings.as_dict(),
         replay=settings.command(protocol.name, f"--seed {failure.seed}"),
         promise=failure.promise,
     )
@@ -182,14 +182,14 @@ def _unrecovered(
     tape, promise = recording.tape, failure.promise
     (end,) = (index for index, input in enumerate(tape) if input.arguments == ("heal", FAULTS_OVER))
     latest = partial(partial, latest_leader, protocol)
-    for bound, attempts, luck in RECOVERY_TRIALS:
+    for bound, attempts, variation in RECOVERY_TRIALS:
         shrinker = Shrinker(
-            partial(HealingReplay, recording, latest, bound, luck), promise, attempts
+            partial(HealingReplay, recording, latest, bound, variation), promise, attempts
         )
         if shrinker.fails(tape[:end]) is None:
             continue
         shorter = shrinker.shrink(tape[:end])
-        whole = HealingReplay(recording, latest, LIVENESS_BOUND, luck)
+        whole = HealingReplay(recording, latest, LIVENESS_BOUND, variation)
         violation = whole.play(shorter)
         if violation is not None and violation.promise == promise:
             return shorter, whole.sim.tape, violation.text
@@ -201,11 +201,11 @@ def record(protocol: Protocol, seed: int, settings: Settings) -> tuple[Header, l
     recording = build(protocol, seed, settings, Recording)
     assert isinstance(recording, Recording)
     violation = run_to_end(protocol, recording, settings)
-    telling: TracedReplay = _replay(recording, partial(TracedReplay, view=protocol.view))
-    replayed = telling.play(recording.tape)
+    traced: TracedReplay = _replay(recording, partial(TracedReplay, view=protocol.view))
+    replayed = traced.play(recording.tape)
     assert violation is None or violation.promise in LIVENESS_INVARIANTS or replayed is not None
     promise = violation.promise if violation else ""
-    return _header(protocol, Failure(seed, promise, "", 0), settings, telling), telling.told
+    return _header(protocol, Failure(seed, promise, "", 0), settings, traced), traced.told
 
 
 def narrow(protocol: Protocol, failure: Failure, settings: Settings) -> tuple[Failure, Settings]:
@@ -240,24 +240,24 @@ def narrow(protocol: Protocol, failure: Failure, settings: Settings) -> tuple[Fa
 
 
 def _replay(recording: Recording, kind: Callable[..., Cluster]) -> Any:
-    world = kind(
+    replay = kind(
         list(recording.hosts),
         recording.make,
-        [type(promise)() for promise in recording.watch.promises],
+        [type(promise)() for promise in recording.monitor.promises],
         recording.workload,
         recording.liars,
     )
-    world.laws, world.codec = recording.laws, recording.codec
-    return world
+    replay.laws, replay.codec = recording.laws, recording.codec
+    return replay
 
 
-def _header(protocol: Protocol, failure: Failure, settings: Settings, world: Replay) -> Header:
+def _header(protocol: Protocol, failure: Failure, settings: Settings, replay: Replay) -> Header:
     return Header(
         protocol=protocol.name,
         source="simulator",
-        nodes=tuple(world.hosts),
+        nodes=tuple(replay.hosts),
         seed=failure.seed,
-        settings=settings.told(),
+        settings=settings.as_dict(),
         replay=settings.command(protocol.name, f"--seed {failure.seed}"),
         promise=failure.promise,
     )
@@ -272,10 +272,10 @@ OPERATIONS = frozenset({"invoke", "ok", "fail", "info"})
 def _line(event: TraceEvent, changes: Mapping[str, Any], defaults: Defaults) -> str:
     where = f"n{event.node}" if event.node else ""
     who = f" from n{event.peer}" if event.peer else ""
-    told = event.what
+    shown = event.what
     if event.kind in OPERATIONS:
-        told = {name: value for name, value in told.items() if value not in (None, "")}
-    what = "" if told is None else " " + short(_brief(told, defaults))
+        shown = {name: value for name, value in shown.items() if value not in (None, "")}
+    what = "" if shown is None else " " + short(_brief(shown, defaults))
     text = f"{event.t / 1000:10.1f} ms  {where:3} {event.kind}{who}{what} {event.text}".rstrip()
     changed = " ".join(f"{name}={short(value)}" for name, value in changes.items())
     return text + (f"  => {changed}" if changed else "")

@@ -35,21 +35,21 @@ class HealingReplay(Replay):
         recording: Recording,
         latest: Callable[[Simulation], LeaderView],
         bound: int,
-        luck: int,
+        variation: int,
     ) -> None:
         """Continue the cluster of `recording`, which has ended; it must recover within `bound`
         times its patience.  Hosts that were dead at the end stay dead.  `latest` is the function
-        that `recover` asks; `luck` changes the random choices after the tape.
+        that `recover` asks; `variation` changes the random choices after the tape.
         """
         super().__init__(
             list(recording.hosts),
             recording.make,
-            [type(invariant)() for invariant in recording.watch.promises],
+            [type(invariant)() for invariant in recording.monitor.promises],
             recording.workload,
             recording.liars,
         )
         self.recording, self.latest, self.bound = recording, latest, bound
-        self.seed = recording.seed + luck * CALM_SEEDS
+        self.seed = recording.seed + variation * CALM_SEEDS
 
     def play(self, tape: Sequence[Input]) -> Violation | None:
         violation = super().play(tape)
@@ -75,15 +75,15 @@ class HealingReplay(Replay):
         )
         sim = Recording(self.seed, plan, was.make, (), was.workload, was.view, False, was.adversary)
         sim.keep_pace(was.unit)
-        sim.hosts, sim.nodes, sim.watch = self.hosts, self.nodes, self.watch
-        sim.ledger, sim.time, sim.tokens = self.ledger, self.time, self.tokens
-        sim.strangers = self.strangers
-        sim.chaos.rotten = was.chaos.rotten | self.strangers
-        for op, _ in list(self.ledger.open.values()):
+        sim.hosts, sim.nodes, sim.monitor = self.hosts, self.nodes, self.monitor
+        sim.log_checker, sim.time, sim.tokens = self.log_checker, self.time, self.tokens
+        sim.disk_replaced = self.disk_replaced
+        sim.injector.dead = was.injector.dead | self.disk_replaced
+        for op, _ in list(self.log_checker.open.values()):
             sim.end(op, "info")
         for host in self.hosts.values():
             host.offset = self.shown.get(host.id, 0)
-            host.world = sim
+            host.cluster = sim
             timers, host.timers = host.timers, {}
             for timer, after in timers.items():
                 sim.arm(host, timer, after)

@@ -45,7 +45,7 @@ class Replay(Cluster):
         """How far the clock of each host was ahead of true time at its latest event."""
         self.applied: list[Input] = []
         """The inputs that were possible, up to the violation if there is one."""
-        self.heeded: set[tuple[NodeId, NodeId]] = set()
+        self.admitted: set[tuple[NodeId, NodeId]] = set()
         """Strangers, each with the hosts that listen to it."""
 
     def play(self, tape: Sequence[Input]) -> Violation | None:
@@ -62,7 +62,7 @@ class Replay(Cluster):
             if sensible:
                 self.applied.append(self.input)
         try:
-            self.ledger.judge()
+            self.log_checker.judge()
         except Violation as violation:
             return violation
         return None
@@ -90,7 +90,7 @@ class Replay(Cluster):
                 return False
             case "attempt":
                 op: Op = arguments[0]
-                waiting = self.ledger.open.get(op.client)
+                waiting = self.log_checker.open.get(op.client)
                 if waiting is None or waiting[0] is not op:
                     return False
                 self.attempt(op, host)
@@ -108,14 +108,14 @@ class Replay(Cluster):
         return True
 
     def _was_asked(self, request: Request) -> bool:
-        return not isinstance(request, Propose) or request.value in self.ledger.asked
+        return not isinstance(request, Propose) or request.value in self.log_checker.asked
 
     def _apply_outside(self, name: str, input: Input) -> bool:
         if name == "note":
             self.note(input.arguments[0], input.host, input.arguments[1])
             return True
         op = input.arguments[0]
-        waiting = self.ledger.open.get(op.client)
+        waiting = self.log_checker.open.get(op.client)
         if name == "end":
             if waiting is None or waiting[0] is not op:
                 return False
@@ -155,10 +155,10 @@ class Replay(Cluster):
             self.arrived[src, host.id].clear()
 
     def let_in(self, host: Host, peer: NodeId) -> None:
-        self.heeded.add((host.id, peer))
+        self.admitted.add((host.id, peer))
 
     def post(self, src: NodeId, to: NodeId, message: Any) -> None:
-        if src in self.strangers and src != to and (src, to) not in self.heeded:
+        if src in self.disk_replaced and src != to and (src, to) not in self.admitted:
             return
         if src not in self.liars:
             self.in_flight[src, to].append(message)

@@ -44,9 +44,9 @@ class Shrinker:
     def fails(self, tape: Tape) -> Tape | None:
         """Return the inputs of `tape` that took effect before it broke the invariant, or None."""
         self.attempts -= 1
-        world = self.fresh()
-        violation = world.play(tape)
-        return world.applied if violation and violation.promise == self.promise else None
+        replay = self.fresh()
+        violation = replay.play(tape)
+        return replay.applied if violation and violation.promise == self.promise else None
 
     def shrink(self, tape: Tape) -> Tape:
         """Return the shortest tape found; `tape` itself must break the invariant."""
@@ -59,7 +59,7 @@ class Shrinker:
             self.take(best, self.pieces)
             self.take(best, self.simpler)
             self.take(best, self.pairs)
-        return self.hurry(best)
+        return self.compress_time(best)
 
     def take(self, best: Tape, cuts: Callable[[Tape], Iterator[Tape]]) -> None:
         """Try the shorter tapes that `cuts` proposes, and continue from each that still fails."""
@@ -128,21 +128,21 @@ class Shrinker:
                 if later < len(best) and (few or best[later].name == best[earlier].name == "fire"):
                     yield best[:earlier] + best[earlier + 1 : later] + best[later + 1 :]
 
-    def hurry(self, best: Tape) -> Tape:
+    def compress_time(self, best: Tape) -> Tape:
         """Return the tape with the least waiting that still fails."""
         for gap in GAPS_US:
-            hurried = self.fails(without_waiting(best, gap))
-            if hurried is not None and len(hurried) == len(best):
-                return hurried
+            compressed = self.fails(without_waiting(best, gap))
+            if compressed is not None and len(compressed) == len(best):
+                return compressed
         return best
 
 
 def without_waiting(tape: Tape, gap_us: int) -> Tape:
     """Return `tape` with at most `gap_us` between two inputs, on every clock."""
-    hurried: Tape = []
+    compressed: Tape = []
     saved, last = 0, tape[0].time if tape else 0
     for input in tape:
         saved += max(0, input.time - last - gap_us)
         last = input.time
-        hurried.append(input._replace(time=input.time - saved, clock=input.clock - saved))
-    return hurried
+        compressed.append(input._replace(time=input.time - saved, clock=input.clock - saved))
+    return compressed

@@ -379,7 +379,7 @@ class BaseSpecSearch(Search):
                 violation = Violation(name, "a fair run goes on for ever without it")
                 report = self.report(Outcome.BROKEN, violation)
                 report.depth = len(run)
-                report.story = self.space.story(run, violation, len(found.path))
+                report.counterexample = self.space.story(run, violation, len(found.path))
                 return report
         return None
 
@@ -406,7 +406,7 @@ def check_postconditions(spec: Spec, report: Report) -> None:
             continue
         spec.running.found = tuple(
             (label, Function(zip(spec.variables, spec.state(state), strict=True)))
-            for label, state in report.story or ()
+            for label, state in report.counterexample or ()
         )
         try:
             holds, why = true(spec.run(spec.predicate(name), ())), "it is false after the search"

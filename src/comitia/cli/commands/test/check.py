@@ -214,13 +214,13 @@ def command(
                 f"this covers only one model; {protocol} also has {', '.join(target.others)}, as "
                 f"in: comitia check {protocol} {target.others[0]} --refines {refines}".rstrip()
             )
-    if trace is not None and report.story is not None:
+    if trace is not None and report.counterexample is not None:
         _write_trace(trace, protocol, target, report)
     if output == "json":
         print(_as_json(target, report))
     else:
         print(_as_text(target, report))
-        if isinstance(report.story, Counterexample):
+        if isinstance(report.counterexample, Counterexample):
             if trace is None:
                 trace = _default_trace_path(target)
                 _write_trace(trace, protocol, target, report)
@@ -255,13 +255,13 @@ def _check_specification(
         raise refusal(error) from error
     other = _tlc_differences(spec, wanted.specification, report, limits.seconds) if tlc else []
     if output == "json":
-        steps = [] if report.story is None else report.story.as_json()
+        steps = [] if report.counterexample is None else report.counterexample.as_json()
         print(_as_json(target, report, run=steps, **({"tlc": other} if tlc else {})))
     else:
         print(_as_text(target, report))
         if tlc:
             print(f"✘ TLC differs: {', '.join(other)}" if other else "✔ TLC finds the same")
-    if report.story is not None and (trace is not None or output != "json"):
+    if report.counterexample is not None and (trace is not None or output != "json"):
         path = Path(trace or _default_trace_path(target, ".json"))
         wanted.of(spec, report).write(path)
         if trace is None:
@@ -354,11 +354,11 @@ def _write_trace(path: str, protocol: str, target: Target, report: Report) -> No
     from comitia.check.trace_export import trace_of
     from comitia.history.trace import write_trace
 
-    if not isinstance(report.story, Counterexample):
+    if not isinstance(report.counterexample, Counterexample):
         raise click.UsageError("--trace needs the nodes of a protocol, and a System has none")
     replay = shlex.join(["comitia", *sys.argv[1:]])
     header, events = trace_of(
-        report.story, protocol, report.property, replay=replay, view=target.view
+        report.counterexample, protocol, report.property, replay=replay, view=target.view
     )
     with open(path, "wb") as file:
         file.writelines(write_trace(header, events))
@@ -469,9 +469,9 @@ def _as_text(target: Target, report: Report) -> str:
         f"depth {report.depth}, {report.seconds:.1f} s"
     ]
     if report.property:
-        lines += [f"✘ {report.property}: {report.reason}", str(report.story or "")]
+        lines += [f"✘ {report.property}: {report.reason}", str(report.counterexample or "")]
     elif report.cut:
-        lines += [f"nothing broken until {report.cut}", str(report.story or "")]
+        lines += [f"nothing broken until {report.cut}", str(report.counterexample or "")]
     else:
         lines.append("✔ everything holds")
     if target.breaks:
@@ -501,7 +501,7 @@ def _as_json(target: Target, report: Report, **more: Any) -> str:
             "cut": report.cut,
             "notes": report.cautions,
             "never_taken": report.never_taken,
-            "story": str(report.story or "").splitlines(),
+            "story": str(report.counterexample or "").splitlines(),
             **more,
         }
     )
