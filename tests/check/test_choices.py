@@ -198,7 +198,7 @@ def test_a_copy_of_the_explorers_run_makes_the_same_choices() -> None:
     chosen = []
     for run in (stage.copy(), stage):
         for _ in range(10):
-            run.go_on()
+            run.advance()
         chosen.append([event.what for event in run.told if event.kind == "choose"])
     assert chosen[0] == chosen[1] and len(set(chosen[0])) > 3
 

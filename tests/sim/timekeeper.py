@@ -39,7 +39,7 @@ class Timekeeper(Node):
         self.stamp: tuple[int, int] | None = None
 
     def elapsed_ms(self, out: Any) -> int:
-        true_ms: int = out.world.time // 1000
+        true_ms: int = out.cluster.time // 1000
         return true_ms * (1000 + DRIFT[self.id % len(DRIFT)]) // 1000
 
     def wall_ms(self, out: Any) -> int:
@@ -62,7 +62,7 @@ class Timekeeper(Node):
 
     def on_message(self, src: NodeId, message: Message, out: Any) -> None:
         assert isinstance(message, Shows)
-        if out.world.time // 1000 - message.sent_ms > LOST_MS:
+        if out.cluster.time // 1000 - message.sent_ms > LOST_MS:
             return
         known, elapsed = self.clock.known, self.elapsed_ms(out)
         self.clock = self.clock.heard(src, elapsed, message.wall_ms, message.time_ms)
@@ -79,11 +79,11 @@ class Timekeeper(Node):
             self.clock = self.clock.begun(elapsed, self.wall_ms(out), self.voters)
         if self.clock.known:
             self.kept = (self.clock.now(elapsed), elapsed)
-            self.stamp = (self.time_ms(out), out.world.time // 1000)
+            self.stamp = (self.time_ms(out), out.cluster.time // 1000)
 
     def tell(self, out: Any) -> None:
         time_ms = self.clock.now(self.elapsed_ms(out)) if self.clock.known else 0
-        shows = Shows(self.wall_ms(out), time_ms, out.world.time // 1000)
+        shows = Shows(self.wall_ms(out), time_ms, out.cluster.time // 1000)
         out.broadcast((id for id in self.voters if id != self.id), shows)
 
 

@@ -57,5 +57,5 @@ def __getattr__(name: str) -> Any:
     if name not in _MODULES:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     if name == "search":
-        import_module(f"{__name__}.engines").needed("numpy", "search")
+        import_module(f"{__name__}.engines").import_extra("numpy", "search")
     return getattr(import_module(f"{__name__}.{_MODULES[name]}"), name)
