@@ -322,7 +322,7 @@ Next == x' = x + 1 /\\ TLCSet(1, TLCGet(1) + 1) /\\ (x = 6 => TLCSet("exit", TRU
     report = found.check(jobs=2)
     assert (report.outcome, report.states) == ("cut", 8)
     assert "exit" in report.cut
-    assert found.running.registers[1] == 7
+    assert found.context.registers[1] == 7
 
 
 def test_equal_states_choose_equal_elements_at_random(spec):

@@ -21,7 +21,7 @@ from comitia import __version__
 from comitia.explorer.page import page
 from comitia.explorer.server import LOOPBACK, handle_json
 from comitia.tla import Function, Spec, SpecError, step_navigation
-from comitia.tla.compiler.expressions import IMPURE
+from comitia.tla.compiler.analysis import IMPURE
 from comitia.tla.stdlib.files import drawing, svg_text
 from comitia.tla.values import EvalError, show
 
@@ -152,7 +152,7 @@ class SpecificationPage:
 
 def _picture(spec: Spec, draw: Callable[[Any], Any], state: Any, level: int) -> str:
     """Return the specification's drawing of `state` as SVG, or an error message."""
-    with spec.running as now:
+    with spec.context as now:
         now.level = level
         try:
             drawn = spec.run(draw, state)
@@ -177,7 +177,7 @@ def _evaluator(spec: Spec, text: str) -> Callable[[Any], str]:
     refused.
     """
     try:
-        if spec.compiler.traits(spec.named(text).node, spec.scope) & IMPURE:
+        if spec.analysis.dependencies(spec.named(text).node, spec.scope) & IMPURE:
             raise SpecError("this would do more than say a value")
         asked = spec.predicate(text)
     except SpecError as error:

@@ -9,8 +9,9 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
+from comitia.tla.compiled_spec import State
 from comitia.tla.errors import SpecError
-from comitia.tla.spec import Spec, State, constant, load
+from comitia.tla.spec import Spec, constant, load
 from comitia.tla.values import Function, show
 
 if TYPE_CHECKING:

@@ -147,7 +147,7 @@ def is_outside(item: Any, whole: Any) -> bool:
         case v.Functions() | v.Records() | v.Tuples() | v.Sequences():
             if kind is not tuple and kind is not Function:
                 return kind is v.LazyFunction
-            pairs = whole.demands(item)
+            pairs = whole.constraints(item)
             return pairs is None or any(i not in s and is_outside(i, s) for i, s in pairs)
     return True
 

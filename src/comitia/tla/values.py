@@ -148,7 +148,7 @@ def function(pairs: Mapping[Any, Any]) -> Any:
     return Function(pairs)
 
 
-Demands = Iterable[tuple[Any, Any]] | None
+Constraints = Iterable[tuple[Any, Any]] | None
 """The parts of a function, each with the set in which it must be for the function to belong to a
 set of functions; None if it has another domain."""
 
@@ -165,7 +165,7 @@ class SymbolicSet:
         """Every element, once."""
         raise LimitError(f"{self!r} is infinite and cannot be enumerated")
 
-    def most(self) -> float:
+    def size_bound(self) -> float:
         """Return a number of elements that it does not exceed, without much work."""
         return math.inf
 
@@ -237,7 +237,7 @@ class Subsets(SymbolicSet):
     def size(self) -> int:
         return 1 << size(self.of)
 
-    def most(self) -> float:
+    def size_bound(self) -> float:
         return _power(2, size_bound(self.of))
 
     def each(self) -> Iterable[Any]:
@@ -268,10 +268,10 @@ class Functions(SymbolicSet):
     def size(self) -> int:
         return int(size(self.range) ** size(self.domain))
 
-    def most(self) -> float:
+    def size_bound(self) -> float:
         return _power(size_bound(self.range), size_bound(self.domain))
 
-    def demands(self, value: Any) -> Demands:
+    def constraints(self, value: Any) -> Constraints:
         if domain(value) != plain(self.domain):
             return None
         return zip(value if type(value) is tuple else value.values(), repeat(self.range))
@@ -303,10 +303,10 @@ class Records(SymbolicSet):
     def size(self) -> int:
         return math.prod(map(size, self.fields.values()))
 
-    def most(self) -> float:
+    def size_bound(self) -> float:
         return math.prod(max(size_bound(kind), 1.0) for kind in self.fields.values())
 
-    def demands(self, value: Any) -> Demands:
+    def constraints(self, value: Any) -> Constraints:
         if type(value) is not Function or value.keys() != self.fields.keys():
             return None
         return [(value[name], kind) for name, kind in self.fields.items()]
@@ -337,10 +337,10 @@ class Tuples(SymbolicSet):
     def size(self) -> int:
         return math.prod(map(size, self.factors))
 
-    def most(self) -> float:
+    def size_bound(self) -> float:
         return math.prod(max(size_bound(kind), 1.0) for kind in self.factors)
 
-    def demands(self, value: Any) -> Demands:
+    def constraints(self, value: Any) -> Constraints:
         fits = type(value) is tuple and len(value) == len(self.factors)
         return zip(value, self.factors, strict=True) if fits else None
 
@@ -360,7 +360,7 @@ class Sequences(SymbolicSet):
     def __init__(self, of: Any) -> None:
         self.of = as_set(of)
 
-    def demands(self, value: Any) -> Demands:
+    def constraints(self, value: Any) -> Constraints:
         return zip(value, repeat(self.of)) if type(value) is tuple else None
 
     def __contains__(self, value: Any) -> bool:
@@ -391,7 +391,7 @@ class FilteredSet(SymbolicSet):
     def each(self) -> Iterable[Any]:
         return self.plain
 
-    def most(self) -> float:
+    def size_bound(self) -> float:
         return size_bound(self.of)
 
     def __repr__(self) -> str:
@@ -420,7 +420,7 @@ class UnionSet(SymbolicSet):
             return super().each()
         return frozenset[Any]().union(*map(elements, self.parts))
 
-    def most(self) -> float:
+    def size_bound(self) -> float:
         return sum(map(size_bound, self.parts))
 
     def _description(self) -> dict[str, Any]:
@@ -518,7 +518,7 @@ def as_set(value: Any) -> Any:
 
 def size_bound(value: Any) -> float:
     """Return a number of elements that a set does not exceed."""
-    return value.most() if isinstance(value, SymbolicSet) else float(size(value))
+    return value.size_bound() if isinstance(value, SymbolicSet) else float(size(value))
 
 
 def _power(base: float, exponent: float) -> float:

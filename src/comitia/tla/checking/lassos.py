@@ -100,7 +100,9 @@ class Product:
         for count, component in enumerate(strong, 1):
             if count % POLL_EVERY == 0:
                 self.look()
-            if reduce(and_, map(self.obligations.__getitem__, component), self.tableau.promises):
+            if reduce(
+                and_, map(self.obligations.__getitem__, component), self.tableau.eventualities
+            ):
                 continue  # something is postponed for ever
             members = set(component)
             inside = {a: [b for b in edges.get(a, ()) if b in members] for a in component}
@@ -130,7 +132,7 @@ class Product:
                 found += _shortest_path(
                     edges, found[-1], lambda a, b, must=must: must(states[a], states[b])
                 )
-        while due := reduce(and_, map(obligations.__getitem__, found), self.tableau.promises):
+        while due := reduce(and_, map(obligations.__getitem__, found), self.tableau.eventualities):
             found += _shortest_path(edges, found[-1], lambda _, b, due=due: due & ~obligations[b])
         if len(found) == 1 or found[-1] != found[0]:
             found += _shortest_path(edges, found[-1], lambda _, b: b == found[0])

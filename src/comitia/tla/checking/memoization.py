@@ -13,9 +13,9 @@ from typing import Any
 
 from comitia.check.state_encoding import BITS, MASK
 from comitia.check.transition_system import SystemSpace
-from comitia.tla.compiler.expressions import FIRST_VARIABLE, IMPURE
+from comitia.tla.compiled_spec import CompiledSpec
+from comitia.tla.compiler.analysis import FIRST_VARIABLE, IMPURE
 from comitia.tla.errors import SpecError
-from comitia.tla.spec import Spec
 from comitia.tla.stdlib.standard import SearchContext, at_level
 from comitia.tla.syntax import tree as s
 from comitia.tla.syntax.scopes import Closure, Operator
@@ -57,9 +57,9 @@ class MemoTable:
 class MemoizedEvaluator:
     """The questions of a search about the states of a specification."""
 
-    def __init__(self, spec: Spec, space: SystemSpace) -> None:
+    def __init__(self, spec: CompiledSpec, space: SystemSpace) -> None:
         self.spec, self.space = spec, space
-        self.compiler = spec.compiler
+        self.analysis = spec.analysis
         self.impure = False
         """Does something that was asked use TLCSet, or say other things at other times?"""
         self.states = 0
@@ -72,22 +72,22 @@ class MemoizedEvaluator:
             self._last = state, self.space.unpack(state)
         return self._last[1]
 
-    def fields(self, traits: int) -> int:
-        """Return the mask of the variables in `traits`."""
+    def fields(self, depends: int) -> int:
+        """Return the mask of the variables in `depends`."""
         places = range(len(self.spec.variables))
-        return sum(MASK << BITS * at for at in places if traits >> FIRST_VARIABLE + at & 1)
+        return sum(MASK << BITS * at for at in places if depends >> FIRST_VARIABLE + at & 1)
 
     def is_impure(self, formula: Closure) -> bool:
         """May `formula` have other values for equal states?"""
-        return bool(self.compiler.traits(formula.node, formula.scope) & IMPURE)
+        return bool(self.analysis.dependencies(formula.node, formula.scope) & IMPURE)
 
-    def _memory(self, traits: int) -> MemoTable:
-        self.impure |= bool(traits & IMPURE)
-        return MemoTable(self.fields(traits), not traits & IMPURE, lambda: self.states)
+    def _memory(self, depends: int) -> MemoTable:
+        self.impure |= bool(depends & IMPURE)
+        return MemoTable(self.fields(depends), not depends & IMPURE, lambda: self.states)
 
     def holds(self, formula: Closure) -> Callable[[Packed], bool]:
         """Return the question whether `formula` is true in a state.  It raises EvalError."""
-        memory = self._memory(self.compiler.traits(formula.node, formula.scope))
+        memory = self._memory(self.analysis.dependencies(formula.node, formula.scope))
         test = self.spec.predicate(formula)
         mask, known = memory.mask, memory.known
 
@@ -103,7 +103,7 @@ class MemoizedEvaluator:
 
     def allows(self, formula: Closure) -> Callable[[Packed, Packed], bool]:
         """Return the question whether `formula` is true of a step.  It raises EvalError."""
-        memory = self._memory(self.compiler.traits(formula.node, formula.scope))
+        memory = self._memory(self.analysis.dependencies(formula.node, formula.scope))
         test, unpack = self.spec.relation(formula), self.space.unpack
         if self.is_impure(formula):  # the search is at the level of the successor
             test = partial(at_level, -1, test)
@@ -131,7 +131,7 @@ class MemoizedEvaluator:
                 for at in range(len(columns))
                 if touches >> FIRST_VARIABLE + at & 1
             ]
-            code = self._with_dice(code) if touches & IMPURE else code
+            code = self._with_level_and_seed(code) if touches & IMPURE else code
             parts.append((memory.mask, memory.known, memory, code, mine))
 
         def learn(state: Packed, memory: MemoTable, code: Any, mine: Any) -> tuple[int, ...]:
@@ -163,24 +163,24 @@ class MemoizedEvaluator:
 
         return after
 
-    def _with_dice(self, code: Callable[[Any], list[Any]]) -> Callable[[Any], list[Any]]:
+    def _with_level_and_seed(self, code: Callable[[Any], list[Any]]) -> Callable[[Any], list[Any]]:
         """Return the same for an action that asks TLCGet for its level, or chooses at random: the
         same in equal states."""
 
         def search(state: Any) -> list[Any]:
             now = SearchContext.now
-            now.dice.seed(self.space.pack(state) ^ now.seed * now.level)
+            now.rng.seed(self.space.pack(state) ^ now.seed * now.level)
             return code(state)
 
         return partial(at_level, -1, search)
 
     def view(self, formula: Closure) -> Callable[[Packed], Any]:
         """Return what tells the states apart that differ in the value of `formula`."""
-        traits = self.compiler.traits(formula.node, formula.scope)
-        if self.compiler.only_variables(formula.node, formula.scope):
-            mask = self.fields(traits)
+        depends = self.analysis.dependencies(formula.node, formula.scope)
+        if self.analysis.only_variables(formula.node, formula.scope):
+            mask = self.fields(depends)
             return lambda state: state & mask
-        seen, value = self._memory(traits), self.spec.predicate(formula)
+        seen, value = self._memory(depends), self.spec.predicate(formula)
 
         def look(state: Packed) -> Any:
             key = state & seen.mask
@@ -201,7 +201,7 @@ class MemoizedEvaluator:
             return
         if isinstance(node, s.Apply) and not node.arguments:
             try:
-                meaning, _ = self.compiler.meaning(node, scope)
+                meaning = self.analysis.meaning(node, scope)
             except SpecError:
                 meaning = None
             if type(meaning) is Closure:

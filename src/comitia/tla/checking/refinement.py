@@ -22,9 +22,10 @@ from comitia.kernel.specification import Exchange, Specification, Through
 from comitia.tla.checking.refinement_coverage import RefinementCoverage
 from comitia.tla.checking.step_explanations import StepExplainer
 from comitia.tla.checking.witness_sets import WitnessSet, introduced_values, require_existential_use
+from comitia.tla.compiled_spec import CompiledSpec, State
 from comitia.tla.compiler.subactions import label_of
 from comitia.tla.errors import SpecError
-from comitia.tla.spec import Spec, State, load
+from comitia.tla.spec import load
 from comitia.tla.syntax.scopes import read
 from comitia.tla.trace_validation.events import EventIndex
 from comitia.tla.trace_validation.json_values import ExactValue
@@ -53,7 +54,7 @@ def refinement(protocol: Protocol, file: str | Path | None = None) -> type[Refin
     invariant: type[Refinement] = type("Refinement", (base,), attributes)
     if len(found) == 1:
         voters = tuple(range(1, min(protocol.sizes) + 1))
-        invariant.comparison(invariant.group_of({id: protocol.make(id, voters) for id in voters}))
+        invariant.checker(invariant.group_of({id: protocol.make(id, voters) for id in voters}))
     elif path is not None:
         read(path)  # only the nodes of a run will tell which constants it has
     return invariant
@@ -99,17 +100,17 @@ class Refinement(Invariant):
         Raises ValueError, and Broken if the specification does not allow their past.
         """
         self.group = self.group_of(nodes)
-        comparison = self.comparison(self.group)
-        self.state = comparison.first
-        past = comparison.mapping.past
+        checker = self.checker(self.group)
+        self.state = checker.first
+        past = checker.mapping.past
         for earlier in past(nodes) if past else ():
-            self.state = comparison.judge(earlier.id, comparison.ways(self.state, earlier))
+            self.state = checker.check_step(earlier.id, checker.value_paths(self.state, earlier))
         return self.group
 
     def on_step(self, node: Node, nodes: Mapping[NodeId, Node]) -> None:
         try:
-            comparison = self.comparison(self.group or self.begin({**nodes, node.id: node}))
-            self.state = comparison.judge(node.id, comparison.ways(self.state, node))
+            checker = self.checker(self.group or self.begin({**nodes, node.id: node}))
+            self.state = checker.check_step(node.id, checker.value_paths(self.state, node))
         except ValueError as error:  # also one of the mapping, which may not know the node
             raise Broken(str(error)) from error
 
@@ -127,23 +128,23 @@ class Refinement(Invariant):
         raise ValueError("; ".join(reasons))
 
     @classmethod
-    def comparison(cls, group: Group) -> RefinementChecker:
+    def checker(cls, group: Group) -> RefinementChecker:
         """Return the specification with these constants.  Raises SpecError."""
         if group not in cls.known:
             mapping = cls.mappings[group[0]]
             cls.known[group] = RefinementChecker(cls.path or path_of(mapping), group[1], mapping)
         found = cls.known[group]
-        if cls.covers and found.untaken is None:
-            found.untaken = RefinementCoverage(found.spec)
+        if cls.covers and found.coverage is None:
+            found.coverage = RefinementCoverage(found.spec)
         return found
 
     @classmethod
     def left_out(cls) -> list[str]:
         """Return a sentence for each specification with actions that no step has taken."""
         return [
-            f"no step took {', '.join(each.untaken.names)} of {each.spec.module.name}"
+            f"no step took {', '.join(each.coverage.names)} of {each.spec.module.name}"
             for each in cls.known.values()
-            if each.untaken is not None and each.untaken.names
+            if each.coverage is not None and each.coverage.names
         ]
 
     def shown(self, ids: Iterable[NodeId]) -> dict[str, Any] | None:
@@ -151,9 +152,9 @@ class Refinement(Invariant):
         that concern it; None before the first step."""
         if self.group is None:
             return None
-        comparison = self.comparison(self.group)
-        values = dict(zip(comparison.spec.variables, self.state, strict=True))
-        shared = comparison.mapping.shared
+        checker = self.checker(self.group)
+        values = dict(zip(checker.spec.variables, self.state, strict=True))
+        shared = checker.mapping.shared
         nodes = {
             id: {
                 name: show(value if name in shared else apply(value, id))
@@ -162,7 +163,7 @@ class Refinement(Invariant):
             }
             for id in ids
         }
-        return {"name": comparison.spec.module.name, "nodes": nodes}
+        return {"name": checker.spec.module.name, "nodes": nodes}
 
 
 class ActionRefinement(Refinement):
@@ -185,8 +186,8 @@ class ActionRefinement(Refinement):
         if exchange is None:
             raise NotImplementedError(ONLY_MODELS)
         try:
-            comparison = self.comparison(self.group or self.begin({**nodes, node.id: node}))
-            self.state = comparison.follow(self.state, node, exchange)
+            checker = self.checker(self.group or self.begin({**nodes, node.id: node}))
+            self.state = checker.follow(self.state, node, exchange)
         except ValueError as error:
             raise Broken(str(error)) from error
 
@@ -198,7 +199,7 @@ MAX_UNCHANGED_SHOWN = 5
 """A refusal does not show more unchanged elements of a value than this."""
 
 Positions = tuple[int, ...]
-"""For each variable, how far it has come on its way."""
+"""For each variable, how far it has come on its path."""
 ValuePaths = list[tuple[Any, ...]]
 """For each variable, the values that it takes during a step, the former one first."""
 
@@ -209,14 +210,14 @@ class RefinementChecker:
     def __init__(self, path: Path, constants: Function, mapping: Specification) -> None:
         self.spec = load(path, constants=constants)
         self.mapping = mapping
-        self.open = [value for value in constants.values() if isinstance(value, WitnessSet)]
+        self.witness_sets = [value for value in constants.values() if isinstance(value, WitnessSet)]
         require_existential_use(self.spec)
         first = self.spec.first()
         if len(set(first)) != 1:
             raise SpecError(f"{path.name} must begin in one state, and not in {len(first)}")
         self.first: State = first[0]
-        self._reasons: StepExplainer | None = None
-        self.untaken: RefinementCoverage | None = None
+        self._explainer: StepExplainer | None = None
+        self.coverage: RefinementCoverage | None = None
 
     @cached_property
     def _events(self) -> EventIndex:
@@ -226,18 +227,18 @@ class RefinementChecker:
         """Return the state after the actions that the mapping names for a step; raise Broken unless
         the specification allows them and then agrees with `node`."""
         if self.mapping.actions is None:
-            return self.judge(node.id, self.ways(state, node))
+            return self.check_step(node.id, self.value_paths(state, node))
         module, names = self.spec.module.name, self.spec.variables
         shown, taken = dict(self.spec.shown(state)), list[str]()
         for name, *arguments in self.mapping.actions(node, exchange, shown):
             values = tuple(map(value_of, arguments))
             before, state = state, self.spec.run(self._take, node.id, state, name, values)
-            if self.untaken is not None:
-                self.untaken.note(before, state, name)
+            if self.coverage is not None:
+                self.coverage.note(before, state, name)
             changes = zip(names, before, state, strict=True)
             shown.update((each, as_python(new)) for each, old, new in changes if new is not old)
             taken.append(name)
-        wanted = tuple(way[-1] for way in self.ways(state, node))
+        wanted = tuple(path[-1] for path in self.value_paths(state, node))
         if wanted != state:
             raise Broken(
                 f"n{node.id} differs from {module} after {', '.join(taken) or 'no action'} "
@@ -262,7 +263,7 @@ class RefinementChecker:
             raise Broken(f"{label} leads to several states: the mapping must name a part of it")
         return next(iter(found - {state}), state)
 
-    def ways(self, state: State, node: Node) -> ValuePaths:
+    def value_paths(self, state: State, node: Node) -> ValuePaths:
         """Return the values that each variable takes in a step that led to `node`."""
         id, shared, names = node.id, self.mapping.shared, self.spec.variables
         former = {
@@ -270,7 +271,7 @@ class RefinementChecker:
             for name, value in zip(names, state, strict=True)
             if name in shared or in_domain(value, id)
         }
-        ways: ValuePaths = [(value,) for value in state]
+        paths: ValuePaths = [(value,) for value in state]
         try:
             found = self.mapping.variables(node, former)
         except KeyError as error:
@@ -284,29 +285,29 @@ class RefinementChecker:
                 raise SpecError(
                     f"{self.spec.module.name} does not describe n{id}, which has no entry in {name}"
                 )
-            at, way = names.index(name), [former[name]]
+            at, path = names.index(name), [former[name]]
             for each in value if isinstance(value, Through) else (value,):
-                if each != way[-1] and (new := value_of(each, way[-1])) != way[-1]:
-                    way.append(new)
-            if len(way) > 1:
-                ways[at] = tuple(
-                    way
+                if each != path[-1] and (new := value_of(each, path[-1])) != path[-1]:
+                    path.append(new)
+            if len(path) > 1:
+                paths[at] = tuple(
+                    path
                     if name in shared
-                    else [changed(state[at], (id,), _constantly(each)) for each in way]
+                    else [changed(state[at], (id,), _constantly(each)) for each in path]
                 )
-        return ways
+        return paths
 
-    def judge(self, id: NodeId, ways: ValuePaths) -> State:
+    def check_step(self, id: NodeId, paths: ValuePaths) -> State:
         """Return the state after the step; raise Broken unless the specification allows it."""
-        stuck = self.stuck(ways)
+        stuck = self.farthest_allowed(paths)
         if stuck is None:
-            return state_at(ways, [len(way) for way in ways])
-        before = state_at(ways, stuck)
-        after = state_at(ways, [at + 1 for at in stuck])
-        if self._reasons is None:
-            self._reasons = StepExplainer(self.spec)
+            return state_at(paths, [len(path) for path in paths])
+        before = state_at(paths, stuck)
+        after = state_at(paths, [at + 1 for at in stuck])
+        if self._explainer is None:
+            self._explainer = StepExplainer(self.spec)
         self.allows(before, after)  # the parameters of actions are those of this step
-        refusals = "\n".join(map(str, self._reasons.of(before, after, id)))
+        refusals = "\n".join(map(str, self._explainer.of(before, after, id)))
         raise Broken(
             f"{self.spec.module.name} does not allow this step of n{id}\n"
             f"{describe_changes(self.spec, id, before, after)}\n{refusals}"
@@ -314,41 +315,41 @@ class RefinementChecker:
 
     def allows(self, before: State, after: State) -> bool:
         """Does the specification allow this step?"""
-        self._open(before, after)
+        self._update_witnesses(before, after)
         return self.spec.allowed(before, after)
 
-    def _open(self, before: State, after: State) -> None:
+    def _update_witnesses(self, before: State, after: State) -> None:
         """Let the sets without an end hold what occurs in this step."""
-        if self.open:
+        if self.witness_sets:
             brought = introduced_values(before, after)
-            for each in self.open:
-                each.occur(brought)
+            for each in self.witness_sets:
+                each.set_witnesses(brought)
 
-    def stuck(self, ways: ValuePaths) -> Positions | None:
-        """Return None if the specification allows the step, or else the farthest point on the way.
+    def farthest_allowed(self, paths: ValuePaths) -> Positions | None:
+        """Return None if the specification allows the step, or else the farthest point on the path.
 
         A step of the class may be several steps of the specification.  Then the variables change in
-        any order, alone or together, each through the values of its way.
+        any order, alone or together, each through the values of its path.
         """
-        moving = [index for index, way in enumerate(ways) if len(way) > 1]
+        moving = [index for index, path in enumerate(paths) if len(path) > 1]
         if not moving:
             return None
         moves = [m for count in range(1, len(moving) + 1) for m in combinations(moving, count)]
         moves = [moves[-1], *moves[:-1]]  # one step that changes everything is the usual case
-        start, end = (0,) * len(ways), tuple([len(way) - 1 for way in ways])
+        start, end = (0,) * len(paths), tuple([len(path) - 1 for path in paths])
         seen, farthest = {start}, start
         open_ = [(start, iter(moves))]
         while open_ and len(seen) < MAX_INTERMEDIATE_STATES:
             at, left = open_[-1]
-            state = state_at(ways, at)
+            state = state_at(paths, at)
             for move in left:
                 if any(at[index] == end[index] for index in move):
                     continue
                 then = tuple([place + (index in move) for index, place in enumerate(at)])
-                if then not in seen and self.allows(state, state_at(ways, then)):
+                if then not in seen and self.allows(state, state_at(paths, then)):
                     if then == end:
-                        if self.untaken is not None and self.untaken.parts:
-                            self._note(self.untaken, ways, [*(at for at, _ in open_), end])
+                        if self.coverage is not None and self.coverage.parts:
+                            self._note(self.coverage, paths, [*(at for at, _ in open_), end])
                         return None
                     seen.add(then)
                     farthest = max(farthest, then, key=sum)
@@ -358,18 +359,20 @@ class RefinementChecker:
                 open_.pop()
         return farthest
 
-    def _note(self, untaken: RefinementCoverage, ways: ValuePaths, path: list[Positions]) -> None:
-        for before, after in pairwise(state_at(ways, at) for at in path):
-            self._open(before, after)
-            untaken.note(before, after)
+    def _note(
+        self, coverage: RefinementCoverage, paths: ValuePaths, route: list[Positions]
+    ) -> None:
+        for before, after in pairwise(state_at(paths, at) for at in route):
+            self._update_witnesses(before, after)
+            coverage.note(before, after)
 
 
-def state_at(ways: ValuePaths, positions: Iterable[int]) -> State:
-    """Return the state in which each variable has reached this position on its way."""
-    return tuple([way[min(at, len(way) - 1)] for way, at in zip(ways, positions, strict=True)])
+def state_at(paths: ValuePaths, positions: Iterable[int]) -> State:
+    """Return the state in which each variable has reached this position on its path."""
+    return tuple([path[min(at, len(path) - 1)] for path, at in zip(paths, positions, strict=True)])
 
 
-def describe_changes(spec: Spec, id: NodeId, before: State, after: State) -> str:
+def describe_changes(spec: CompiledSpec, id: NodeId, before: State, after: State) -> str:
     """Return the variables that a step changes, with both values."""
     lines = []
     for name, old, new in zip(spec.variables, before, after, strict=True):
@@ -386,7 +389,7 @@ def _change(old: Any, new: Any) -> str:
     """Return both values; of large sets and sequences, only the parts that differ."""
     if type(old) is type(new) is frozenset and len(old & new) > MAX_UNCHANGED_SHOWN:
         parts = (("loses", old - new), ("gains", new - old))
-        return ", ".join(f"{verb} {show(part)}" for verb, part in parts if part)
+        return ", ".join(f"{word} {show(part)}" for word, part in parts if part)
     if type(old) is type(new) is tuple:
         same = sum(takewhile(bool, map(eq, old, new)))
         if same > MAX_UNCHANGED_SHOWN:

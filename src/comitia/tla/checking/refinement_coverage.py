@@ -7,9 +7,9 @@ from contextlib import suppress
 from typing import Any
 
 from comitia.check.state_encoding import Numbering, NumberingFrozenError
-from comitia.tla.compiler.expressions import CURRENT, NEXT, Environment
+from comitia.tla.compiled_spec import CompiledSpec, State
+from comitia.tla.compiler.environment import CURRENT, NEXT, Environment
 from comitia.tla.compiler.subactions import NamedActions, Subaction, choices_of
-from comitia.tla.spec import Spec, State
 from comitia.tla.syntax import tree as s
 from comitia.tla.values import EvalError
 
@@ -17,7 +17,7 @@ from comitia.tla.values import EvalError
 class RefinementCoverage(NamedActions):
     """The actions of a specification that no step has taken so far."""
 
-    def __init__(self, spec: Spec) -> None:
+    def __init__(self, spec: CompiledSpec) -> None:
         super().__init__(spec.actions, spec.behaviour.steps[0][0])
         self._all = set(self.names)
 
@@ -44,6 +44,4 @@ class RefinementCoverage(NamedActions):
 
     def _code(self, part: Subaction, node: s.Node) -> Callable[..., Any]:
         test = self.compiler.truth(node, Environment(part.scope, CURRENT, NEXT))
-        code = self.compiler.code(["s", "t", *part.locals], test)
-        made: Callable[..., Any] = self.compiler.globals[code]
-        return made
+        return self.compiler.code.build(["s", "t", *part.locals], test)

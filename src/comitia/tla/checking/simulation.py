@@ -10,7 +10,7 @@ from comitia.check import Limits, OnProgress, Outcome, Report, Violation
 from comitia.tla.checking.lassos import stuttering
 from comitia.tla.checking.memoization import Packed
 from comitia.tla.checking.state_space import BaseSpecSearch, SpecSpace, check_constant_module
-from comitia.tla.spec import Spec
+from comitia.tla.compiled_spec import CompiledSpec
 
 DEPTH = 100
 """The most states of a run, unless the limits say otherwise; TLC has the same number."""
@@ -23,7 +23,7 @@ class Simulation(BaseSpecSearch):
         self, space: SpecSpace, limits: Limits, on_progress: OnProgress | None, seed: int
     ) -> None:
         super().__init__(space, limits, on_progress)
-        self._dice, self._runs = Random(seed), 0
+        self._rng, self._runs = Random(seed), 0
 
     def count(self) -> int:
         return self.generated
@@ -34,12 +34,12 @@ class Simulation(BaseSpecSearch):
     def one_pass(self) -> Report:
         path: list[Packed] = []
         try:
-            self.running.level = 1
+            self.context.level = 1
             first = list(dict.fromkeys(self.space.initial()))
             while not self.look(0):
-                path = [self._dice.choice(first)]
+                path = [self._rng.choice(first)]
                 self._walk(path)
-                if self.space.claims.of_runs and (broken := self._loops(path)) is not None:
+                if self.space.properties.has_liveness and (broken := self._loops(path)) is not None:
                     return broken
         except Violation as violation:
             return self.broken(path, violation)
@@ -50,7 +50,7 @@ class Simulation(BaseSpecSearch):
     def _walk(self, path: list[Packed]) -> None:
         """Judge the only state of `path`, and go on from it."""
         self._runs += 1
-        self.running.level, self.running.seed = 1, self._dice.getrandbits(64)
+        self.context.level, self.context.seed = 1, self._rng.getrandbits(64)
         while True:
             self.generated += 1
             self.depth = max(self.depth, len(path))
@@ -59,23 +59,25 @@ class Simulation(BaseSpecSearch):
                 len(path) % DEPTH == 0 and self.look(0)
             ):
                 return
-            self.running.level = len(path) + 1
+            self.context.level = len(path) + 1
             steps = [
                 after for after in dict.fromkeys(self.space.expand(path[-1])) if after != path[-1]
             ]
             if not steps:
                 return
-            path.append(self._dice.choice(steps))
+            path.append(self._rng.choice(steps))
 
     def _loops(self, path: list[Packed]) -> Report | None:
         """Return the report of a fair run with the steps of `path` that breaks a property."""
         after = defaultdict[Packed, list[Packed]](list, {path[-1]: []})
         for state, following in pairwise(path):
             after[state].append(following)
-        return self.refuted(stuttering(after.items()), path[:1])
+        return self.liveness_violation(stuttering(after.items()), path[:1])
 
 
-def simulate(spec: Spec, limits: Limits, on_progress: OnProgress | None, seed: int) -> Report:
+def simulate(
+    spec: CompiledSpec, limits: Limits, on_progress: OnProgress | None, seed: int
+) -> Report:
     """Judge random runs of `spec` until a property is broken or a limit is reached."""
     if limits.states is None and limits.seconds is None:
         raise ValueError("random runs never end: give a limit of states or of seconds")
@@ -83,4 +85,4 @@ def simulate(spec: Spec, limits: Limits, on_progress: OnProgress | None, seed: i
         if not spec.variables or not spec.behaviour.initial:
             return check_constant_module(spec)
         space = spec.run(SpecSpace, spec, False)
-        return Simulation(space, limits, on_progress, seed).judge()
+        return Simulation(space, limits, on_progress, seed).check()

@@ -28,12 +28,12 @@ from comitia.tla.checking.symmetry import representative
 from comitia.tla.checking.tableau import TRUE, Test
 from comitia.tla.checking.temporal_properties import TemporalProperties
 from comitia.tla.checking.vacuity import vacuity_warnings
-from comitia.tla.compiler.expressions import ACTION
+from comitia.tla.compiled_spec import CompiledSpec, State
+from comitia.tla.compiler.analysis import ACTION
 from comitia.tla.compiler.subactions import NamedActions
 from comitia.tla.errors import CheckerLimitError, SpecError
 from comitia.tla.pluscal.label_actions import PC
 from comitia.tla.pluscal.syntax import ERROR as NO_RETURN
-from comitia.tla.spec import Spec, State
 from comitia.tla.stdlib.standard import SearchContext, as_json, values_of
 from comitia.tla.values import EVALUATION_ERRORS, EvalError, Function, show, true
 
@@ -56,7 +56,9 @@ class StepViolation(Violation):
 class SpecCounterexample(list[tuple[str, Function]]):
     """The states of a run, each with the action that leads to it."""
 
-    def __init__(self, spec: Spec, steps: list[tuple[str, State]], again: int | None) -> None:
+    def __init__(
+        self, spec: CompiledSpec, steps: list[tuple[str, State]], again: int | None
+    ) -> None:
         """`again`: the run goes on for ever, from the step that leads to this state."""
         super().__init__((label, spec.shown(state)) for label, state in steps)
         self.again, self.note = again, ""
@@ -101,7 +103,7 @@ class SpecSpace(SystemSpace):
     """Counts as TLC does: a state that a constraint excludes is generated, and judged by the
     invariants, but it is not one of the distinct states and has no successors."""
 
-    def __init__(self, spec: Spec, reduced: bool = True) -> None:
+    def __init__(self, spec: CompiledSpec, reduced: bool = True) -> None:
         """`reduced`: do SYMMETRY and VIEW let one state stand for others?"""
         self.spec, self.actions, config = spec, spec.actions, spec.config
         if not spec.behaviour.steps:
@@ -118,48 +120,54 @@ class SpecSpace(SystemSpace):
         self._ends = config.check_deadlock == "FALSE"
         self.excluded = 0
         """The number of the last successors, or initial states, that a constraint excludes."""
-        self.questions = questions = MemoizedEvaluator(spec, self)
-        self.claims = TemporalProperties(questions)
+        self.evaluator = evaluator = MemoizedEvaluator(spec, self)
+        self.properties = TemporalProperties(evaluator)
         asked = [(name, spec.named(name)) for name in config.invariants]
-        asked += [(claim.name, each) for claim in self.claims.claims for each in claim.always]
+        asked += [(prop.name, each) for prop in self.properties.parts for each in prop.always]
         self._invariants = [
-            (name, questions.holds(part))
+            (name, evaluator.holds(part))
             for name, formula in asked
-            for part in questions.conjuncts(formula)
+            for part in evaluator.conjuncts(formula)
         ]
-        self._judged = [(c.name, test) for c in self.claims.claims for test in c.steps]
-        self._also = [questions.allows(spec.stuttering(*s)) for s in spec.behaviour.steps[1:]]
-        self._within = [
-            questions.holds(part)
+        self._action_properties = [
+            (c.name, test) for c in self.properties.parts for test in c.steps
+        ]
+        self._other_actions = [
+            evaluator.allows(spec.stuttering(*s)) for s in spec.behaviour.steps[1:]
+        ]
+        self._state_constraints = [
+            evaluator.holds(part)
             for name in config.constraints
-            for part in questions.conjuncts(spec.named(name))
+            for part in evaluator.conjuncts(spec.named(name))
         ]
-        self._between = [questions.allows(spec.named(name)) for name in config.action_constraints]
-        self.bounded = bool(self._within or self._between)
+        self._action_constraints = [
+            evaluator.allows(spec.named(name)) for name in config.action_constraints
+        ]
+        self.bounded = bool(self._state_constraints or self._action_constraints)
         self.unseen = {name: self._witness(name) for name in config.possible}
         """The formulas of _POSSIBLE that were never true."""
-        self._weaknesses: list[str] = list(vacuity_warnings(spec, first[0]))
-        self._after = questions.steps()
+        self._vacuity_warnings: list[str] = list(vacuity_warnings(spec, first[0]))
+        self._after = evaluator.steps()
         spec.actions.coverage.begin()
-        self.symmetric = reduced and bool(config.symmetry) and not self.claims.of_runs
-        self._least = representative(spec, self, first[0]) if self.symmetric else None
-        self.view = questions.view(spec.named(config.view)) if reduced and config.view else None
-        self._tag = 0
+        self.symmetric = reduced and bool(config.symmetry) and not self.properties.has_liveness
+        self._least_permutation = representative(spec, self, first[0]) if self.symmetric else None
+        self.view = evaluator.view(spec.named(config.view)) if reduced and config.view else None
+        self._level_shift = 0
         """Where packed states hold their level, if equal states are to count once a level."""
-        if self.view is not None and questions.is_impure(spec.named(config.view)):
-            self._tag = BITS * len(spec.variables) + 1
+        if self.view is not None and evaluator.is_impure(spec.named(config.view)):
+            self._level_shift = BITS * len(spec.variables) + 1
             self.width += 4
-        if reduced and self.claims.of_runs and questions.impure:
+        if reduced and self.properties.has_liveness and evaluator.impure:
             # Whole runs are judged after the search, when a state might have other successors.
             self.expand = cache(self.expand)  # type: ignore[method-assign]
 
     def _witness(self, name: str) -> Callable[[Packed | None, Packed], bool]:
         """Return the question whether a formula is true in a state, or of the step to it."""
         formula = self.spec.named(name)
-        if self.claims.depends(formula) & ACTION:
-            allows = self.questions.allows(formula)
+        if self.properties.depends(formula) & ACTION:
+            allows = self.evaluator.allows(formula)
             return lambda before, state: before is not None and allows(before, state)
-        holds = self.questions.holds(formula)
+        holds = self.evaluator.holds(formula)
         return lambda _, state: holds(state)
 
     def _look_for_witnesses(self, before: Packed | None, states: list[Packed]) -> None:
@@ -167,7 +175,7 @@ class SpecSpace(SystemSpace):
             try:
                 is_new = name in self.unseen and test(before, state)
             except EVALUATION_ERRORS as error:
-                raise StepViolation(*self._why(name, error), state) from error
+                raise StepViolation(*self._diagnose(name, error), state) from error
             if is_new:
                 if not Numbering.allowed:
                     raise NumberingFrozenError  # what a child process learns would be lost
@@ -177,21 +185,21 @@ class SpecSpace(SystemSpace):
         """The steps by the names of their actions, for a story."""
         return [(step.label, after) for step, after in self.spec.named_after(state)]
 
-    def _why(self, name: str, error: BaseException) -> tuple[str, str]:
+    def _diagnose(self, name: str, error: BaseException) -> tuple[str, str]:
         """Return what is broken if an expression of the property `name` has no value, and why."""
         try:
             self.spec.explain(error)
         except SpecError as explained:
             return LIMIT if isinstance(explained, CheckerLimitError) else name, str(explained)
 
-    def _counts(self, state: Packed, before: Packed | None = None) -> bool:
+    def _meets_constraints(self, state: Packed, before: Packed | None = None) -> bool:
         """Do the constraints keep this state?  If not, the invariants are asked of it here."""
         try:
-            kept = all(test(state) for test in self._within) and (
-                before is None or all(test(before, state) for test in self._between)
+            kept = all(test(state) for test in self._state_constraints) and (
+                before is None or all(test(before, state) for test in self._action_constraints)
             )
         except EVALUATION_ERRORS as error:
-            raise StepViolation(*self._why("constraint", error), state) from error
+            raise StepViolation(*self._diagnose("constraint", error), state) from error
         if not kept:
             self.excluded += 1
             try:
@@ -201,54 +209,56 @@ class SpecSpace(SystemSpace):
         return kept
 
     def initial(self) -> list[Packed]:
-        self.excluded = self.actions.passed = 0
+        self.excluded = self.actions.intermediate_states = 0
         first = [self.pack(state) for state in self._first]
-        for claim in self.claims.claims:
-            for test, state in product(claim.initial, first):
+        for prop in self.properties.parts:
+            for test, state in product(prop.initial, first):
                 if not test(state):
-                    raise StepViolation(claim.name, "it is false at the beginning", state)
-        found = [state for state in first if not self.bounded or self._counts(state)]
+                    raise StepViolation(prop.name, "it is false at the beginning", state)
+        found = [state for state in first if not self.bounded or self._meets_constraints(state)]
         if not found:
             raise SpecError("CONSTRAINT excludes every initial state, so nothing would be checked")
         self._look_for_witnesses(None, found)
-        return self._standing_for(found)
+        return self._representatives(found)
 
-    def _standing_for(self, states: list[Packed]) -> list[Packed]:
+    def _representatives(self, states: list[Packed]) -> list[Packed]:
         """Return the states under which the search knows these."""
-        if self._least:
-            states = list(map(self._least, states))
-        if self._tag:
-            level = SearchContext.now.level << self._tag
+        if self._least_permutation:
+            states = list(map(self._least_permutation, states))
+        if self._level_shift:
+            level = SearchContext.now.level << self._level_shift
             states = [state | level for state in states]
         return states
 
     def expand(self, state: Packed) -> list[Packed]:
-        if self._tag:
-            state &= (1 << self._tag) - 1
-        self.actions.passed = 0
+        if self._level_shift:
+            state &= (1 << self._level_shift) - 1
+        self.actions.intermediate_states = 0
         try:
             found = self._after(state)
         except EVALUATION_ERRORS as error:
             if not Numbering.allowed:
                 raise NumberingFrozenError from error  # the parent process meets it again
-            name, why = self._why(ERROR, error)
+            name, why = self._diagnose(ERROR, error)
             action = NamedActions(self.spec.actions, self.spec.behaviour.steps[0][0])
             step = action.failing(self.unpack(state)) or "a step"
             raise Violation(name, f"{why}, in {step} from the last state") from error
         if not found and not self._ends:
             raise Violation(DEADLOCK, f"no step is possible; {self._advice(state)}")
-        for test in self._also:
+        for test in self._other_actions:
             found = [after for after in found if test(state, after)]
-        for name, test in self._judged:
+        for name, test in self._action_properties:
             for after in found:
                 if not self._allowed(name, test, state, after):
                     raise StepViolation(name, "it does not allow the last step", after)
         if self.bounded:
             self.excluded = 0
-            found = [after for after in found if self._counts(after, state)]
+            found = [after for after in found if self._meets_constraints(after, state)]
         if self.unseen:
             self._look_for_witnesses(state, found)
-        return self._standing_for(found) if self._least or self._tag else found
+        return (
+            self._representatives(found) if self._least_permutation or self._level_shift else found
+        )
 
     def _advice(self, stuck: Packed) -> str:
         """Return what the author can do about a deadlock."""
@@ -261,7 +271,7 @@ class SpecSpace(SystemSpace):
         try:
             return test(state, after)
         except EVALUATION_ERRORS as error:
-            raise StepViolation(*self._why(name, error), after) from error
+            raise StepViolation(*self._diagnose(name, error), after) from error
 
     def inspect(self, state: Packed) -> None:
         for name, holds in self._invariants:
@@ -269,7 +279,7 @@ class SpecSpace(SystemSpace):
                 if holds(state):
                     continue
             except EVALUATION_ERRORS as error:
-                raise Violation(*self._why(name, error)) from error
+                raise Violation(*self._diagnose(name, error)) from error
             raise Violation(name, "it is false in the last state")
 
     def grown(self) -> str:
@@ -283,10 +293,10 @@ class SpecSpace(SystemSpace):
     def cautions(self) -> list[str]:
         config = self.spec.config
         notes = [note for each in self.spec.algorithms for note in each.notes]
-        notes += [*self._weaknesses, *self.spec.running.notes.values()]
-        if config.symmetry and self.claims.of_runs:
+        notes += [*self._vacuity_warnings, *self.spec.context.notes.values()]
+        if config.symmetry and self.properties.has_liveness:
             notes.append("SYMMETRY is not used, because it could hide a run that breaks a property")
-        if self.view and self.claims.of_runs:
+        if self.view and self.properties.has_liveness:
             notes.append("VIEW may hide a run that breaks a property")
         return notes
 
@@ -298,37 +308,41 @@ class SpecSpace(SystemSpace):
         if not path:
             key = last if last is not None else self.initial()[violation.action or 0]
             return SpecCounterexample(
-                self.spec, [(INITIAL_STATE, self._like(key, self._first))], None
+                self.spec, [(INITIAL_STATE, self._matching(key, self._first))], None
             )
         wanted = list(path[1:])
         if last is not None:
             wanted.append(last)
         elif violation.action is not None:
             wanted.append(self.expand(path[-1])[violation.action])
-        told = [(INITIAL_STATE, self._like(path[0], self._first))]
+        steps = [(INITIAL_STATE, self._matching(path[0], self._first))]
         for level, key in enumerate(wanted, 1):
             SearchContext.now.level = level
-            told.append(self._to(key, told[-1][1]))
-        return SpecCounterexample(self.spec, told, again)
+            steps.append(self._labelled_step(key, steps[-1][1]))
+        return SpecCounterexample(self.spec, steps, again)
 
-    def _like(self, key: Packed, states: list[State]) -> State:
+    def _matching(self, key: Packed, states: list[State]) -> State:
         """Return the state for which `key` stands."""
-        return next(state for state in states if self._alike(self.pack(state), key))
+        return next(state for state in states if self._equivalent(self.pack(state), key))
 
-    def _alike(self, one: Packed, other: Packed) -> bool:
-        if self._tag:
-            other &= (1 << self._tag) - 1
+    def _equivalent(self, one: Packed, other: Packed) -> bool:
+        if self._level_shift:
+            other &= (1 << self._level_shift) - 1
         if one == other:
             return True
-        if self.view is not None and self.claims.of_runs:  # a loop may close through the view
+        if (
+            self.view is not None and self.properties.has_liveness
+        ):  # a loop may close through the view
             return bool(self.view(one) == self.view(other))
-        return self._least is not None and self._least(one) == self._least(other)
+        return self._least_permutation is not None and self._least_permutation(
+            one
+        ) == self._least_permutation(other)
 
-    def _to(self, key: Packed, state: State) -> tuple[str, State]:
+    def _labelled_step(self, key: Packed, state: State) -> tuple[str, State]:
         for label, after in self._labelled(state):
-            if self._alike(self.pack(after), key):
+            if self._equivalent(self.pack(after), key):
                 return label, after
-        if self._alike(self.pack(state), key):
+        if self._equivalent(self.pack(state), key):
             return STUTTERING_STEP, state
         return "Next", self.unpack(key)  # a step that was chosen at random
 
@@ -345,15 +359,15 @@ class BaseSpecSearch(Search):
 
     def __init__(self, space: SpecSpace, *more: Any) -> None:
         super().__init__(space, *more)
-        self.running = SearchContext.now
-        self.running.counts = self._counts
+        self.context = SearchContext.now
+        self.context.counts = self._counts
 
     def _counts(self) -> dict[str, int]:
         seconds = time.monotonic() - self._began
         counts = {"generated": self.generated, "distinct": self.count(), "queue": 0}
         return counts | {"diameter": self.depth, "duration": int(seconds)}
 
-    def judge(self) -> Report:
+    def check(self) -> Report:
         """Search, and then judge _POSSIBLE and POSTCONDITION."""
         spec = self.space.spec
         try:
@@ -371,9 +385,9 @@ class BaseSpecSearch(Search):
         check_postconditions(spec, report)
         return report
 
-    def refuted(self, graph: Graph, first: list[Packed]) -> Report | None:
+    def liveness_violation(self, graph: Graph, first: list[Packed]) -> Report | None:
         """Return the report of a fair run through `graph` that breaks a property."""
-        for name, formula in self.space.claims.refutations():
+        for name, formula in self.space.properties.negations():
             if (found := lasso(formula, graph, first, self._look)) is not None:
                 run = [*found.path, *found.loop]
                 violation = Violation(name, "a fair run goes on for ever without it")
@@ -397,14 +411,14 @@ class BaseSpecSearch(Search):
         return report
 
 
-def check_postconditions(spec: Spec, report: Report) -> None:
+def check_postconditions(spec: CompiledSpec, report: Report) -> None:
     """Evaluate each POSTCONDITION, which may ask for the counts and for a counterexample."""
     for name in spec.config.postconditions:
         if report.outcome == Outcome.CUT:
             note = f"POSTCONDITION {name} was not evaluated, because the search did not end"
             report.cautions.append(note)
             continue
-        spec.running.found = tuple(
+        spec.context.counterexample = tuple(
             (label, Function(zip(spec.variables, spec.state(state), strict=True)))
             for label, state in report.counterexample or ()
         )
@@ -430,19 +444,19 @@ class SpecSearch(BaseSpecSearch, ParallelBreadthFirst):
         """By what VIEW shows of them: the states that stand for all that look alike."""
 
     def one_pass(self) -> Report:
-        self.running.level = 1
+        self.context.level = 1
         return super().one_pass()
 
     def expand_level(self, level: list[Packed]) -> Iterator[list[Packed]]:
-        self.running.level = self.depth + 1
+        self.context.level = self.depth + 1
         for fresh in super().expand_level(level):
             yield fresh
-            if "exit" in self.running.registers:
+            if "exit" in self.context.registers:
                 self.cut = 'the specification said TLCSet("exit", TRUE)'
                 return
 
     def made(self, successors: list[Packed]) -> int:
-        return len(successors) + self.space.excluded + self.space.actions.passed
+        return len(successors) + self.space.excluded + self.space.actions.intermediate_states
 
     def surpassed(self, state: Packed) -> bool:
         """Has the search met a state that looks the same?"""
@@ -452,27 +466,29 @@ class SpecSearch(BaseSpecSearch, ParallelBreadthFirst):
         report = super().verdict()
         if report.outcome != Outcome.HOLDS:
             return report
-        return self._runs() if self.space.claims.of_runs else report
+        return self._check_liveness() if self.space.properties.has_liveness else report
 
-    def _runs(self) -> Report:
+    def _check_liveness(self) -> Report:
         """Return the verdict on whole runs, after all states and steps have passed."""
         space, self.limits = self.space, replace(self.limits, states=None)  # none are added now
-        graph = stuttering((key, map(self._stands_for, space.expand(key))) for key in self.parents)
+        graph = stuttering(
+            (key, map(self._representative, space.expand(key))) for key in self.parents
+        )
         first = [state for state, parent in self.parents.items() if parent is None]
-        if (broken := self.refuted(graph, first)) is not None:
+        if (broken := self.liveness_violation(graph, first)) is not None:
             return broken
-        fairness = space.claims.fairness
+        fairness = space.properties.fairness
         report = self.report(Outcome.HOLDS)
         if fairness != TRUE and lasso(fairness, graph, first, self._look) is None:
             where = " stays within the constraints" if space.bounded else " exists"
             report.cautions.append(f"no fair run{where}, so every claim about whole runs is true")
         return report
 
-    def _stands_for(self, state: Packed) -> Packed:
+    def _representative(self, state: Packed) -> Packed:
         return state if self._view is None else self._seen[self._view(state)]
 
 
-def check_constant_module(spec: Spec) -> Report:
+def check_constant_module(spec: CompiledSpec) -> Report:
     """Judge a module that describes no runs.  Its assumptions were checked when it was loaded."""
     config, name = spec.config, spec.module.name
     if config.properties or config.possible or not (config.invariants or spec.has_assumptions):
@@ -482,14 +498,14 @@ def check_constant_module(spec: Spec) -> Report:
             return Report(Outcome.BROKEN, property=invariant, reason="it is false")
     lacks = "no SPECIFICATION is configured" if spec.variables else f"{name} has no variables"
     checked = "assumptions and invariants" if config.invariants else "assumptions"
-    notes = [f"{lacks}: only the {checked} were checked", *spec.running.notes.values()]
+    notes = [f"{lacks}: only the {checked} were checked", *spec.context.notes.values()]
     report = Report(Outcome.HOLDS, cautions=notes)
     check_postconditions(spec, report)
     return report
 
 
 def check(
-    spec: Spec,
+    spec: CompiledSpec,
     limits: Limits | None = None,
     on_progress: OnProgress | None = None,
     jobs: int | None = 1,
@@ -500,4 +516,4 @@ def check(
             return check_constant_module(spec)
         space = spec.run(SpecSpace, spec)
         # What TLCSet stores in a child process would be lost.
-        return SpecSearch(space, limits, on_progress, 1 if space.questions.impure else jobs).judge()
+        return SpecSearch(space, limits, on_progress, 1 if space.evaluator.impure else jobs).check()

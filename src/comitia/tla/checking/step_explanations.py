@@ -12,19 +12,12 @@ from itertools import zip_longest
 from typing import Any, NamedTuple
 
 from comitia.text_files import text_in
-from comitia.tla.compiler.expressions import (
-    ACTION,
-    CURRENT,
-    NEXT,
-    Environment,
-    call,
-    const,
-    function,
-    tuple_,
-)
+from comitia.tla.compiled_spec import CompiledSpec, State
+from comitia.tla.compiler.analysis import ACTION
+from comitia.tla.compiler.environment import CURRENT, NEXT, Environment
+from comitia.tla.compiler.python_ast import call, const, function, tuple_
 from comitia.tla.compiler.subactions import NamedActions, Subaction, choices_of, label_of
 from comitia.tla.errors import Place, SpecError
-from comitia.tla.spec import Spec, State
 from comitia.tla.syntax import tree as s
 from comitia.tla.values import EvalError
 
@@ -48,7 +41,7 @@ class ActionMismatch(NamedTuple):
 class StepExplainer(NamedActions):
     """The actions of a specification, each with its parts as separate questions."""
 
-    def __init__(self, spec: Spec) -> None:
+    def __init__(self, spec: CompiledSpec) -> None:
         self.spec, self._lines = spec, dict[str, list[str]]()
         super().__init__(spec.actions, spec.behaviour.steps[0][0])
 
@@ -61,7 +54,7 @@ class StepExplainer(NamedActions):
         for part, asked, shown in self.parts:
             for chosen in self._chosen_in(part, before):
                 arguments, values = shown(before, *chosen)
-                refusal = self._judge(part, asked(before, after, *chosen), arguments, values)
+                refusal = self._mismatch(part, asked(before, after, *chosen), arguments, values)
                 given = (*arguments, *values, node)
                 far = given.index(node), len(refusal.false)
                 if part.name not in found or far < found[part.name][0]:
@@ -74,7 +67,7 @@ class StepExplainer(NamedActions):
         except EvalError:
             return
 
-    def _judge(
+    def _mismatch(
         self,
         part: Subaction,
         asked: tuple[Any, ...],
@@ -96,20 +89,17 @@ class StepExplainer(NamedActions):
 
     def _code(self, part: Subaction, node: s.Node) -> Callable[..., Any]:
         """Return a function of two states: the parts of the action, each with its question."""
-        around = Environment(part.scope, CURRENT, NEXT)
+        env = Environment(part.scope, CURRENT, NEXT)
         parts = []
         line = s.Span(node.place._replace(column=1), node.place.line, None)
         for item, span in conjuncts(node, line):
             try:
-                asked = function([], self.compiler.truth(item, around))
+                asked = function([], self.compiler.truth(item, env))
             except SpecError:
                 continue
-            primed = bool(self.compiler.traits(item, part.scope) & ACTION)
-            parts.append(tuple_([self.compiler.constant(span), const(primed), asked]))
-        made: Callable[..., Any] = self.compiler.globals[
-            self.compiler.code(["s", "t", *part.locals], call("tuple", tuple_(parts)))
-        ]
-        return made
+            primed = bool(self.analysis.dependencies(item, part.scope) & ACTION)
+            parts.append(tuple_([self.compiler.code.constant(span), const(primed), asked]))
+        return self.compiler.code.build(["s", "t", *part.locals], call("tuple", tuple_(parts)))
 
     def text(self, span: s.Span) -> str:
         """Return the part of an action as it is written, on one line."""
@@ -120,7 +110,7 @@ class StepExplainer(NamedActions):
 
     def _source(self, file: str) -> list[str]:
         if file not in self._lines:
-            paths = [folder / file for folder in self.spec.folders]
+            paths = [directory / file for directory in self.spec.directories]
             path = next((path for path in paths if path.exists()), None)
             text = "" if path is None else text_in(path.read_bytes(), "replace")
             self._lines[file] = text.expandtabs(8).split("\n")

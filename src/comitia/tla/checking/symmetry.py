@@ -8,8 +8,8 @@ from typing import Any
 
 from comitia.check.state_encoding import MASK
 from comitia.check.transition_system import SystemSpace
+from comitia.tla.compiled_spec import CompiledSpec, State
 from comitia.tla.errors import SpecError
-from comitia.tla.spec import Spec, State
 from comitia.tla.values import Function, ModelValue, Truth, ordered, show
 
 
@@ -17,30 +17,30 @@ class PermutationNode(dict[int, tuple[int, "PermutationNode"]]):
     """The permutations that make the earlier variables least.  For a value of the next variable it
     holds the least field that they make of it, and the permutations that do so."""
 
-    __slots__ = ("turns",)
+    __slots__ = ("perms",)
 
-    def __init__(self, turns: tuple[int, ...]) -> None:
-        self.turns = turns
+    def __init__(self, perms: tuple[int, ...]) -> None:
+        self.perms = perms
 
 
-def representative(spec: Spec, space: SystemSpace, first: State) -> Callable[[int], int]:
+def representative(spec: CompiledSpec, space: SystemSpace, first: State) -> Callable[[int], int]:
     """Return what maps a packed state to the least of those that look like it.
 
     States are compared variable by variable, so each variable leaves fewer permutations to try.
     Those that are sets in the `first` state come last: they tend to grow large, like messages.
     """
-    turns: list[tuple[Mapping[Any, Any], dict[Any, Any]]]
-    turns = [(turn, {}) for turn in permutations(spec)]
+    perms: list[tuple[Mapping[Any, Any], dict[Any, Any]]]
+    perms = [(perm, {}) for perm in permutations(spec)]
     order = sorted(range(len(first)), key=lambda at: type(first[at]) is frozenset)
     shifts = [(at, space.columns[at][2]) for at in order]
-    every = PermutationNode(tuple(range(len(turns))))
+    every = PermutationNode(tuple(range(len(perms))))
     choices: dict[tuple[int, tuple[int, ...]], PermutationNode] = {}
 
     def choose(choice: PermutationNode, at: int, place: int) -> tuple[int, PermutationNode]:
         (_, number, shift), value = space.columns[at], space.rows[at][0][place]
-        images = [number(permuted(value, *turns[turn])) for turn in choice.turns]
+        images = [number(permuted(value, *perms[perm])) for perm in choice.perms]
         smallest = min(images)
-        left = tuple(compress(choice.turns, [image == smallest for image in images]))
+        left = tuple(compress(choice.perms, [image == smallest for image in images]))
         choice[place] = smallest << shift, choices.setdefault((at, left), PermutationNode(left))
         return choice[place]
 
@@ -55,52 +55,52 @@ def representative(spec: Spec, space: SystemSpace, first: State) -> Callable[[in
     return least
 
 
-def permutations(spec: Spec) -> Iterator[Mapping[Any, Any]]:
+def permutations(spec: CompiledSpec) -> Iterator[Mapping[Any, Any]]:
     """Yield every change of places that the configuration's SYMMETRY allows."""
     if not spec.config.symmetry:
         return
-    turns: list[Mapping[Any, Any]] = []
+    perms: list[Mapping[Any, Any]] = []
     for name in spec.config.symmetry:
-        for turn in ordered(spec.predicate(name)(())):
+        for perm in ordered(spec.predicate(name)(())):
             if not (
-                isinstance(turn, Function)
-                and {*turn} == {*turn.values()}
-                and all(isinstance(value, ModelValue) for value in turn)
+                isinstance(perm, Function)
+                and {*perm} == {*perm.values()}
+                and all(isinstance(value, ModelValue) for value in perm)
             ):
                 raise SpecError(
-                    f"SYMMETRY wants permutations of model values, and {name} has {show(turn)}"
+                    f"SYMMETRY wants permutations of model values, and {name} has {show(perm)}"
                 )
-            turns.append(turn)
-    yield from generated_group(turns)
+            perms.append(perm)
+    yield from generated_group(perms)
 
 
-def generated_group(turns: list[Mapping[Any, Any]]) -> list[Mapping[Any, Any]]:
+def generated_group(perms: list[Mapping[Any, Any]]) -> list[Mapping[Any, Any]]:
     """Return all that the permutations make when one follows another."""
-    values = ordered(frozenset(value for turn in turns for value in turn))
+    values = ordered(frozenset(value for perm in perms for value in perm))
     known = {tuple(values)}
     waiting = list(known)
     for one in waiting:  # grows while it is read
-        for turn in turns:
-            after = tuple([turn.get(value, value) for value in one])
+        for perm in perms:
+            after = tuple([perm.get(value, value) for value in one])
             if after not in known:
                 known.add(after)
                 waiting.append(after)
     return [dict(zip(values, found, strict=True)) for found in waiting]
 
 
-def permuted(value: Any, turn: Mapping[Any, Any], known: dict[Any, Any]) -> Any:
-    """Return `value` with each model value replaced as `turn` says; `known` is its memory."""
+def permuted(value: Any, perm: Mapping[Any, Any], known: dict[Any, Any]) -> Any:
+    """Return `value` with each model value replaced as `perm` says; `known` is its memory."""
     kind = type(value)
     if kind is int or kind is str or kind is Truth:
         return value
     if isinstance(value, ModelValue):
-        return turn.get(value, value)
+        return perm.get(value, value)
     found = known.get(value)
     if found is None:
         if kind is Function:
             pairs = value.items()
-            found = Function({permuted(k, turn, known): permuted(v, turn, known) for k, v in pairs})
+            found = Function({permuted(k, perm, known): permuted(v, perm, known) for k, v in pairs})
         else:
-            found = kind([permuted(item, turn, known) for item in value])
+            found = kind([permuted(item, perm, known) for item in value])
         known[value] = found
     return found

@@ -191,13 +191,13 @@ class Tableau:
         under the key None, and its branches under the answers."""
         self._pairs: dict[Obligations, list[StreettTests]] = {}
         self.start = self._bit(formula)
-        self.promises = 0
+        self.eventualities = 0
         """The formulas `<>F`."""
         recurring = 0
-        for promise, recurs in _eventualities(formula, False):
-            self.promises |= self._bit(promise)
-            recurring |= self._bit(promise) * recurs
-        self.transient = self.promises & ~recurring
+        for eventuality, recurs in _eventualities(formula, False):
+            self.eventualities |= self._bit(eventuality)
+            recurring |= self._bit(eventuality) * recurs
+        self.transient = self.eventualities & ~recurring
         """Those that stand under no `[]`: once they are fulfilled, they never return."""
 
     def _bit(self, formula: Formula) -> Obligations:

@@ -11,9 +11,9 @@ from dataclasses import dataclass, field
 
 from comitia.tla.checking import tableau as t
 from comitia.tla.checking.memoization import MemoizedEvaluator, Packed
-from comitia.tla.compiler.expressions import ACTION, TEMPORAL
+from comitia.tla.compiled_spec import BehaviourSpec
+from comitia.tla.compiler.analysis import ACTION, TEMPORAL
 from comitia.tla.errors import SpecError
-from comitia.tla.spec import BehaviourSpec
 from comitia.tla.syntax import tree as s
 from comitia.tla.syntax.scopes import Closure
 from comitia.tla.values import true
@@ -27,36 +27,38 @@ class PropertyParts:
     initial: list[Callable[[Packed], bool]] = field(default_factory=list)
     always: list[Closure] = field(default_factory=list)
     steps: list[t.Test] = field(default_factory=list)
-    runs: list[t.Formula] = field(default_factory=list)
+    liveness: list[t.Formula] = field(default_factory=list)
 
 
 class TemporalProperties:
     """The properties of a specification."""
 
-    def __init__(self, questions: MemoizedEvaluator) -> None:
-        self.asks, self.spec = questions, questions.spec
+    def __init__(self, evaluator: MemoizedEvaluator) -> None:
+        self.evaluator, self.spec = evaluator, evaluator.spec
         for formula in filter(self.invariant, self.spec.behaviour.rest):
             raise SpecError(  # the search would report runs that the specification excludes
                 "a checker cannot use []P as a part of the specification: to check P, name it in "
                 "INVARIANT; to assume it, add P to Init and P' to Next",
                 formula.node.place,
             )
-        self.claims = [self.claim(name) for name in self.spec.config.properties]
-        self.of_runs = any(claim.runs for claim in self.claims)
-        self.fairness = t.both(map(self.formula, self.spec.behaviour.rest if self.of_runs else ()))
+        self.parts = [self._decompose(name) for name in self.spec.config.properties]
+        self.has_liveness = any(prop.liveness for prop in self.parts)
+        self.fairness = t.both(
+            map(self.formula, self.spec.behaviour.rest if self.has_liveness else ())
+        )
 
-    def claim(self, name: str) -> PropertyParts:
+    def _decompose(self, name: str) -> PropertyParts:
         """Sort the parts of a property: the first state, every state, every step, whole runs."""
-        claim, parts, spec = PropertyParts(name), BehaviourSpec(), self.spec
+        prop, parts, spec = PropertyParts(name), BehaviourSpec(), self.spec
         spec.take_apart(spec.named(name), parts)
-        claim.initial = [self.asks.holds(formula) for formula in parts.initial]
-        claim.steps = [self.asks.allows(spec.stuttering(*step)) for step in parts.steps]
+        prop.initial = [self.evaluator.holds(formula) for formula in parts.initial]
+        prop.steps = [self.evaluator.allows(spec.stuttering(*step)) for step in parts.steps]
         for formula in parts.rest:
             if (inside := self.invariant(formula)) is not None:
-                claim.always.append(inside)
+                prop.always.append(inside)
             else:
-                claim.runs.append(self.formula(formula))
-        return claim
+                prop.liveness.append(self.formula(formula))
+        return prop
 
     def invariant(self, formula: Closure) -> Closure | None:
         """Return P if `formula` is `[]P` for a formula about one state."""
@@ -66,14 +68,14 @@ class TemporalProperties:
         inside = Closure(always.arguments[0], formula.scope)
         return None if self.depends(inside) & (TEMPORAL | ACTION) else inside
 
-    def refutations(self) -> Iterator[tuple[str, t.Formula]]:
+    def negations(self) -> Iterator[tuple[str, t.Formula]]:
         """Yield formulas of which each describes fair runs that break the property beside it."""
-        for claim in self.claims:
-            for case in t.cases(t.negated(t.both(claim.runs))):
-                yield claim.name, t.both([case, self.fairness])
+        for prop in self.parts:
+            for case in t.cases(t.negated(t.both(prop.liveness))):
+                yield prop.name, t.both([case, self.fairness])
 
     def depends(self, formula: Closure) -> int:
-        return self.spec.compiler.traits(formula.node, formula.scope)
+        return self.spec.analysis.dependencies(formula.node, formula.scope)
 
     def formula(self, formula: Closure) -> t.Formula:
         """Return what `formula` says of a run.  Raises SpecError."""
@@ -130,15 +132,15 @@ class TemporalProperties:
         if not depends:
             return t.TRUE if true(self.spec.predicate(formula)(())) else t.FALSE
         if depends & ACTION:
-            return t.Atom(self.asks.allows(formula), of_step=True)
-        holds = self.asks.holds(formula)
+            return t.Atom(self.evaluator.allows(formula), of_step=True)
+        holds = self.evaluator.holds(formula)
         return t.Atom(lambda state, _: holds(state), of_step=False)
 
     def fair(self, node: s.SubscriptedAction, formula: Closure) -> t.Formula:
         """`WF_v(A)` or `SF_v(A)`"""
         angle = s.SubscriptedAction(node.place, "<>", node.action, node.subscript)
         enabled = self.atom(Closure(s.Apply(node.place, "ENABLED", [angle]), formula.scope))
-        allows = self.asks.allows(Closure(angle, formula.scope))
+        allows = self.evaluator.allows(Closure(angle, formula.scope))
         taken = t.Atom(lambda state, after: state != after and allows(state, after), of_step=True)
         if node.kind == "SF":
             return t.fair(enabled, taken)

@@ -58,8 +58,10 @@ def jar() -> Path:
         places = [Path(given)]
     else:
         places = [Path(place).expanduser() / JAR for place in PLACES]
-        for folder in EDITORS:
-            places += sorted(Path(folder).expanduser().glob(f"*tlaplus*/tools/{JAR}"), reverse=True)
+        for directory in EDITORS:
+            places += sorted(
+                Path(directory).expanduser().glob(f"*tlaplus*/tools/{JAR}"), reverse=True
+            )
     found = next((place for place in places if place.is_file()), None)
     if found is None:
         raise SpecError(
@@ -73,13 +75,13 @@ def jar() -> Path:
 
 def run(program: Path, specification: Path, config: Config, seconds: float | None) -> TlcResult:
     """Return what TLC finds.  Raises SpecError if it cannot check the specification."""
-    with tempfile.TemporaryDirectory(prefix="comitia-tlc-") as folder:
-        own = Path(folder) / f"{specification.stem}.cfg"
+    with tempfile.TemporaryDirectory(prefix="comitia-tlc-") as directory:
+        own = Path(directory) / f"{specification.stem}.cfg"
         # Older versions of TLC know the option -deadlock, but no CHECK_DEADLOCK.
         own.write_text(replace(config, check_deadlock="").text(), encoding="utf-8")
         command = ["java", "-XX:+UseParallelGC", "-cp", str(program), "tlc2.TLC"]
         command += ["-deadlock"] if config.check_deadlock == "FALSE" else []
-        command += ["-metadir", folder, "-config", str(own), specification.name]
+        command += ["-metadir", directory, "-config", str(own), specification.name]
         try:
             done = subprocess.run(
                 command,

@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterator
 from itertools import combinations
 
-from comitia.tla.compiler.expressions import ACTION, FIRST_VARIABLE, IMPURE, STATE, TEMPORAL
-from comitia.tla.spec import Spec, State
+from comitia.tla.compiled_spec import CompiledSpec, State
+from comitia.tla.compiler.analysis import ACTION, FIRST_VARIABLE, IMPURE, STATE, TEMPORAL
 from comitia.tla.syntax import tree as s
 from comitia.tla.syntax.scopes import Closure, Operator
 from comitia.tla.values import ordered, plain, show
 
 
-def vacuity_warnings(spec: Spec, first: State) -> Iterator[str]:
+def vacuity_warnings(spec: CompiledSpec, first: State) -> Iterator[str]:
     """Yield the notes about `spec`, of which `first` is an initial state."""
     config = spec.config
     yield from _shared_identifiers(spec, first)
@@ -22,14 +22,14 @@ def vacuity_warnings(spec: Spec, first: State) -> Iterator[str]:
         yield f"no invariant and no property was given: only {sought} were looked for"
     for name in (*config.invariants, *config.properties):
         formula = spec.named(name)
-        traits = spec.compiler.traits(formula.node, formula.scope)
-        if not traits & (STATE | ACTION | TEMPORAL | IMPURE):
+        depends = spec.analysis.dependencies(formula.node, formula.scope)
+        if not depends & (STATE | ACTION | TEMPORAL | IMPURE):
             yield f"{name} mentions no variable, so it says nothing about the runs"
-        elif name not in config.invariants and not traits & TEMPORAL:
+        elif name not in config.invariants and not depends & TEMPORAL:
             yield f"PROPERTY {name} speaks only of initial states: for all, name it in INVARIANT"
     watched = spec.behaviour.steps[0][1]
-    traits = spec.compiler.traits(watched.node, watched.scope) >> FIRST_VARIABLE
-    if free := [name for at, name in enumerate(spec.variables) if not traits >> at & 1]:
+    depends = spec.analysis.dependencies(watched.node, watched.scope) >> FIRST_VARIABLE
+    if free := [name for at, name in enumerate(spec.variables) if not depends >> at & 1]:
         yield (
             f"the subscript of [][Next]_ lacks {', '.join(free)}: the specification allows "
             "any step that changes nothing else, and such steps were not checked"
@@ -38,7 +38,7 @@ def vacuity_warnings(spec: Spec, first: State) -> Iterator[str]:
         yield f"{spec.module.name} has no constant {', '.join(spec.unused)}"
 
 
-def _shared_identifiers(spec: Spec, first: State) -> Iterator[str]:
+def _shared_identifiers(spec: CompiledSpec, first: State) -> Iterator[str]:
     """Processes of PlusCal with the same identifier have one `pc`, so only the first runs."""
     everybody = spec.scope.get("ProcSet")
     if not isinstance(everybody, Operator):

@@ -12,8 +12,8 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import fields, is_dataclass
 from typing import Any
 
+from comitia.tla.compiled_spec import CompiledSpec
 from comitia.tla.errors import SpecError
-from comitia.tla.spec import Spec
 from comitia.tla.syntax import tree as s
 from comitia.tla.syntax.scopes import Closure, Meaning, Operator, Scope, Value
 from comitia.tla.values import Function, InfiniteSet
@@ -38,7 +38,7 @@ class WitnessSet(InfiniteSet):
     def each(self) -> Iterable[Any]:
         return self._now
 
-    def occur(self, values: Iterable[Any]) -> None:
+    def set_witnesses(self, values: Iterable[Any]) -> None:
         """From now on, the elements are those of `values` that are in the set."""
         self._now = frozenset([value for value in values if type(value) is self.kind])
 
@@ -83,7 +83,7 @@ def _leaves(value: Any, add: Callable[[Any], None]) -> None:
         add(value)
 
 
-def require_existential_use(spec: Spec) -> None:
+def require_existential_use(spec: CompiledSpec) -> None:
     """Raise SpecError if a step asks such a set for more than the existence of an element."""
     seen: set[tuple[int, bool]] = set()
 
@@ -109,7 +109,7 @@ def require_existential_use(spec: Spec) -> None:
 
     def meaning(node: s.Apply, scope: Scope) -> Meaning | None:
         try:
-            return spec.compiler.meaning(node, scope)[0]
+            return spec.analysis.meaning(node, scope)
         except SpecError:  # a bound variable, or an operator of the language
             return None
 

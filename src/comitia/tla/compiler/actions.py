@@ -1,41 +1,33 @@
-"""Actions as Python code that finds the successors of a state, from left to right as TLC does.
-
-The first `x' = e` gives x' its value, later ones compare; `x' \\in S`, `\\E` and `\\/` branch.  An
-action becomes nested loops and conditions; what follows a branch is a function of its own, so that
-no code is written twice.  `Init` is read in the same way, with the variables in the place of the
-primed ones.
-"""
+"""x"""
 
 from __future__ import annotations
 
 import ast
-from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass, replace
-from enum import Enum
+from collections.abc import Callable, Sequence
+from dataclasses import replace
 from functools import partial
-from itertools import product
-from typing import Any, NamedTuple
+from typing import Any
 
 from comitia.tla.compiler.action_coverage import Coverage
-from comitia.tla.compiler.expressions import (
-    ACTION,
-    CURRENT,
-    FIRST_VARIABLE,
-    LOCAL,
-    RANDOM,
-    STATE,
-    UNBOUND,
-    Compiler,
-    Environment,
-    StateAccess,
-    call,
-    const,
-    function,
-    name,
-    signature,
-    target,
-    tuple_,
+from comitia.tla.compiler.analysis import ACTION, FIRST_VARIABLE, LOCAL, RANDOM, STATE
+from comitia.tla.compiler.branch_context import (
+    UNASSIGNED,
+    BranchContext,
+    SearchMode,
+    Slot,
+    Slots,
+    SlotState,
+    StateEmitter,
+    append_state,
+    report_coverage,
+    slot_at,
+    state_tuple,
 )
+from comitia.tla.compiler.environment import CURRENT, Environment, StateAccess
+from comitia.tla.compiler.expressions import Compiler
+from comitia.tla.compiler.multiplicity import is_application_of, repeated
+from comitia.tla.compiler.python_ast import assign, call, const, name, signature, target, tuple_
+from comitia.tla.compiler.runtime import UNBOUND
 from comitia.tla.errors import SpecError
 from comitia.tla.syntax import tree as s
 from comitia.tla.syntax.scopes import (
@@ -47,728 +39,11 @@ from comitia.tla.syntax.scopes import (
     Value,
     Variable,
 )
-from comitia.tla.values import EvalError, beyond_limit
+from comitia.tla.values import beyond_limit
 
-
-class SlotState(Enum):
-    """Does a primed variable have a value at this place of the code?"""
-
-    NO = 0
-    YES = 1
-    MAYBE = 2
-
-
-class Slot(NamedTuple):
-    """Where the code keeps the value of one variable."""
-
-    known: SlotState
-    python: str
-
-
-Slots = tuple[Slot, ...]
 MAX_LOOP_DEPTH = 12
 """The most loops within each other; Python allows 20, and other parts of the code add some."""
 VARYING = STATE | LOCAL | RANDOM
-UNASSIGNED = Slot(SlotState.NO, "UNBOUND")
-Continuation = Callable[[Slots], list[ast.stmt]]
-"""Writes the code that follows, given which variables have values."""
-
-
-@dataclass(frozen=True, slots=True)
-class SearchMode:
-    """The code being written: for successors, or for initial states."""
-
-    primes: bool
-    """Are the variables written with a prime?"""
-    bars: tuple[BarredVariable, ...] = ()
-    """The variables of an instance that have next values of their own, as in an ENABLED."""
-    eager: bool = False
-    """Is one way enough?  Then the code says TRUE as soon as it has found one."""
-    covers: bool = False
-    """Does the code report the actions that it takes?"""
-
-
-@dataclass(frozen=True, slots=True)
-class StateEmitter:
-    """Writes the code for a state that is complete.  It is short, so each branch has its own."""
-
-    actions: tuple[str, ...] = ()
-
-    def __call__(self, values: Slots) -> list[ast.stmt]:
-        state = _whole(values)
-        if any(slot.known is not SlotState.YES for slot in values):
-            state = call("complete", state, name("VARIABLES"))
-        found = _appended(state)
-        return [found, _report(name("UNTAKEN"), self.actions)] if self.actions else [found]
-
-
-@dataclass(frozen=True, slots=True)
-class BranchContext:
-    """The place at which code is being written."""
-
-    around: Environment
-    search: SearchMode
-    values: Slots
-    """Which variables have a value by now."""
-    then: Continuation
-
-    def within(self, scope: Scope) -> BranchContext:
-        return replace(self, around=self.around.inside(scope))
-
-    def reaching(self, values: Slots, then: Continuation) -> BranchContext:
-        return replace(self, values=values, then=then)
-
-    def follows(self) -> list[ast.stmt]:
-        """Return the code that follows."""
-        return self.then(self.values)
-
-    def returns(self, found: ast.expr) -> list[ast.stmt]:
-        """Return the code that calls a function which goes on from here."""
-        if self.search.eager:
-            return [ast.If(found, [ast.Return(const(True))], [])]
-        return [ast.Expr(found)]
-
-    def ends(self) -> list[ast.stmt]:
-        """Return the end of such a function."""
-        return [ast.Return(const(False))] if self.search.eager else []
-
-
-def given(value: Any, variable: str) -> Any:
-    """Return the value of a primed variable that may not have one yet."""
-    if value is UNBOUND:
-        raise EvalError(f"{variable} is read before the action gives it a value")
-    return value
-
-
-def complete(state: tuple[Any, ...], names: list[str]) -> tuple[Any, ...]:
-    """Return a successor; raise EvalError where an action says nothing of a variable."""
-    missing = [n for value, n in zip(state, names, strict=True) if value is UNBOUND]
-    if missing:
-        raise EvalError(f"the action does not say what becomes of {', '.join(missing)}")
-    return state
-
-
-class Actions:
-    """Writes the code for actions of one specification."""
-
-    def __init__(self, compiler: Compiler, variables: list[str]) -> None:
-        self.compiler, self.variables = compiler, variables
-        compiler.globals |= {
-            "given": given,
-            "complete": complete,
-            "combinations_of": combinations_of,
-            "ways_of_all": ways_of_all,
-            "ways_of_each": ways_of_each,
-        }
-        self._recursions: dict[tuple[Operator, SearchMode], str] = {}
-        self.coverage = Coverage()
-        self.composes, self.passed = False, 0
-        """Has `Next` steps `A \\cdot B`?  TLC counts the states between the two as generated."""
-        compiler.globals |= {"VARIABLES": variables, "passing": self._passing}
-        compiler.globals |= {"UNTAKEN": self.coverage.untaken, "took": self.coverage.took}
-        compiler.enabled, compiler.between = self.enabled, self.between
-
-    def steps(self, node: s.Node, scope: Scope, action: str = "") -> list[ast.stmt]:
-        """Return code that adds the successors of `s` under the action `node` to the list `out`.
-
-        With a name for the action, the code reports it and those within it to `coverage`.
-        """
-        here = self._begin(scope, SearchMode(primes=True, covers=bool(action)))
-        return self.branch(node, self._covering(action, here) if action else here)
-
-    def listing(self, steps: list[ast.stmt]) -> Callable[[Any], list[Any]]:
-        """Return a function of a state that runs `steps` and returns the list."""
-        code = self.compiler.code(["s"], _listed(steps))
-        found: Callable[[Any], list[Any]] = self.compiler.globals[code]
-        return found
-
-    def searched(self, node: s.Node, scope: Scope) -> list[ast.stmt]:
-        """Return code that returns the successors of `s`, for a function with more parameters."""
-        return _listed(self.steps(node, scope))
-
-    def initial(self, node: s.Node, scope: Scope) -> Callable[[], list[Any]]:
-        """Return a function that lists the states for which the predicate `node` is true."""
-        body = _listed(self.branch(node, self._begin(scope, SearchMode(primes=False))))
-        found: Callable[[], list[Any]] = self.compiler.globals[self.compiler.code([], body)]
-        return found
-
-    def _begin(self, scope: Scope, search: SearchMode) -> BranchContext:
-        return BranchContext(
-            Environment(scope, CURRENT, None),
-            search,
-            (UNASSIGNED,) * len(self.variables),
-            StateEmitter(),
-        )
-
-    def _covering(self, action: str, here: BranchContext) -> BranchContext:
-        """Return `here` for the body of an action, which is taken if what follows finds a state."""
-        self.coverage.actions[action] = None
-        if isinstance(here.then, StateEmitter):
-            return replace(here, then=StateEmitter((*here.then.actions, action)))
-
-        def then(values: Slots) -> list[ast.stmt]:
-            before, count = self.compiler.fresh("a"), call("len", name("out"))
-            grown = ast.Compare(count, [ast.Gt()], [name(before)])
-            is_news = ast.BoolOp(ast.And(), [name("UNTAKEN"), grown])
-            return [_assign(before, count), *here.then(values), _report(is_news, (action,))]
-
-        return replace(here, then=then)
-
-    def enabled(self, node: s.Node, around: Environment) -> ast.expr:
-        """`ENABLED A`: is there a successor?  The code is a function of what surrounds it."""
-        search = SearchMode(primes=True, bars=around.scope.barred, eager=True)
-        nothing = (UNASSIGNED,) * len(self.variables)
-
-        def found(values: Slots) -> list[ast.stmt]:
-            return [ast.Return(const(True))]
-
-        inner = Environment(around.scope, CURRENT, None)
-        steps = self.branch(node, BranchContext(inner, search, nothing, found))
-        return self._called([*steps, ast.Return(const(False))], around)
-
-    def between(self, node: s.Apply, around: Environment) -> ast.expr:
-        """Return code that lists the states in the middle of `A \\cdot B`.  A may leave a variable
-        open of which B does not speak: any value will do, so it keeps the one that it has."""
-        first, second = node.arguments
-        used = self.compiler.traits(second, around.scope) >> FIRST_VARIABLE
-        needed = {variable for at, variable in enumerate(self.variables) if used >> at & 1}
-
-        def filled(state: tuple[Any, ...], before: tuple[Any, ...]) -> tuple[Any, ...]:
-            for value, variable in zip(state, self.variables, strict=True):
-                if value is UNBOUND and variable in needed:
-                    beyond_limit(f"the action before \\cdot must say what becomes of {variable}")
-            return tuple([b if a is UNBOUND else a for a, b in zip(state, before, strict=True)])
-
-        def found(values: Slots) -> list[ast.stmt]:
-            state = call(self.compiler.constant(filled), _whole(values), CURRENT.whole)
-            return [_appended(self.compiler.mark(state, node.place))]
-
-        here = replace(self._begin(around.scope, SearchMode(primes=True)), then=found)
-        return self._called(_listed(self.branch(first, here)), around)
-
-    def _called(self, body: list[ast.stmt], around: Environment) -> ast.expr:
-        free = sorted(_free(body))
-        return call(self.compiler.code(["s", *free], body), around.now.whole, *map(name, free))
-
-    # What can be known of the variables.
-
-    def _around(self, here: BranchContext) -> Environment:
-        """Return what is around `here`, with the values that the variables have by now."""
-        around, search, values = here.around, here.search, here.values
-        parts: dict[int, ast.expr] = {}
-        # Slots of an instance's variables may follow.
-        for index, (slot, variable) in enumerate(zip(values, self.variables, strict=False)):
-            place, shown = name(slot.python), const(variable + "'" * search.primes)
-            parts[index] = place if slot.known is SlotState.YES else call("given", place, shown)
-
-        def barred(variable: BarredVariable) -> ast.expr:
-            slot = _slot(values, self._index(variable))
-            place, shown = name(slot.python), const("a variable of an instance")
-            return place if slot.known is SlotState.YES else call("given", place, shown)
-
-        reader = StateAccess(_whole(values), parts, {each: barred(each) for each in search.bars})
-        if search.primes:
-            return Environment(around.scope, around.now, reader)
-        return Environment(around.scope, reader, None)
-
-    def _index(self, variable: Variable | BarredVariable) -> int:
-        """Return the place among the slots."""
-        behind = len(self.variables) if isinstance(variable, BarredVariable) else 0
-        return variable.index + behind
-
-    def _variable(
-        self, node: s.Node, scope: Scope, search: SearchMode, primed: bool
-    ) -> Variable | BarredVariable | None:
-        """Return the variable for which `node` stands, with a prime or without, through names."""
-        if isinstance(node, s.Let):
-            return self._variable(node.body, self.compiler.within(node, scope), search, primed)
-        if not isinstance(node, s.Apply):
-            return None
-        if node.name == "'" and primed:
-            return self._variable(node.arguments[0], scope, search, False)
-        if node.arguments:
-            return None
-        found, _ = self.compiler.meaning(node, scope)
-        if isinstance(found, Variable) or (
-            isinstance(found, BarredVariable) and found in search.bars
-        ):
-            return None if primed else found
-        if isinstance(found, Closure):
-            return self._variable(found.node, found.scope, search, primed)
-        if isinstance(found, Operator) and not self.compiler.is_recursive(found):
-            body, inner = self.compiler.inlined(found, [], Environment(scope, CURRENT, None))
-            return self._variable(body, inner.scope, search, primed)
-        return None
-
-    # Branches.
-
-    def branch(self, node: s.Node, here: BranchContext) -> list[ast.stmt]:
-        """Return the code that goes on from `here` for every way in which `node` can be true."""
-        around, primes = here.around, here.search.primes
-        match node:
-            case s.Junction(conjunction=True):
-                return self._all(node.items, here)
-            case s.Junction():
-                return self._any([partial(self.branch, item) for item in node.items], here)
-            case s.Quantifier(universal=False):
-                return self._exists(node, here)
-            case s.Quantifier() if self.may_branch(node, around.scope, primes):
-                return self._each(node, here)
-            case s.If():
-                test = self.compiler.expression(node.test, self._around(here))
-                return self._choice([(test, node.then), (None, node.other)], here)
-            case s.Case():
-                now = self._around(here)
-                arms: list[tuple[ast.expr | None, s.Node]] = [
-                    (self.compiler.expression(test, now), arm) for test, arm in node.arms
-                ]
-                if node.other is not None:
-                    arms.append((None, node.other))
-                return self._choice(arms, here)
-            case s.Let():
-                return self._let(node, here)
-            case s.SubscriptedAction(kind="[]") if primes:
-                still = s.Apply(node.place, "UNCHANGED", [node.subscript])
-                both = s.Junction(node.place, False, [node.action, still])
-                return self.branch(both, here)
-            case s.SubscriptedAction(kind="<>") if primes:
-                moves = s.Apply(
-                    node.place, "~", [s.Apply(node.place, "UNCHANGED", [node.subscript])]
-                )
-                return self._all([node.action, moves], here)
-            case s.Apply():
-                return self._applied(node, here)
-        return self._test(node, here)
-
-    def _test(self, node: s.Node, here: BranchContext) -> list[ast.stmt]:
-        """The node is a condition."""
-        test = self.compiler.truth(node, self._around(here))
-        if isinstance(test, ast.Constant):
-            return here.follows() if test.value is True else [ast.Pass()]
-        return [ast.If(test, here.follows(), [])]
-
-    def _all(self, items: Sequence[s.Node], here: BranchContext) -> list[ast.stmt]:
-        if not items:
-            return here.follows()
-
-        def rest(values: Slots) -> list[ast.stmt]:
-            there = replace(here, values=values)
-            known = all(slot.known is SlotState.YES for slot in values)
-            if known and items[1:] and not here.search.bars:
-                # As in TLC, the rest is one condition: its ways would all lead to the same state.
-                return self._test(s.Junction(items[1].place, True, [*items[1:]]), there)
-            return self._all(items[1:], there)
-
-        return self.branch(items[0], replace(here, then=rest))
-
-    def _any(
-        self, ways: Sequence[Callable[[BranchContext], list[ast.stmt]]], here: BranchContext
-    ) -> list[ast.stmt]:
-        """Several ways, after each of which the same code goes on: it becomes a function."""
-        if isinstance(here.then, StateEmitter) or len(ways) == 1:
-            return [step for way in ways for step in way(here)]
-        after, ends = self.compiler.fresh("C"), list[tuple[Slots, list[ast.expr]]]()
-
-        def go_on(reached: Slots) -> list[ast.stmt]:
-            given_: list[ast.expr] = []
-            ends.append((reached, given_))
-            # The arguments are known when all ways are.
-            return here.returns(ast.Call(name(after), given_, []))
-
-        steps = [step for way in ways for step in way(replace(here, then=go_on))]
-        if not ends:
-            return steps or [ast.Pass()]
-        joined, parameters = list[Slot](), list[str]()
-        for index in range(max(len(reached) for reached, _ in ends)):
-            before = _slot(here.values, index)
-            slots = tuple(_slot(reached, index) for reached, _ in ends)
-            if set(slots) == {before}:
-                joined.append(before)
-                continue
-            kinds = {slot.known for slot in slots}
-            known = kinds.pop() if len(kinds) == 1 else SlotState.MAYBE
-            parameters.append(self.compiler.fresh("p"))
-            joined.append(Slot(known, parameters[-1]))
-            for slot, (_, given_) in zip(slots, ends, strict=True):
-                given_.append(name(slot.python))
-        body = [*here.then(tuple(joined)), *here.ends()]
-        return [ast.FunctionDef(after, signature(parameters), body, []), *steps]
-
-    def _exists(self, node: s.Quantifier, here: BranchContext) -> list[ast.stmt]:
-        loops, inner = self.compiler.loops(node.bounds, self._around(here), node.place)
-        steps = self.branch(node.body, here.within(inner.scope))
-        for loop in reversed(loops):
-            steps = self._loop(loop.target, self.compiler.ordered(loop.iter), steps, here)
-        return steps
-
-    def _loop(
-        self, each: ast.expr, over: ast.expr, steps: list[ast.stmt], here: BranchContext
-    ) -> list[ast.stmt]:
-        """Return a loop.  Python allows few within each other: a function holds the inner ones."""
-        deep = _loops_in(steps)
-        if deep >= MAX_LOOP_DEPTH:
-            inner = self.compiler.fresh("C")
-            body = [*steps, *here.ends()]
-            definition = ast.FunctionDef(inner, signature(()), body, [])
-            steps, deep = [definition, *here.returns(call(inner))], 0
-        loop = ast.For(each, over, steps, [])
-        loop.type_comment = str(deep + 1)
-        return [loop]
-
-    def _each(self, node: s.Quantifier, here: BranchContext) -> list[ast.stmt]:
-        """`\\A x \\in S : P(x)`, where P can be true in several ways: one x after the other."""
-        compiler, values = self.compiler, here.values
-        loops, inner = compiler.loops(node.bounds, self._around(here), node.place)
-        every, rest = compiler.fresh("D"), compiler.fresh("v")
-        slots = tuple(
-            slot if slot.known is SlotState.YES else Slot(SlotState.MAYBE, compiler.fresh("p"))
-            for slot in values
-        )
-        changing = [index for index, slot in enumerate(values) if slot.known is not SlotState.YES]
-
-        def next_one(reached: Slots) -> list[ast.stmt]:
-            following = ast.Subscript(name(rest), ast.Slice(const(1)), ast.Load())
-            return here.returns(
-                call(every, following, *(name(reached[i].python) for i in changing))
-            )
-
-        body = self.branch(node.body, here.within(inner.scope).reaching(slots, next_one))
-        pattern = tuple_([loop.target for loop in loops])
-        first = ast.Subscript(name(rest), const(0), ast.Load())
-        unpack = ast.Assign([ast.Tuple(pattern.elts, ast.Store())], first)  # type: ignore[attr-defined]
-        last = [*here.then(slots), ast.Return(const(False))]
-        steps = [ast.If(ast.UnaryOp(ast.Not(), name(rest)), last, []), unpack, *body, *here.ends()]
-        parameters = [rest, *(slots[i].python for i in changing)]
-        items = call("combinations_of", *(compiler.ordered(loop.iter) for loop in loops))
-        begin = here.returns(call(every, items, *(name(values[i].python) for i in changing)))
-        return [ast.FunctionDef(every, signature(parameters), steps, []), *begin]
-
-    def may_branch(self, node: s.Node, scope: Scope, primes: bool = True) -> bool:
-        """Can `node` be true in more than one way, or give a variable its value?"""
-
-        def some(*parts: s.Node | None) -> bool:
-            return any(self.may_branch(part, scope, primes) for part in parts if part)
-
-        match node:
-            case s.Junction():
-                return not node.conjunction or some(*node.items)
-            case s.Quantifier():
-                names = {name: Value(None) for names, _ in s.bound(node) for name in names}
-                return not node.universal or self.may_branch(node.body, scope.within(names), primes)
-            case s.If():
-                return some(node.then, node.other)
-            case s.Case():
-                return some(*(arm for _, arm in node.arms), node.other)
-            case s.Apply(name="=>"):
-                return some(node.arguments[1])
-            case s.Apply() if node.name in CONDITIONS:
-                unknown = ACTION if primes else STATE
-                return node.name in BINDING and bool(self.compiler.traits(node, scope) & unknown)
-            case s.Apply() if node.name not in s.OPERATORS:
-                found, _ = self.compiler.meaning(node, scope)
-                if isinstance(found, Closure) and not node.arguments:
-                    return self.may_branch(found.node, found.scope, primes)
-                called = self.compiler.resolved(found)
-                if called is None or self.compiler.is_recursive(called):
-                    return bool(self.compiler.traits_of(called) & ACTION)
-                body, inner = self.compiler.inlined(
-                    called, node.arguments, Environment(scope, CURRENT, None)
-                )
-                return self.may_branch(body, inner.scope, primes)
-        return isinstance(node, s.SubscriptedAction | s.Let)
-
-    def _choice(
-        self, arms: list[tuple[ast.expr | None, s.Node]], here: BranchContext
-    ) -> list[ast.stmt]:
-        """IF and CASE: one arm is taken."""
-        mark = self.compiler.fresh("a")
-
-        def way(index: int, there: BranchContext) -> list[ast.stmt]:
-            is_this = ast.Compare(name(mark), [ast.Eq()], [const(index)])
-            return [ast.If(is_this, self.branch(arms[index][1], there) or [ast.Pass()], [])]
-
-        number: ast.expr = call("no_value", const("no arm of this CASE is true"))
-        for index, (test, _) in reversed(list(enumerate(arms))):
-            this = const(index)
-            number = this if test is None else ast.IfExp(call("true", test), this, number)
-        ways = [partial(way, index) for index in range(len(arms))]
-        return [_assign(mark, number), *self._any(ways, here)]
-
-    def _let(self, node: s.Let, here: BranchContext) -> list[ast.stmt]:
-        if node.recursive[1:]:  # they may use each other
-            return self.branch(
-                node.body, here.within(self.compiler.within(node, here.around.scope))
-            )
-        steps: list[ast.stmt] = []
-        for count, definition in enumerate(node.definitions, 1):
-            scope = here.around.scope
-            if isinstance(definition.body, s.Instance):
-                scope = scope.within({})
-                scope.names.update(self.compiler.inner(definition, scope))
-                here = here.within(scope)
-                continue
-            local = None
-            if here.search.primes:
-                rest = s.Let(node.place, node.definitions[count:], node.body)
-                local = self.compiler.local_definition(definition, rest, self._around(here))
-            if local is None:
-                inner = scope.within({})
-                inner.names[definition.name] = Operator(definition, inner)
-                here = here.within(inner)
-            else:
-                steps.append(_assign(local[0].python, local[1]))
-                here = here.within(scope.within({definition.name: local[0]}))
-                if not here.search.eager and _is_value_of(node.body, definition):
-                    then = self._repeated(
-                        node.body, definition, self._around(here), steps, here.then
-                    )
-                    here = replace(here, then=then)
-        return [*steps, *self.branch(node.body, here)]
-
-    def _repeated(
-        self,
-        node: s.Node,
-        definition: s.Definition,
-        around: Environment,
-        steps: list[ast.stmt],
-        then: Continuation,
-    ) -> Continuation:
-        """A condition `f[x]`, where LET defines f: TLC generates a successor for every way in which
-        the body of f is true, so the code that follows runs as often."""
-        assert isinstance(node, s.FunctionApplication) and isinstance(definition.body, s.Node)
-        assert definition.function is not None
-        count, parameter = self.compiler.fresh(), self.compiler.fresh()
-        bound = {str(definition.function[0].patterns[0]): Local(parameter)}
-        inner = around.inside(around.scope.within(bound))
-        ways = self._ways(definition.body, inner, definition.name, count)
-        rule = function([count], function([parameter], ways))
-        steps.append(_assign(count, call("fixed", rule)))
-        number = call(count, self.compiler.plain(node.arguments[0], around))
-        return lambda v: [ast.For(target("_"), call("range", number), then(v), [])]
-
-    def _ways(self, node: s.Node, around: Environment, named: str, count: str) -> ast.expr:
-        """Return in how many ways `node` is true; `count` says it for the function `named`."""
-
-        def ways(part: s.Node, inside: Environment = around) -> ast.expr:
-            return self._ways(part, inside, named, count)
-
-        compiler = self.compiler
-        match node:
-            case s.Junction(conjunction=True):
-                return call("ways_of_all", *(function([], ways(item)) for item in node.items))
-            case s.Junction():
-                return call("sum", tuple_([ways(item) for item in node.items]))
-            case s.Quantifier():
-                loops, inner = compiler.loops(node.bounds, around, node.place)
-                each = ast.GeneratorExp(ways(node.body, inner), loops)
-                return call("ways_of_each" if node.universal else "sum", each)
-            case s.Apply(name="=>"):
-                one, other = node.arguments
-                return ast.IfExp(compiler.truth(one, around), ways(other), const(1))
-            case s.If():
-                test = compiler.truth(node.test, around)
-                return ast.IfExp(test, ways(node.then), ways(node.other))
-            case s.FunctionApplication(function=s.Apply(name=called), arguments=[argument]) if (
-                called == named
-            ):
-                return call(count, compiler.plain(argument, around))
-        return call("int", compiler.truth(node, around))
-
-    def _applied(self, node: s.Apply, here: BranchContext) -> list[ast.stmt]:
-        compiler, scope, primes = self.compiler, here.around.scope, here.search.primes
-        if node.name in ("=", "\\in", "\\subseteq") and not node.path:
-            variable = self._variable(node.arguments[0], scope, here.search, primes)
-            if variable is not None:
-                return self._binding(node, variable, here)
-        elif node.name == "UNCHANGED" and primes:
-            return self._unchanged(node.arguments[0], here)
-        elif node.name == "\\cdot" and primes:
-            return self._composed(node, here)
-        elif node.name == "=>" and self.may_branch(node.arguments[1], scope, primes):
-            one = compiler.expression(node.arguments[0], self._around(here))
-            arms = [(one, node.arguments[1]), (None, s.Literal(node.place, True))]
-            return self._choice(arms, here)
-        elif node.name not in CONDITIONS and node.name not in s.OPERATORS:
-            meaning, _ = compiler.meaning(node, scope)
-            if isinstance(meaning, Closure) and not node.arguments:
-                return self.branch(meaning.node, here.within(meaning.scope))
-            meaning = compiler.resolved(meaning) or meaning
-            if primes and isinstance(meaning, Operator) and self._recursion_assigns(meaning, here):
-                return self._recursion(meaning, node.arguments, here)
-            if (
-                isinstance(meaning, Operator)
-                and meaning.definition.function is None
-                and not compiler.is_recursive(meaning)
-                and (
-                    not primes
-                    or compiler.traits(node, scope) & ACTION
-                    or self.may_branch(node, scope, primes)
-                )
-            ):
-                return self._inlined(meaning, node.arguments, here)
-        return self._test(node, here)
-
-    def _recursion_assigns(self, meaning: Operator, here: BranchContext) -> bool:
-        """Is this a recursive action that speaks of a variable which may have no value yet?"""
-        traits = self.compiler.traits_of(meaning)
-        if traits & (ACTION | LOCAL) != ACTION or meaning.definition.function or here.search.bars:
-            return False
-        used = (slot for at, slot in enumerate(here.values) if traits >> FIRST_VARIABLE + at & 1)
-        return self.compiler.is_recursive(meaning) and any(
-            u.known is not SlotState.YES for u in used
-        )
-
-    def _recursion(
-        self, meaning: Operator, arguments: list[s.Node], here: BranchContext
-    ) -> list[ast.stmt]:
-        """A recursive action is a function, which gets the code that follows as another one."""
-        compiler, definition, now = self.compiler, meaning.definition, self._around(here)
-        key = meaning, replace(here.search, covers=False)
-        if key not in self._recursions:
-            assert isinstance(definition.body, s.Node)
-            self._recursions[key], go_on = compiler.fresh("R"), compiler.fresh("C")
-            names = {
-                p.name: Local(compiler.fresh(), p.arity, not p.arity) for p in definition.parameters
-            }
-            slots = tuple(Slot(SlotState.MAYBE, compiler.fresh("p")) for _ in self.variables)
-
-            def then(values: Slots) -> list[ast.stmt]:
-                return here.returns(call(go_on, *(name(slot.python) for slot in values)))
-
-            inner = BranchContext(
-                Environment(meaning.scope.within(names), CURRENT, None), key[1], slots, then
-            )
-            parameters = ["s", go_on, *(each.python for each in names.values())]
-            parameters += [slot.python for slot in slots]
-            code = compiler.code(parameters, [*self.branch(definition.body, inner), *here.ends()])
-            compiler.globals[self._recursions[key]] = compiler.globals[code]
-        after = compiler.fresh("C")
-        reached = tuple(
-            Slot(
-                SlotState.YES if slot.known is SlotState.YES else SlotState.MAYBE,
-                compiler.fresh("p"),
-            )
-            for slot in here.values
-        )
-        rest = [*here.then(reached), *here.ends()]
-        given_ = [
-            compiler.expression(argument, now) if parameter.arity else compiler.lazy(argument, now)
-            for parameter, argument in zip(definition.parameters, arguments, strict=True)
-        ]
-        given_ += [name(slot.python) for slot in here.values]
-        return [
-            ast.FunctionDef(after, signature([slot.python for slot in reached]), rest, []),
-            *here.returns(call(self._recursions[key], now.now.whole, name(after), *given_)),
-        ]
-
-    def _composed(self, node: s.Apply, here: BranchContext) -> list[ast.stmt]:
-        """`A \\cdot B`: the steps of B from each state to which A leads."""
-        middle, second = self.compiler.fresh(), node.arguments[1]
-        rest = replace(here, around=Environment(here.around.scope, StateAccess(name(middle)), None))
-        over = self.between(node, here.around)
-        if here.search.covers:
-            self.composes, over = True, call("passing", over)
-        return self._loop(target(middle), over, self.branch(second, rest), here)
-
-    def _passing(self, states: list[Any]) -> list[Any]:
-        self.passed += len(states)
-        return states
-
-    def _inlined(
-        self, meaning: Operator, arguments: list[s.Node], here: BranchContext
-    ) -> list[ast.stmt]:
-        """An operator's body, with arguments that are values computed once."""
-        compiler, steps, outside = self.compiler, list[ast.stmt](), here.around.scope
-        body, inner = compiler.inlined(meaning, arguments, here.around)
-        if not compiler.primes(meaning, arguments, outside):
-            now = self._around(here)
-            for parameter, argument in zip(meaning.definition.parameters, arguments, strict=True):
-                depends = compiler.traits(argument, outside)
-                simple = isinstance(inner.scope.names[parameter.name], Local | Variable)
-                open_ = ACTION if here.search.primes else STATE  # it may have to be given a value
-                if parameter.arity or simple or depends & open_ or not depends & VARYING:
-                    continue
-                own = compiler.fresh()
-                steps.append(_assign(own, compiler.lazy(argument, now)))
-                inner.scope.names[parameter.name] = Local(own, lazy=True)
-        if here.search.covers and compiler.traits_of(meaning) & ACTION:
-            here = self._covering(meaning.definition.name, here)
-        return [*steps, *self.branch(body, replace(here, around=inner))]
-
-    def _unchanged(self, node: s.Node, here: BranchContext) -> list[ast.stmt]:
-        """`UNCHANGED e`, part by part."""
-        while (
-            isinstance(node, s.Apply)
-            and not node.arguments
-            and isinstance(
-                found := self.compiler.meaning(node, here.around.scope)[0], Operator | Closure
-            )
-            and found not in here.search.bars
-        ):
-            if isinstance(found, Closure):
-                node, here = found.node, here.within(found.scope)
-            elif isinstance(found.definition.body, s.Node) and not found.definition.function:
-                node, here = found.definition.body, here.within(found.scope)
-            else:
-                break
-        if isinstance(node, s.TupleOf):
-            return self._all([s.Apply(i.place, "UNCHANGED", [i]) for i in node.items], here)
-        variable = self._variable(node, here.around.scope, here.search, False)
-        if variable is None:
-            still = self.compiler.unchanged(node, self._around(here))
-            return [ast.If(still, here.follows(), [])]
-        if isinstance(variable, Variable):
-            now = here.around.now.variable(variable)
-        else:
-            now = self.compiler.plain(variable.node, here.around.inside(variable.scope))
-        return self._bound(variable, now, None, here)
-
-    def _binding(
-        self, node: s.Apply, variable: Variable | BarredVariable, here: BranchContext
-    ) -> list[ast.stmt]:
-        """`x' = e`, `x' \\in S` or `x' \\subseteq S`"""
-        now, given_ = self._around(here), node.arguments[1]
-        if node.name == "\\subseteq":
-            given_ = s.Apply(node.place, "SUBSET", [given_])
-        if node.name == "=":
-            value = self.compiler.mark(self.compiler.plain(given_, now), node.place)
-            return self._bound(variable, value, None, here)
-        over = self.compiler.mark(self.compiler.expression(given_, now), node.place)
-        return self._bound(variable, None, over, here)
-
-    def _bound(
-        self,
-        variable: Variable | BarredVariable,
-        value: ast.expr | None,
-        over: ast.expr | None,
-        here: BranchContext,
-    ) -> list[ast.stmt]:
-        """Give the variable a value, or compare it with the one that it has."""
-        values, index = here.values, self._index(variable)
-        known, former = _slot(values, index)
-        place = self.compiler.fresh("p")
-        before = [_slot(values, i) for i in range(index)]
-        bound = (*before, Slot(SlotState.YES, place), *values[index + 1 :])
-        if known is SlotState.NO:
-            if value is not None:
-                return [_assign(place, value), *here.then(bound)]
-            assert over is not None
-            return self._loop(target(place), self.compiler.ordered(over), here.then(bound), here)
-        if value is not None:
-            test = call("same", name(former), value)
-            choices: ast.expr = tuple_([value])
-        else:
-            assert over is not None
-            test = call("member", name(former), over)
-            choices = self.compiler.ordered(over)
-        if known is SlotState.YES:
-            return [ast.If(test, here.follows(), [])]
-        kept = ast.IfExp(test, tuple_([name(former)]), tuple_([]))
-        free = ast.Compare(name(former), [ast.Is()], [name("UNBOUND")])
-        either = ast.IfExp(free, choices, kept)
-        return self._loop(target(place), either, here.then(bound), here)
-
-
 BINDING = ("=", "\\in", "\\subseteq", "UNCHANGED", "\\cdot")
 """The operators that may give a variable its value."""
 CONDITIONS = frozenset(
@@ -794,6 +69,575 @@ CONDITIONS = frozenset(
 )
 
 
+class Actions:
+    """Writes the code for actions of one specification."""
+
+    def __init__(self, compiler: Compiler, variables: list[str]) -> None:
+        self.compiler, self.variables = compiler, variables
+        self.code, self.analysis = compiler.code, compiler.analysis
+        self._recursions: dict[tuple[Operator, SearchMode], str] = {}
+        self.coverage = Coverage()
+        self.composes, self.intermediate_states = False, 0
+        """Has `Next` steps `A \\cdot B`?  TLC counts the states between the two as generated."""
+        self.code.globals |= {"VARIABLES": variables, "passing": self._count_intermediate}
+        self.code.globals |= {"UNTAKEN": self.coverage.untaken, "took": self.coverage.took}
+        compiler.enabled, compiler.between = self.enabled, self.between
+
+    def steps(self, node: s.Node, scope: Scope, action: str = "") -> list[ast.stmt]:
+        """Return code that adds the successors of `s` under the action `node` to the list `out`.
+
+        With a name for the action, the code reports it and those within it to `coverage`.
+        """
+        here = self._begin(scope, SearchMode(primes=True, covers=bool(action)))
+        return self.branch(node, self._covering(action, here) if action else here)
+
+    def listing(self, steps: list[ast.stmt]) -> Callable[[Any], list[Any]]:
+        """Return a function of a state that runs `steps` and returns the list."""
+        return self.code.build(["s"], _listed(steps))
+
+    def searched(self, node: s.Node, scope: Scope) -> list[ast.stmt]:
+        """Return code that returns the successors of `s`, for a function with more parameters."""
+        return _listed(self.steps(node, scope))
+
+    def initial(self, node: s.Node, scope: Scope) -> Callable[[], list[Any]]:
+        """Return a function that lists the states for which the predicate `node` is true."""
+        body = _listed(self.branch(node, self._begin(scope, SearchMode(primes=False))))
+        return self.code.build([], body)
+
+    def _begin(self, scope: Scope, search: SearchMode) -> BranchContext:
+        slots = (UNASSIGNED,) * len(self.variables)
+        return BranchContext(Environment(scope, CURRENT, None), search, slots, StateEmitter())
+
+    def _covering(self, action: str, here: BranchContext) -> BranchContext:
+        """Return `here` for the body of an action, which is taken if what follows finds a state."""
+        self.coverage.actions[action] = None
+        if isinstance(here.then, StateEmitter):
+            return replace(here, then=StateEmitter((*here.then.actions, action)))
+
+        def then(values: Slots) -> list[ast.stmt]:
+            before, count = self.code.fresh("a"), call("len", name("out"))
+            grown = ast.Compare(count, [ast.Gt()], [name(before)])
+            is_taken = ast.BoolOp(ast.And(), [name("UNTAKEN"), grown])
+            return [assign(before, count), *here.then(values), report_coverage(is_taken, (action,))]
+
+        return replace(here, then=then)
+
+    def enabled(self, node: s.Node, around: Environment) -> ast.expr:
+        """`ENABLED A`: is there a successor?  The code is a function of what surrounds it."""
+        search = SearchMode(primes=True, bars=around.scope.barred, eager=True)
+        nothing = (UNASSIGNED,) * len(self.variables)
+
+        def found(values: Slots) -> list[ast.stmt]:
+            return [ast.Return(const(True))]
+
+        inner = Environment(around.scope, CURRENT, None)
+        steps = self.branch(node, BranchContext(inner, search, nothing, found))
+        return self._called([*steps, ast.Return(const(False))], around)
+
+    def between(self, node: s.Apply, env: Environment) -> ast.expr:
+        """Return code that lists the states in the middle of `A \\cdot B`.  A may leave a variable
+        open of which B does not speak: any value will do, so it keeps the one that it has."""
+        first, second = node.arguments
+        used = self.analysis.dependencies(second, env.scope) >> FIRST_VARIABLE
+        needed = {variable for at, variable in enumerate(self.variables) if used >> at & 1}
+
+        def filled(state: tuple[Any, ...], before: tuple[Any, ...]) -> tuple[Any, ...]:
+            for value, variable in zip(state, self.variables, strict=True):
+                if value is UNBOUND and variable in needed:
+                    beyond_limit(f"the action before \\cdot must say what becomes of {variable}")
+            return tuple([b if a is UNBOUND else a for a, b in zip(state, before, strict=True)])
+
+        def found(values: Slots) -> list[ast.stmt]:
+            state = call(self.code.constant(filled), state_tuple(values), CURRENT.whole)
+            return [append_state(self.code.mark(state, node.place))]
+
+        here = replace(self._begin(env.scope, SearchMode(primes=True)), then=found)
+        return self._called(_listed(self.branch(first, here)), env)
+
+    def _called(self, body: list[ast.stmt], env: Environment) -> ast.expr:
+        free = sorted(_free(body))
+        return call(self.code.define(["s", *free], body), env.current.whole, *map(name, free))
+
+    # What can be known of the variables.
+
+    def _environment(self, here: BranchContext) -> Environment:
+        """Return what is around `here`, with the values that the variables have by now."""
+        env, search, values = here.env, here.search, here.values
+        parts: dict[int, ast.expr] = {}
+        # Slots of an instance's variables may follow.
+        for index, (slot, variable) in enumerate(zip(values, self.variables, strict=False)):
+            place, shown = name(slot.python), const(variable + "'" * search.primes)
+            parts[index] = place if slot.known is SlotState.YES else call("given", place, shown)
+
+        def barred(variable: BarredVariable) -> ast.expr:
+            slot = slot_at(values, self._index(variable))
+            place, shown = name(slot.python), const("a variable of an instance")
+            return place if slot.known is SlotState.YES else call("given", place, shown)
+
+        reader = StateAccess(
+            state_tuple(values), parts, {each: barred(each) for each in search.bars}
+        )
+        if search.primes:
+            return Environment(env.scope, env.current, reader)
+        return Environment(env.scope, reader, None)
+
+    def _index(self, variable: Variable | BarredVariable) -> int:
+        """Return the place among the slots."""
+        behind = len(self.variables) if isinstance(variable, BarredVariable) else 0
+        return variable.index + behind
+
+    def _variable(
+        self, node: s.Node, scope: Scope, search: SearchMode, primed: bool
+    ) -> Variable | BarredVariable | None:
+        """Return the variable for which `node` stands, with a prime or without, through names."""
+        if isinstance(node, s.Let):
+            return self._variable(node.body, self.analysis.let_scope(node, scope), search, primed)
+        if not isinstance(node, s.Apply):
+            return None
+        if node.name == "'" and primed:
+            return self._variable(node.arguments[0], scope, search, False)
+        if node.arguments:
+            return None
+        found = self.analysis.meaning(node, scope)
+        if isinstance(found, Variable) or (
+            isinstance(found, BarredVariable) and found in search.bars
+        ):
+            return None if primed else found
+        if isinstance(found, Closure):
+            return self._variable(found.node, found.scope, search, primed)
+        if isinstance(found, Operator) and not self.analysis.is_recursive(found):
+            body, inner = self.analysis.inlined(found, [], scope)
+            return self._variable(body, inner, search, primed)
+        return None
+
+    # Branches.
+
+    def branch(self, node: s.Node, here: BranchContext) -> list[ast.stmt]:
+        """Return the code that goes on from `here` for every way in which `node` can be true."""
+        env, primes = here.env, here.search.primes
+        match node:
+            case s.Junction(conjunction=True):
+                return self._all(node.items, here)
+            case s.Junction():
+                return self._any([partial(self.branch, item) for item in node.items], here)
+            case s.Quantifier(universal=False):
+                return self._exists(node, here)
+            case s.Quantifier() if self.may_branch(node, env.scope, primes):
+                return self._for_all(node, here)
+            case s.If():
+                test = self.compiler.expression(node.test, self._environment(here))
+                return self._conditional([(test, node.then), (None, node.other)], here)
+            case s.Case():
+                now = self._environment(here)
+                arms: list[tuple[ast.expr | None, s.Node]] = [
+                    (self.compiler.expression(test, now), arm) for test, arm in node.arms
+                ]
+                if node.other is not None:
+                    arms.append((None, node.other))
+                return self._conditional(arms, here)
+            case s.Let():
+                return self._let(node, here)
+            case s.SubscriptedAction(kind="[]") if primes:
+                stutters = s.Apply(node.place, "UNCHANGED", [node.subscript])
+                both = s.Junction(node.place, False, [node.action, stutters])
+                return self.branch(both, here)
+            case s.SubscriptedAction(kind="<>") if primes:
+                moves = s.Apply(
+                    node.place, "~", [s.Apply(node.place, "UNCHANGED", [node.subscript])]
+                )
+                return self._all([node.action, moves], here)
+            case s.Apply():
+                return self._applied(node, here)
+        return self._test(node, here)
+
+    def _test(self, node: s.Node, here: BranchContext) -> list[ast.stmt]:
+        """The node is a condition."""
+        test = self.compiler.truth(node, self._environment(here))
+        if isinstance(test, ast.Constant):
+            return here.continuation() if test.value is True else [ast.Pass()]
+        return [ast.If(test, here.continuation(), [])]
+
+    def _all(self, items: Sequence[s.Node], here: BranchContext) -> list[ast.stmt]:
+        if not items:
+            return here.continuation()
+
+        def rest(values: Slots) -> list[ast.stmt]:
+            there = replace(here, values=values)
+            known = all(slot.known is SlotState.YES for slot in values)
+            if known and items[1:] and not here.search.bars:
+                # As in TLC, the rest is one condition: its ways would all lead to the same state.
+                return self._test(s.Junction(items[1].place, True, [*items[1:]]), there)
+            return self._all(items[1:], there)
+
+        return self.branch(items[0], replace(here, then=rest))
+
+    def _any(
+        self, ways: Sequence[Callable[[BranchContext], list[ast.stmt]]], here: BranchContext
+    ) -> list[ast.stmt]:
+        """Several ways, after each of which the same code goes on: it becomes a function."""
+        if isinstance(here.then, StateEmitter) or len(ways) == 1:
+            return [step for way in ways for step in way(here)]
+        after, ends = self.code.fresh("C"), list[tuple[Slots, list[ast.expr]]]()
+
+        def resume(reached: Slots) -> list[ast.stmt]:
+            given_: list[ast.expr] = []
+            ends.append((reached, given_))
+            # The arguments are known when all ways are.
+            return here.returns(ast.Call(name(after), given_, []))
+
+        steps = [step for way in ways for step in way(replace(here, then=resume))]
+        if not ends:
+            return steps or [ast.Pass()]
+        joined, parameters = list[Slot](), list[str]()
+        for index in range(max(len(reached) for reached, _ in ends)):
+            before = slot_at(here.values, index)
+            slots = tuple(slot_at(reached, index) for reached, _ in ends)
+            if set(slots) == {before}:
+                joined.append(before)
+                continue
+            kinds = {slot.known for slot in slots}
+            known = kinds.pop() if len(kinds) == 1 else SlotState.MAYBE
+            parameters.append(self.code.fresh("p"))
+            joined.append(Slot(known, parameters[-1]))
+            for slot, (_, given_) in zip(slots, ends, strict=True):
+                given_.append(name(slot.python))
+        body = [*here.then(tuple(joined)), *here.ends()]
+        return [ast.FunctionDef(after, signature(parameters), body, []), *steps]
+
+    def _exists(self, node: s.Quantifier, here: BranchContext) -> list[ast.stmt]:
+        loops, inner = self.compiler.loops(node.bounds, self._environment(here), node.place)
+        steps = self.branch(node.body, here.within(inner.scope))
+        for loop in reversed(loops):
+            steps = self._loop(loop.target, self.code.ordered(loop.iter), steps, here)
+        return steps
+
+    def _loop(
+        self, each: ast.expr, over: ast.expr, steps: list[ast.stmt], here: BranchContext
+    ) -> list[ast.stmt]:
+        """Return a loop.  Python allows few within each other: a function holds the inner ones."""
+        deep = _loops_in(steps)
+        if deep >= MAX_LOOP_DEPTH:
+            inner = self.code.fresh("C")
+            body = [*steps, *here.ends()]
+            definition = ast.FunctionDef(inner, signature(()), body, [])
+            steps, deep = [definition, *here.returns(call(inner))], 0
+        loop = ast.For(each, over, steps, [])
+        loop.type_comment = str(deep + 1)
+        return [loop]
+
+    def _for_all(self, node: s.Quantifier, here: BranchContext) -> list[ast.stmt]:
+        """`\\A x \\in S : P(x)`, where P can be true in several ways: one x after the other."""
+        compiler, values = self.compiler, here.values
+        loops, inner = compiler.loops(node.bounds, self._environment(here), node.place)
+        every, rest = self.code.fresh("D"), self.code.fresh("v")
+        slots = tuple(
+            slot if slot.known is SlotState.YES else Slot(SlotState.MAYBE, self.code.fresh("p"))
+            for slot in values
+        )
+        changing = [index for index, slot in enumerate(values) if slot.known is not SlotState.YES]
+
+        def next_one(reached: Slots) -> list[ast.stmt]:
+            following = ast.Subscript(name(rest), ast.Slice(const(1)), ast.Load())
+            return here.returns(
+                call(every, following, *(name(reached[i].python) for i in changing))
+            )
+
+        body = self.branch(node.body, here.within(inner.scope).reaching(slots, next_one))
+        pattern = tuple_([loop.target for loop in loops])
+        first = ast.Subscript(name(rest), const(0), ast.Load())
+        unpack = ast.Assign([ast.Tuple(pattern.elts, ast.Store())], first)  # type: ignore[attr-defined]
+        last = [*here.then(slots), ast.Return(const(False))]
+        steps = [ast.If(ast.UnaryOp(ast.Not(), name(rest)), last, []), unpack, *body, *here.ends()]
+        parameters = [rest, *(slots[i].python for i in changing)]
+        items = call("combinations_of", *(self.code.ordered(loop.iter) for loop in loops))
+        begin = here.returns(call(every, items, *(name(values[i].python) for i in changing)))
+        return [ast.FunctionDef(every, signature(parameters), steps, []), *begin]
+
+    def may_branch(self, node: s.Node, scope: Scope, primes: bool = True) -> bool:
+        """Can `node` be true in more than one way, or give a variable its value?"""
+
+        def some(*parts: s.Node | None) -> bool:
+            return any(self.may_branch(part, scope, primes) for part in parts if part)
+
+        match node:
+            case s.Junction():
+                return not node.conjunction or some(*node.items)
+            case s.Quantifier():
+                names = {name: Value(None) for names, _ in s.bound(node) for name in names}
+                return not node.universal or self.may_branch(node.body, scope.within(names), primes)
+            case s.If():
+                return some(node.then, node.other)
+            case s.Case():
+                return some(*(arm for _, arm in node.arms), node.other)
+            case s.Apply(name="=>"):
+                return some(node.arguments[1])
+            case s.Apply() if node.name in CONDITIONS:
+                unknown = ACTION if primes else STATE
+                return node.name in BINDING and bool(
+                    self.analysis.dependencies(node, scope) & unknown
+                )
+            case s.Apply() if node.name not in s.OPERATORS:
+                found = self.analysis.meaning(node, scope)
+                if isinstance(found, Closure) and not node.arguments:
+                    return self.may_branch(found.node, found.scope, primes)
+                called = self.analysis.operator_of(found)
+                if called is None or self.analysis.is_recursive(called):
+                    return bool(self.analysis.dependencies_of(called) & ACTION)
+                body, inner = self.analysis.inlined(called, node.arguments, scope)
+                return self.may_branch(body, inner, primes)
+        return isinstance(node, s.SubscriptedAction | s.Let)
+
+    def _conditional(
+        self, arms: list[tuple[ast.expr | None, s.Node]], here: BranchContext
+    ) -> list[ast.stmt]:
+        """IF and CASE: one arm is taken."""
+        mark = self.code.fresh("a")
+
+        def way(index: int, there: BranchContext) -> list[ast.stmt]:
+            is_this = ast.Compare(name(mark), [ast.Eq()], [const(index)])
+            return [ast.If(is_this, self.branch(arms[index][1], there) or [ast.Pass()], [])]
+
+        number: ast.expr = call("no_value", const("no arm of this CASE is true"))
+        for index, (test, _) in reversed(list(enumerate(arms))):
+            this = const(index)
+            number = this if test is None else ast.IfExp(call("true", test), this, number)
+        ways = [partial(way, index) for index in range(len(arms))]
+        return [assign(mark, number), *self._any(ways, here)]
+
+    def _let(self, node: s.Let, here: BranchContext) -> list[ast.stmt]:
+        if node.recursive[1:]:  # they may use each other
+            return self.branch(
+                node.body, here.within(self.analysis.let_scope(node, here.env.scope))
+            )
+        steps: list[ast.stmt] = []
+        for count, definition in enumerate(node.definitions, 1):
+            scope = here.env.scope
+            if isinstance(definition.body, s.Instance):
+                scope = scope.within({})
+                scope.names.update(self.analysis.let_meanings(definition, scope))
+                here = here.within(scope)
+                continue
+            local = None
+            if here.search.primes:
+                rest = s.Let(node.place, node.definitions[count:], node.body)
+                local = self.compiler.operators.local_definition(
+                    definition, rest, self._environment(here)
+                )
+            if local is None:
+                inner = scope.within({})
+                inner.names[definition.name] = Operator(definition, inner)
+                here = here.within(inner)
+            else:
+                steps.append(assign(local[0].python, local[1]))
+                here = here.within(scope.within({definition.name: local[0]}))
+                if not here.search.eager and is_application_of(node.body, definition):
+                    then = repeated(
+                        self.compiler,
+                        node.body,
+                        definition,
+                        self._environment(here),
+                        steps,
+                        here.then,
+                    )
+                    here = replace(here, then=then)
+        return [*steps, *self.branch(node.body, here)]
+
+    def _applied(self, node: s.Apply, here: BranchContext) -> list[ast.stmt]:
+        compiler, scope, primes = self.compiler, here.env.scope, here.search.primes
+        if node.name in ("=", "\\in", "\\subseteq") and not node.path:
+            variable = self._variable(node.arguments[0], scope, here.search, primes)
+            if variable is not None:
+                return self._binding(node, variable, here)
+        elif node.name == "UNCHANGED" and primes:
+            return self._unchanged(node.arguments[0], here)
+        elif node.name == "\\cdot" and primes:
+            return self._composed(node, here)
+        elif node.name == "=>" and self.may_branch(node.arguments[1], scope, primes):
+            one = compiler.expression(node.arguments[0], self._environment(here))
+            arms = [(one, node.arguments[1]), (None, s.Literal(node.place, True))]
+            return self._conditional(arms, here)
+        elif node.name not in CONDITIONS and node.name not in s.OPERATORS:
+            meaning = self.analysis.meaning(node, scope)
+            if isinstance(meaning, Closure) and not node.arguments:
+                return self.branch(meaning.node, here.within(meaning.scope))
+            meaning = self.analysis.operator_of(meaning) or meaning
+            if primes and isinstance(meaning, Operator) and self._recursion_assigns(meaning, here):
+                return self._recursion(meaning, node.arguments, here)
+            if (
+                isinstance(meaning, Operator)
+                and meaning.definition.function is None
+                and not self.analysis.is_recursive(meaning)
+                and (
+                    not primes
+                    or self.analysis.dependencies(node, scope) & ACTION
+                    or self.may_branch(node, scope, primes)
+                )
+            ):
+                return self._inlined(meaning, node.arguments, here)
+        return self._test(node, here)
+
+    def _recursion_assigns(self, meaning: Operator, here: BranchContext) -> bool:
+        """Is this a recursive action that speaks of a variable which may have no value yet?"""
+        depends = self.analysis.dependencies_of(meaning)
+        if depends & (ACTION | LOCAL) != ACTION or meaning.definition.function or here.search.bars:
+            return False
+        used = (slot for at, slot in enumerate(here.values) if depends >> FIRST_VARIABLE + at & 1)
+        return self.analysis.is_recursive(meaning) and any(
+            u.known is not SlotState.YES for u in used
+        )
+
+    def _recursion(
+        self, meaning: Operator, arguments: list[s.Node], here: BranchContext
+    ) -> list[ast.stmt]:
+        """A recursive action is a function, which gets the code that follows as another one."""
+        compiler, definition, now = self.compiler, meaning.definition, self._environment(here)
+        key = meaning, replace(here.search, covers=False)
+        if key not in self._recursions:
+            assert isinstance(definition.body, s.Node)
+            self._recursions[key], resume = self.code.fresh("R"), self.code.fresh("C")
+            names = {
+                p.name: Local(self.code.fresh(), p.arity, not p.arity)
+                for p in definition.parameters
+            }
+            slots = tuple(Slot(SlotState.MAYBE, self.code.fresh("p")) for _ in self.variables)
+
+            def then(values: Slots) -> list[ast.stmt]:
+                return here.returns(call(resume, *(name(slot.python) for slot in values)))
+
+            inner = BranchContext(
+                Environment(meaning.scope.within(names), CURRENT, None), key[1], slots, then
+            )
+            parameters = ["s", resume, *(each.python for each in names.values())]
+            parameters += [slot.python for slot in slots]
+            code = self.code.define(
+                parameters, [*self.branch(definition.body, inner), *here.ends()]
+            )
+            self.code.globals[self._recursions[key]] = self.code.globals[code]
+        after = self.code.fresh("C")
+        reached = tuple(
+            Slot(
+                SlotState.YES if slot.known is SlotState.YES else SlotState.MAYBE,
+                self.code.fresh("p"),
+            )
+            for slot in here.values
+        )
+        rest = [*here.then(reached), *here.ends()]
+        given_ = [
+            compiler.expression(argument, now) if parameter.arity else compiler.lazy(argument, now)
+            for parameter, argument in zip(definition.parameters, arguments, strict=True)
+        ]
+        given_ += [name(slot.python) for slot in here.values]
+        return [
+            ast.FunctionDef(after, signature([slot.python for slot in reached]), rest, []),
+            *here.returns(call(self._recursions[key], now.current.whole, name(after), *given_)),
+        ]
+
+    def _composed(self, node: s.Apply, here: BranchContext) -> list[ast.stmt]:
+        """`A \\cdot B`: the steps of B from each state to which A leads."""
+        middle, second = self.code.fresh(), node.arguments[1]
+        rest = replace(here, env=Environment(here.env.scope, StateAccess(name(middle)), None))
+        over = self.between(node, here.env)
+        if here.search.covers:
+            self.composes, over = True, call("passing", over)
+        return self._loop(target(middle), over, self.branch(second, rest), here)
+
+    def _count_intermediate(self, states: list[Any]) -> list[Any]:
+        self.intermediate_states += len(states)
+        return states
+
+    def _inlined(
+        self, meaning: Operator, arguments: list[s.Node], here: BranchContext
+    ) -> list[ast.stmt]:
+        """An operator's body, with arguments that are values computed once."""
+        compiler, steps, outside = self.compiler, list[ast.stmt](), here.env.scope
+        body, inner = self.analysis.inlined(meaning, arguments, outside)
+        if not self.analysis.primed_arguments(meaning, arguments, outside):
+            now = self._environment(here)
+            for parameter, argument in zip(meaning.definition.parameters, arguments, strict=True):
+                depends = self.analysis.dependencies(argument, outside)
+                simple = isinstance(inner.names[parameter.name], Local | Variable)
+                open_ = ACTION if here.search.primes else STATE  # it may have to be given a value
+                if parameter.arity or simple or depends & open_ or not depends & VARYING:
+                    continue
+                own = self.code.fresh()
+                steps.append(assign(own, compiler.lazy(argument, now)))
+                inner.names[parameter.name] = Local(own, lazy=True)
+        if here.search.covers and self.analysis.dependencies_of(meaning) & ACTION:
+            here = self._covering(meaning.definition.name, here)
+        return [*steps, *self.branch(body, here.within(inner))]
+
+    def _unchanged(self, node: s.Node, here: BranchContext) -> list[ast.stmt]:
+        """`UNCHANGED e`, part by part."""
+        while (
+            isinstance(node, s.Apply)
+            and not node.arguments
+            and isinstance(found := self.analysis.meaning(node, here.env.scope), Operator | Closure)
+            and found not in here.search.bars
+        ):
+            if isinstance(found, Closure):
+                node, here = found.node, here.within(found.scope)
+            elif isinstance(found.definition.body, s.Node) and not found.definition.function:
+                node, here = found.definition.body, here.within(found.scope)
+            else:
+                break
+        if isinstance(node, s.TupleOf):
+            return self._all([s.Apply(i.place, "UNCHANGED", [i]) for i in node.items], here)
+        variable = self._variable(node, here.env.scope, here.search, False)
+        if variable is None:
+            stutters = self.compiler.unchanged(node, self._environment(here))
+            return [ast.If(stutters, here.continuation(), [])]
+        if isinstance(variable, Variable):
+            now = here.env.current.variable(variable)
+        else:
+            now = self.compiler.plain(variable.node, here.env.inside(variable.scope))
+        return self._assign(variable, now, None, here)
+
+    def _binding(
+        self, node: s.Apply, variable: Variable | BarredVariable, here: BranchContext
+    ) -> list[ast.stmt]:
+        """`x' = e`, `x' \\in S` or `x' \\subseteq S`"""
+        now, given_ = self._environment(here), node.arguments[1]
+        if node.name == "\\subseteq":
+            given_ = s.Apply(node.place, "SUBSET", [given_])
+        if node.name == "=":
+            value = self.code.mark(self.compiler.plain(given_, now), node.place)
+            return self._assign(variable, value, None, here)
+        over = self.code.mark(self.compiler.expression(given_, now), node.place)
+        return self._assign(variable, None, over, here)
+
+    def _assign(
+        self,
+        variable: Variable | BarredVariable,
+        value: ast.expr | None,
+        over: ast.expr | None,
+        here: BranchContext,
+    ) -> list[ast.stmt]:
+        """Give the variable a value, or compare it with the one that it has."""
+        values, index = here.values, self._index(variable)
+        known, former = slot_at(values, index)
+        place = self.code.fresh("p")
+        before = [slot_at(values, i) for i in range(index)]
+        bound = (*before, Slot(SlotState.YES, place), *values[index + 1 :])
+        if known is SlotState.NO:
+            if value is not None:
+                return [assign(place, value), *here.then(bound)]
+            assert over is not None
+            return self._loop(target(place), self.code.ordered(over), here.then(bound), here)
+        if value is not None:
+            test = call("same", name(former), value)
+            choices: ast.expr = tuple_([value])
+        else:
+            assert over is not None
+            test = call("member", name(former), over)
+            choices = self.code.ordered(over)
+        if known is SlotState.YES:
+            return [ast.If(test, here.continuation(), [])]
+        kept = ast.IfExp(test, tuple_([name(former)]), tuple_([]))
+        free = ast.Compare(name(former), [ast.Is()], [name("UNBOUND")])
+        either = ast.IfExp(free, choices, kept)
+        return self._loop(target(place), either, here.then(bound), here)
+
+
 def _loops_in(steps: list[ast.stmt]) -> int:
     """Return how many loops stand within each other; each notes it where Python keeps comments."""
     return max(
@@ -809,61 +653,8 @@ def _loops_in(steps: list[ast.stmt]) -> int:
     )
 
 
-def _slot(values: Slots, index: int) -> Slot:
-    return values[index] if index < len(values) else UNASSIGNED
-
-
-def _whole(values: Slots) -> ast.expr:
-    return tuple_([name(slot.python) for slot in values])
-
-
-def combinations_of(*sets: Any) -> tuple[Any, ...]:
-    """Return every choice of one element of each set, which is in its order."""
-    return tuple(product(*sets))
-
-
-def ways_of_each(ways: Iterable[int]) -> int:
-    """Return in how many ways all parts are true together; a false one is the last asked."""
-    total = 1
-    for number in ways:
-        total *= number
-        if not total:
-            break
-    return total
-
-
-def ways_of_all(*parts: Callable[[], int]) -> int:
-    return ways_of_each(part() for part in parts)
-
-
-def _is_value_of(node: s.Node, definition: s.Definition) -> bool:
-    """Is `node` f[x], and `definition` f[y \\in S] == ...?"""
-    return (
-        isinstance(node, s.FunctionApplication)
-        and isinstance(node.function, s.Apply)
-        and node.function.name == definition.name
-        and len(node.arguments) == 1
-        and definition.function is not None
-        and len(definition.function) == 1
-        and len(definition.function[0].patterns) == 1
-        and isinstance(definition.function[0].patterns[0], str)
-    )
-
-
-def _report(test: ast.expr, actions: tuple[str, ...]) -> ast.stmt:
-    return ast.If(test, [ast.Expr(call("took", const(actions)))], [])
-
-
-def _appended(state: ast.expr) -> ast.stmt:
-    return ast.Expr(call(ast.Attribute(name("out"), "append", ast.Load()), state))
-
-
 def _listed(steps: list[ast.stmt]) -> list[ast.stmt]:
-    return [_assign("out", ast.List([], ast.Load())), *steps, ast.Return(name("out"))]
-
-
-def _assign(place: str, value: ast.expr) -> ast.stmt:
-    return ast.Assign([target(place)], value)
+    return [assign("out", ast.List([], ast.Load())), *steps, ast.Return(name("out"))]
 
 
 def _free(body: list[ast.stmt]) -> set[str]:

@@ -12,7 +12,9 @@ from dataclasses import dataclass, replace
 from typing import Any, NamedTuple
 
 from comitia.tla.compiler.actions import CONDITIONS, Actions
-from comitia.tla.compiler.expressions import ACTION, CURRENT, Environment, name, target, tuple_
+from comitia.tla.compiler.analysis import ACTION
+from comitia.tla.compiler.environment import CURRENT, Environment
+from comitia.tla.compiler.python_ast import name, target, tuple_
 from comitia.tla.syntax import tree as s
 from comitia.tla.syntax.scopes import Closure, Local, Meaning, Operator, Scope
 from comitia.tla.values import EvalError, Function, ordered, show
@@ -67,37 +69,35 @@ class ActionSplitter:
 
     def __init__(self, actions: Actions) -> None:
         self.actions, self.compiler = actions, actions.compiler
+        self.analysis = actions.analysis
 
     def parts_of(self, action: Closure) -> Iterator[tuple[Subaction, s.Node]]:
         """Yield the actions of which `action` is made, each with its formula."""
-        return self._taken_apart(action.node, Subaction("Next", action.scope))
+        return self._split(action.node, Subaction("Next", action.scope))
 
     def _function(self, part: Subaction, body: Any) -> Callable[..., Any]:
-        made: Callable[..., Any] = self.compiler.globals[
-            self.compiler.code(["s", *part.locals], body)
-        ]
-        return made
+        return self.compiler.code.build(["s", *part.locals], body)
 
     def _shown(self, part: Subaction) -> Callable[..., Any]:
         compiler = self.compiler
         arguments = [
             compiler.plain(a.node, Environment(a.scope, CURRENT, None))
-            if not compiler.traits(a.node, a.scope) & ACTION
-            else compiler.constant("?")
+            if not self.analysis.dependencies(a.node, a.scope) & ACTION
+            else compiler.code.constant("?")
             for a in part.arguments
         ]
         values = [name(python) for _, python in part.chosen]
         return self._function(part, tuple_([tuple_(arguments), tuple_(values)]))
 
-    def _taken_apart(self, node: s.Node, part: Subaction) -> Iterator[tuple[Subaction, s.Node]]:
+    def _split(self, node: s.Node, part: Subaction) -> Iterator[tuple[Subaction, s.Node]]:
         match node:
             case s.Junction(conjunction=False):
                 for item in node.items:
-                    yield from self._taken_apart(item, part)
+                    yield from self._split(item, part)
             case s.Quantifier(universal=False) if all(b.over is not None for b in node.bounds):
-                yield from self._taken_apart(node.body, self._chosen(node, part))
-            case s.Apply() if (inner := self._opened(node, part)) is not None:
-                yield from self._taken_apart(*inner)
+                yield from self._split(node.body, self._chosen(node, part))
+            case s.Apply() if (inner := self._expanded(node, part)) is not None:
+                yield from self._split(*inner)
             case s.Junction() if part.name == "Next" and (named := self._guarded(node, part)):
                 yield replace(named, scope=part.scope), node
             case _:
@@ -106,28 +106,28 @@ class ActionSplitter:
     def _guarded(self, node: s.Junction, part: Subaction) -> Subaction | None:
         """In `Next`, `guard /\\ Action(a)` has the name of its only action."""
         calls = [item for item in node.items if isinstance(item, s.Apply)]
-        actions = [each for each in calls if self.compiler.traits(each, part.scope) & ACTION]
-        found = [inner for each in actions if (inner := self._opened(each, part))]
+        actions = [each for each in calls if self.analysis.dependencies(each, part.scope) & ACTION]
+        found = [inner for each in actions if (inner := self._expanded(each, part))]
         return found[0][1] if len(found) == 1 else None
 
-    def _opened(self, node: s.Apply, part: Subaction) -> tuple[s.Node, Subaction] | None:
+    def _expanded(self, node: s.Apply, part: Subaction) -> tuple[s.Node, Subaction] | None:
         if node.name in CONDITIONS:
             return None
-        compiler, scope = self.compiler, part.scope
-        meaning, _ = compiler.meaning(node, scope)
+        scope = part.scope
+        meaning = self.analysis.meaning(node, scope)
         if isinstance(meaning, Closure) and not node.arguments:
             shown = node.name if node.name.isidentifier() else part.name
             return meaning.node, replace(part, name=shown, scope=meaning.scope, arguments=())
         if (
             not isinstance(meaning, Operator)
             or meaning.definition.function is not None
-            or compiler.is_recursive(meaning)
+            or self.analysis.is_recursive(meaning)
             or any(parameter.arity for parameter in meaning.definition.parameters)
         ):
             return None
-        body, around = compiler.inlined(meaning, node.arguments, Environment(scope, CURRENT, None))
+        body, body_scope = self.analysis.inlined(meaning, node.arguments, scope)
         arguments = tuple(Closure(argument, scope) for argument in node.arguments)
-        inner = replace(part, name=node.name, scope=around.scope, arguments=arguments, chosen=())
+        inner = replace(part, name=node.name, scope=body_scope, arguments=arguments, chosen=())
         return body, inner
 
     def _chosen(self, node: s.Quantifier, part: Subaction) -> Subaction:
@@ -138,17 +138,17 @@ class ActionSplitter:
             assert bound.over is not None
             over = self.compiler.expression(bound.over, Environment(part.scope, CURRENT, None))
             function = self._function(part, over)
-            touches |= self.compiler.touched(bound.over, part.scope)
+            touches |= self.analysis.touched(bound.over, part.scope)
             for pattern in bound.patterns:
                 split = (pattern,) if isinstance(pattern, str) else pattern
                 choices.append((_first(function, len(part.locals)), split is pattern))
                 for variable in split:
-                    python = self.compiler.fresh()
+                    python = self.compiler.code.fresh()
                     names[variable] = Local(python)
                     locals_.append(python)
                     chosen.append((variable, python))
                 own = tuple(locals_[-len(split) :])
-                each = over if split is not pattern else self.compiler.elements(over, pattern)
+                each = over if split is not pattern else self.compiler.code.elements(over, pattern)
                 loops.append((target(own[0] if split is not pattern else own), each))
         return replace(
             part,
@@ -209,11 +209,11 @@ def by_variables(actions: Actions, action: Closure) -> list[tuple[int, Callable[
     variables on whose values the steps depend, or that they change."""
     groups: dict[int, list[ast.stmt]] = {}
     for part, node in ActionSplitter(actions).parts_of(action):
-        touches = part.touches | actions.compiler.touched(node, part.scope)
+        touches = part.touches | actions.analysis.touched(node, part.scope)
         shown = f"Next (line {node.place.line})" if part.name == "Next" else part.name
         found = actions.steps(node, part.scope, shown)
         for variable, over in reversed(part.loops):
-            found = [ast.For(variable, actions.compiler.ordered(over), found, [])]
+            found = [ast.For(variable, actions.code.ordered(over), found, [])]
         groups.setdefault(touches, []).extend(found)
     return [(touches, actions.listing(found)) for touches, found in groups.items()]
 

@@ -219,11 +219,11 @@ class SearchContext:
         """The answer of `TLCGet("config")`."""
         self.level = 0
         """The length of the run to the state in question; 0 for the initial predicate."""
-        self.dice = random.Random(1)
+        self.rng = random.Random(1)
         self.seed = 0
         """In a simulation, it makes the random choices of each run and each step different."""
         self.counts: Callable[[], Mapping[str, int]] = dict
-        self.found: tuple[tuple[str, Any], ...] = ()
+        self.counterexample: tuple[tuple[str, Any], ...] = ()
         """The run that breaks a property, for a postcondition: actions and states."""
 
     def __enter__(self) -> SearchContext:
@@ -258,15 +258,15 @@ def _rng() -> random.Random:
         NoteTopic.RANDOM,
         lambda: "the specification chooses at random: other choices were not checked",
     )
-    return SearchContext.now.dice
+    return SearchContext.now.rng
 
 
 def random_element(values: Any) -> Any:
     """`RandomElement(values)`, which writes out no large set of functions or of subsets."""
-    dice = _rng()
+    rng = _rng()
     match values if is_large(values) else None:
         case range():
-            return dice.randrange(values.start, values.stop)
+            return rng.randrange(values.start, values.stop)
         case Functions():
             return function({key: random_element(values.range) for key in ordered(values.domain)})
         case Records():
@@ -274,8 +274,8 @@ def random_element(values: Any) -> Any:
         case Tuples():
             return tuple(map(random_element, values.factors))
         case Subsets():
-            return frozenset(item for item in ordered(values.of) if dice.getrandbits(1))
-    return dice.choice(ordered(values) or no_value("RandomElement of an empty set"))
+            return frozenset(item for item in ordered(values.of) if rng.getrandbits(1))
+    return rng.choice(ordered(values) or no_value("RandomElement of an empty set"))
 
 
 def random_subset(count: Any, values: Any) -> frozenset[Any]:
@@ -335,7 +335,7 @@ def tlc_get_and_set(name: Any, rule: Callable[[Any, Any], Any], value: Any, othe
 def counterexample() -> Function:
     """`CounterExample`: the states of the run that breaks a property, with their numbers, and the
     steps between them."""
-    found = SearchContext.now.found
+    found = SearchContext.now.counterexample
     states = [(number, state) for number, (_, state) in enumerate(found, 1)]
     steps = [
         (before, Function(name=action), after)

@@ -142,10 +142,10 @@ class Scope:
 
 
 class ModuleLibrary:
-    """Modules by name: those of the file's folder first, then those that come with TLA+."""
+    """Modules by name: those of the file's directory first, then those that come with TLA+."""
 
-    def __init__(self, folders: Iterable[Path]) -> None:
-        self.folders = list(folders)
+    def __init__(self, directories: Iterable[Path]) -> None:
+        self.directories = list(directories)
         self.known: dict[str, s.Module | None] = {}
         self._appended: dict[str, tuple[str, str]] = {}
 
@@ -163,7 +163,7 @@ class ModuleLibrary:
         return self.known[name]
 
     def _found(self, name: str, place: Place | None) -> s.Module | None:
-        path = next((p for f in self.folders if (p := f / f"{name}.tla").exists()), None)
+        path = next((p for f in self.directories if (p := f / f"{name}.tla").exists()), None)
         if name in MODULES and (path is None or name in ("Naturals", "Integers", "Sequences")):
             return None
         if path is not None:
@@ -180,7 +180,7 @@ class ModuleLibrary:
                 "enumerate: count time in whole ticks, with a variable of your own",
                 place,
             )
-        where = ", ".join(map(str, self.folders))
+        where = ", ".join(map(str, self.directories))
         raise SpecError(f"there is no module {name}: {name}.tla is not in {where}", place)
 
 

@@ -14,10 +14,10 @@ from textwrap import shorten
 from typing import Any, NamedTuple
 
 from comitia.tla.checking.step_explanations import ActionMismatch, StepExplainer, nearest
-from comitia.tla.compiler.expressions import ACTION
+from comitia.tla.compiled_spec import CompiledSpec, State
+from comitia.tla.compiler.analysis import ACTION
 from comitia.tla.compiler.subactions import Subaction, label_of
 from comitia.tla.errors import Place
-from comitia.tla.spec import Spec, State
 from comitia.tla.syntax import tree as s
 from comitia.tla.syntax.scopes import Closure, Local, Operator
 from comitia.tla.trace_validation.json_values import as_written, equals, members
@@ -45,7 +45,7 @@ class DeadEnd(NamedTuple):
 
 @dataclass(frozen=True)
 class ActionPath:
-    """How `Next` leads to a formula: the choices on the way, and the conjuncts around it."""
+    """How `Next` leads to a formula: the choices on the path, and the conjuncts around it."""
 
     part: Subaction
     before: Conjuncts = ()
@@ -57,9 +57,9 @@ class ActionPath:
 class EventIndex(StepExplainer):
     """The routes of all events of a specification."""
 
-    def __init__(self, spec: Spec) -> None:
+    def __init__(self, spec: CompiledSpec) -> None:
         self.spec, self._lines = spec, {}
-        self.actions, self.compiler = spec.actions, spec.compiler
+        self.actions, self.compiler, self.analysis = spec.actions, spec.compiler, spec.analysis
         action = spec.behaviour.steps[0][0]
         self.unnamed = [self._route(ActionPath(part), node) for part, node in self.parts_of(action)]
         """Routes that together allow all steps, for a line without an event."""
@@ -71,55 +71,55 @@ class EventIndex(StepExplainer):
         self.names = [name for name in self.routes if name in names or name != "Next"]
 
     def _route(
-        self, way: ActionPath, node: s.Node, parameters: tuple[str, ...] | None = None
+        self, path: ActionPath, node: s.Node, parameters: tuple[str, ...] | None = None
     ) -> EventRoute:
         if parameters is None:
-            parameters = _parameters(way.part.scope.get(way.part.name))
-        return EventRoute(self, way, node, parameters)
+            parameters = _parameters(path.part.scope.get(path.part.name))
+        return EventRoute(self, path, node, parameters)
 
-    def _is_action(self, node: s.Node, way: ActionPath) -> bool:
-        return bool(self.compiler.traits(node, way.part.scope) & ACTION)
+    def _is_action(self, node: s.Node, path: ActionPath) -> bool:
+        return bool(self.analysis.dependencies(node, path.part.scope) & ACTION)
 
-    def _named(self, node: s.Node, way: ActionPath) -> Iterator[EventRoute]:
+    def _named(self, node: s.Node, path: ActionPath) -> Iterator[EventRoute]:
         """Yield the routes to all definitions that the action `node` uses."""
-        if not self._is_action(node, way):
+        if not self._is_action(node, path):
             return
-        part = way.part
-        if isinstance(node, s.Apply) and (opened := self._opened(node, part)) is not None:
+        part = path.part
+        if isinstance(node, s.Apply) and (opened := self._expanded(node, part)) is not None:
             body, inner = opened
-            meaning = self.compiler.meaning(node, part.scope)[0]
-            way = replace(way, part=inner)
+            meaning = self.analysis.meaning(node, part.scope)
+            path = replace(path, part=inner)
             if node.name == inner.name and not _is_parameter(node, part, meaning):
-                for each, formula in self._alternatives(body, way):
+                for each, formula in self._alternatives(body, path):
                     yield self._route(each, formula, _parameters(meaning))
-            yield from self._named(body, way)
+            yield from self._named(body, path)
         else:
-            for inner_way, formula in self._inside(node, way):
-                yield from self._named(formula, inner_way)
+            for inner_path, formula in self._inside(node, path):
+                yield from self._named(formula, inner_path)
 
-    def _alternatives(self, node: s.Node, way: ActionPath) -> Iterator[tuple[ActionPath, s.Node]]:
+    def _alternatives(self, node: s.Node, path: ActionPath) -> Iterator[tuple[ActionPath, s.Node]]:
         """Take the body of an action apart at `\\/`, and at `\\E` also after conditions."""
         inside = []
         if isinstance(node, s.Junction | s.Quantifier):
-            inside = list(self._inside(node, way))
+            inside = list(self._inside(node, path))
         if isinstance(node, s.Junction) and node.conjunction and len(inside) > 1:
-            first = [each for each in inside if self._is_action(each[1], way)][:1]
+            first = [each for each in inside if self._is_action(each[1], path)][:1]
             inside = [each for each in first if isinstance(each[1], s.Quantifier)]
         if not inside:
-            yield way, node
+            yield path, node
         for inner, formula in inside:
             yield from self._alternatives(formula, inner)
 
-    def _inside(self, node: s.Node, way: ActionPath) -> Iterator[tuple[ActionPath, s.Node]]:
+    def _inside(self, node: s.Node, path: ActionPath) -> Iterator[tuple[ActionPath, s.Node]]:
         """Yield the formulas directly in `node` that a step may fulfil."""
-        scope = way.part.scope
+        scope = path.part.scope
 
         def given(*tests: s.Node) -> ActionPath:
-            return replace(way, before=(*way.before, *(Closure(test, scope) for test in tests)))
+            return replace(path, before=(*path.before, *(Closure(test, scope) for test in tests)))
 
         match node:
             case s.Junction(conjunction=False):
-                yield from ((way, item) for item in node.items)
+                yield from ((path, item) for item in node.items)
             case s.Junction():
                 # Each conjunct keeps its text, for the reasons of a refusal.
                 alone = [
@@ -127,15 +127,15 @@ class EventIndex(StepExplainer):
                     for item, span in zip_longest(node.items, node.spans)
                 ]
                 for at, item in enumerate(node.items):
-                    after = (*(Closure(each, scope) for each in alone[at + 1 :]), *way.after)
+                    after = (*(Closure(each, scope) for each in alone[at + 1 :]), *path.after)
                     yield replace(given(*alone[:at]), after=after), item
             case s.Quantifier(universal=False) if all(
-                bound.over is not None and not self._is_action(bound.over, way)
+                bound.over is not None and not self._is_action(bound.over, path)
                 for bound in node.bounds
             ):
-                part = self._chosen(node, way.part)
-                more = (Binder(node.place, way.before),) * (len(part.choices) - len(way.binders))
-                yield replace(way, part=part, binders=way.binders + more), node.body
+                part = self._chosen(node, path.part)
+                more = (Binder(node.place, path.before),) * (len(part.choices) - len(path.binders))
+                yield replace(path, part=part, binders=path.binders + more), node.body
             case s.If():
                 yield given(node.test), node.then
                 yield given(_negated(node.test)), node.other
@@ -149,7 +149,7 @@ class EventIndex(StepExplainer):
             case s.Let() if all(isinstance(each.body, s.Node) for each in node.definitions):
                 inner = scope.within({})
                 inner.names |= {each.name: Operator(each, inner) for each in node.definitions}
-                yield replace(way, part=replace(way.part, scope=inner)), node.body
+                yield replace(path, part=replace(path.part, scope=inner)), node.body
 
     # The code of a route.
 
@@ -165,7 +165,7 @@ class EventIndex(StepExplainer):
     ) -> ActionMismatch:
         """Return the conditions before a choice that are false."""
         part = replace(part, locals=part.locals[: len(known)], chosen=())
-        return self._judge(part, tuple(self._asked(part, binder.guards, state, known)), (), ())
+        return self._mismatch(part, tuple(self._asked(part, binder.guards, state, known)), (), ())
 
     def _asked(
         self, part: Subaction, conjuncts: Conjuncts, state: State, chosen: tuple[Any, ...]
@@ -188,7 +188,7 @@ class EventIndex(StepExplainer):
         """Return the conditions that are false in `state`, for the nearest routes."""
         found, stuck = dict[str, ActionMismatch](), dict[str, ActionMismatch]()
         for route in routes:
-            part = route.way.part
+            part = route.path.part
             ends: list[DeadEnd] = []
             for chosen in route.choices(state, recorded, ends):
                 try:
@@ -196,10 +196,13 @@ class EventIndex(StepExplainer):
                 except EvalError:  # a false condition guards an argument that has no value
                     arguments, values = ("?",) * len(part.arguments), ("?",) * len(part.chosen)
                 else:
-                    if not route.is_meant(recorded, arguments, values):
+                    if not route.matches(recorded, arguments, values):
                         continue
                 asked = tuple(self._asked(part, route.conjuncts, state, chosen))
-                refusal, known = self._judge(part, asked, arguments, values), found.get(part.name)
+                refusal, known = (
+                    self._mismatch(part, asked, arguments, values),
+                    found.get(part.name),
+                )
                 if refusal.false and (known is None or len(refusal.false) < len(known.false)):
                     found[part.name] = refusal
             for binder, known_, needs in ends[:1]:
@@ -213,11 +216,11 @@ class EventRoute:
     """The steps that `Next` allows through one use of an action."""
 
     def __init__(
-        self, events: EventIndex, way: ActionPath, node: s.Node, parameters: tuple[str, ...]
+        self, events: EventIndex, path: ActionPath, node: s.Node, parameters: tuple[str, ...]
     ) -> None:
-        part = way.part
-        self.events, self.way, self.name = events, way, part.name
-        self.conjuncts = (*way.before, Closure(node, part.scope), *way.after)
+        part = path.part
+        self.events, self.path, self.name = events, path, part.name
+        self.conjuncts = (*path.before, Closure(node, part.scope), *path.after)
         self.parameters, self._variables = parameters, [name for name, _ in part.chosen]
         self.fields = {*parameters, *self._variables}
         """The names under which a line may record arguments."""
@@ -227,24 +230,24 @@ class EventRoute:
 
     @cached_property
     def shown(self) -> Callable[..., Any]:
-        return self.events.shown(self.way.part)
+        return self.events.shown(self.path.part)
 
     @cached_property
     def _successors(self) -> Callable[..., list[State]]:
-        return self.events.successors(self.way.part, self.conjuncts)
+        return self.events.successors(self.path.part, self.conjuncts)
 
     def steps(self, state: State, recorded: Mapping[str, Any]) -> Iterator[tuple[Any, State]]:
         """Yield the successors for the recorded arguments, each with what `label` needs."""
         for chosen in self.choices(state, recorded, None):
             if found := self._successors(state, *chosen):
                 given = self.shown(state, *chosen)
-                if self.is_meant(recorded, *given):
+                if self.matches(recorded, *given):
                     yield from ((given, after) for after in found)
 
     def label(self, given: tuple[Any, Any]) -> str:
         return label_of(self.name, given[0], Function(zip(self._variables, given[1], strict=True)))
 
-    def is_meant(self, recorded: Mapping[str, Any], arguments: Any, values: Any) -> bool:
+    def matches(self, recorded: Mapping[str, Any], arguments: Any, values: Any) -> bool:
         given = dict(zip(self.parameters, arguments, strict=False))
         given.update(zip(self._variables, values, strict=True))
         return all(equals(given[name], recorded[name]) for name in recorded if name in given)
@@ -261,7 +264,7 @@ class EventRoute:
 
         `ends` gets the choices that have no value.
         """
-        part, binders = self.way.part, self.way.binders
+        part, binders = self.path.part, self.path.binders
         if at == len(part.choices):
             yield known
             return

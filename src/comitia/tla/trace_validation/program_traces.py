@@ -15,8 +15,8 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
+from comitia.tla.compiled_spec import CompiledSpec, State
 from comitia.tla.errors import SpecError
-from comitia.tla.spec import Spec, State
 from comitia.tla.stdlib.standard import as_json
 from comitia.tla.trace_validation.events import EventIndex, EventRoute
 from comitia.tla.trace_validation.json_values import equals
@@ -43,8 +43,8 @@ class TraceLine:
         return f"{self.unit} {self.number}"
 
     def __str__(self) -> str:
-        told = ", ".join(f"{name} = {json.dumps(value)}" for name, value in self.arguments.items())
-        return f"{self.event or 'a step'}({told})" if told else self.event or "a step"
+        given = ", ".join(f"{name} = {json.dumps(value)}" for name, value in self.arguments.items())
+        return f"{self.event or 'a step'}({given})" if given else self.event or "a step"
 
 
 class InvariantViolation(NamedTuple):
@@ -62,7 +62,7 @@ class InvariantViolation(NamedTuple):
 
 
 CandidateStates = dict[State, InvariantViolation | None]
-"""The states that the trace allows so far, each with the breach that every run to it has."""
+"""The states that the trace allows so far, each with the violation that every run to it has."""
 
 
 @dataclass
@@ -157,7 +157,7 @@ def _line(found: Any, number: int, unit: str) -> TraceLine:
     return TraceLine(number, event, found, state, unit)
 
 
-def follow(spec: Spec, lines: Iterable[TraceLine]) -> TraceResult:
+def follow(spec: CompiledSpec, lines: Iterable[TraceLine]) -> TraceResult:
     """Return how far `spec` allows the steps in `lines`, and whether they keep its invariants."""
     with spec.searching():
         return TraceValidator(spec).follow(lines)
@@ -175,13 +175,13 @@ class ResolvedLine(NamedTuple):
     unknown: list[str]
 
     def differences(self, state: State) -> list[tuple[int, Any]]:
-        return [(at, told) for at, told in self.values if not equals(state[at], told)]
+        return [(at, recorded) for at, recorded in self.values if not equals(state[at], recorded)]
 
 
 class TraceValidator:
     """Follows a trace through the states of a specification."""
 
-    def __init__(self, spec: Spec) -> None:
+    def __init__(self, spec: CompiledSpec) -> None:
         if not spec.variables or not spec.behaviour.steps:
             raise SpecError(f"{spec.module.name} has no steps that a trace could take")
         if len(spec.behaviour.steps) > 1:
@@ -192,15 +192,15 @@ class TraceValidator:
     def follow(self, lines: Iterable[TraceLine]) -> TraceResult:
         """Return how far the specification allows `lines`."""
         spec = self.spec
-        possible: CandidateStates = {state: self._breach(state, None) for state in spec.first()}
+        possible: CandidateStates = {state: self._violation(state, None) for state in spec.first()}
         if not possible:
             raise SpecError("no state fulfils the initial predicate", spec.module.place)
         found, unknown = TraceResult(invariants=list(spec.invariants)), dict[str, None]()
-        told = False
+        compared = False
         for line in lines:
             reading = self._read(line)
             unknown |= dict.fromkeys(reading.unknown)
-            told = told or reading.is_step or bool(reading.values)
+            compared = compared or reading.is_step or bool(reading.values)
             begins = found.lines == 0 and not reading.is_step
             try:
                 after = spec.run(self._after, reading, possible, begins)
@@ -219,23 +219,24 @@ class TraceValidator:
             possible = after
             found.lines += 1
             if all(possible.values()):
-                found.broken = breach = next(filter(None, possible.values()))
-                found.state = spec.shown(breach.state)
+                found.broken = violation = next(filter(None, possible.values()))
+                found.state = spec.shown(violation.state)
                 break
-        if not told and found.holds:
+        if not compared and found.holds:
             raise SpecError('there is nothing to compare: no line has an "event" or a "state"')
         found.unknown = list(unknown)
         found.notes = [note for algorithm in spec.algorithms for note in algorithm.notes]
-        found.notes += spec.running.notes.values()
+        found.notes += spec.context.notes.values()
         if found.holds:
             self._add_limits(found, possible)
         return found
 
     def _add_limits(self, found: TraceResult, possible: CandidateStates) -> None:
         """Say what a success does not cover."""
-        for breach in {each.invariant: each for each in possible.values() if each}.values():
-            found.invariants.remove(breach.invariant)
-            found.notes.append(f"in one of the runs that fit the trace, {breach}; record more")
+        for violation in {each.invariant: each for each in possible.values() if each}.values():
+            found.invariants.remove(violation.invariant)
+            note = f"in one of the runs that fit the trace, {violation}; record more"
+            found.notes.append(note)
         if not self.spec.invariants:
             found.notes.append("no invariant was given: only the steps were checked")
         if properties := self.spec.config.properties:
@@ -257,13 +258,15 @@ class TraceValidator:
         routes = self.events.unnamed if line.event is None else self.events.routes[line.event]
         others = [name for name in line.arguments if not any(name in r.fields for r in routes)]
         beside = [(name, line.arguments[name]) for name in others if name in variables]
-        values = [(variables.index(name), told) for name, told in (*line.state.items(), *beside)]
+        values = [
+            (variables.index(name), recorded) for name, recorded in (*line.state.items(), *beside)
+        ]
         is_step = line.event is not None or (not values and len(others) < len(line.arguments))
         return ResolvedLine(
             line, routes, values, is_step, [n for n in others if n not in variables]
         )
 
-    def _breach(self, state: State, line: TraceLine | None) -> InvariantViolation | None:
+    def _violation(self, state: State, line: TraceLine | None) -> InvariantViolation | None:
         for name, holds in self.spec.invariants.items():
             if not self.spec.run(lambda test: true(test(state)), holds):
                 return InvariantViolation(name, state, line)
@@ -274,14 +277,14 @@ class TraceValidator:
     ) -> CandidateStates:
         """Return the states in which a line may end; with `begins`, it is an initial state."""
         found: CandidateStates = {}
-        # The runs without a breach come first, so a state keeps one only if all its runs have one.
-        for state, breach in sorted(possible.items(), key=lambda item: item[1] is not None):
+        # The runs without a violation come first, so a state keeps one only if all its runs have one.
+        for state, violation in sorted(possible.items(), key=lambda item: item[1] is not None):
             if not reading.is_step and not reading.differences(state):
-                found.setdefault(state, breach)  # a line may tell that nothing has changed
+                found.setdefault(state, violation)  # a line may tell that nothing has changed
             for route in () if begins else reading.routes:
                 for _, after in route.steps(state, reading.line.arguments):
                     if after not in found and not reading.differences(after):
-                        found[after] = breach or self._breach(after, reading.line)
+                        found[after] = violation or self._violation(after, reading.line)
         return found
 
     def _why(self, reading: ResolvedLine, state: State, begins: bool) -> list[str]:
@@ -303,6 +306,6 @@ class TraceValidator:
     def _other_values(self, reading: ResolvedLine, how: str, state: State) -> list[str]:
         names = self.spec.variables
         return [f"    {how}"] + [
-            f"      {names[at]} = {show(state[at])}, and the trace has {json.dumps(told)}"
-            for at, told in reading.differences(state)
+            f"      {names[at]} = {show(state[at])}, and the trace has {json.dumps(recorded)}"
+            for at, recorded in reading.differences(state)
         ]

@@ -1,0 +1,162 @@
+"""x"""
+
+from __future__ import annotations
+
+import ast
+from collections.abc import Callable, Sequence
+from typing import Any
+
+from comitia.tla import set_operators
+from comitia.tla import values as v
+from comitia.tla.compiler import caches
+from comitia.tla.compiler.python_ast import call, callee, const, name, signature
+from comitia.tla.compiler.runtime import RUNTIME
+from comitia.tla.errors import Place
+from comitia.tla.syntax import tree as s
+
+FILE = "<TLA+>"
+SMALL_SET = 64
+"""Parts of smaller sets are written out at once."""
+ENUMERATED_SETS = ("frozenset", "distinct")
+"""Functions of the generated code that return a set that is written out."""
+PREDICATES = frozenset(["all", "any", "same", "true", "becomes", "member", "subset"])
+"""Functions of the generated code that say TRUE or FALSE."""
+
+
+class GeneratedCode:
+    def __init__(self) -> None:
+        self.globals: dict[str, Any] = dict(RUNTIME)
+        self.globals |= {"record": caches.records(), "ordered": caches.orders()}
+        self._places: list[Place] = []
+        """The place in the specification for each line number of the generated code."""
+        self._fresh = 0
+        self.held_names: set[str] = set()
+        """The generated variables whose values may not be plain."""
+        self.predicates: set[str] = set()
+        """The generated functions that always return TRUE or FALSE."""
+        self.numeric: set[str] = set()
+        """The generated functions that always return a number."""
+
+    # Names, functions and line numbers.
+
+    def fresh(self, stem: str = "v") -> str:
+        self._fresh += 1
+        return f"{stem}_{self._fresh}"
+
+    def constant(self, value: Any) -> ast.expr:
+        """Return an expression for a value that is known already."""
+        if type(value) in (bool, int, str):
+            return const(value)
+        if type(value) is v.Truth:
+            return const(bool(value))
+        key = self.fresh("K")
+        self.globals[key] = value
+        return name(key)
+
+    def known(self, found: ast.expr) -> Any:
+        """Return the value of a constant that is no literal; None for other code."""
+        is_known = isinstance(found, ast.Name) and found.id.startswith("K_")
+        return self.globals[found.id] if is_known else None  # type: ignore[attr-defined]
+
+    def define(self, parameters: Sequence[str], body: ast.expr | list[ast.stmt]) -> str:
+        """Define a function and return its name."""
+        key = self.fresh("F")
+        steps: list[ast.stmt] = body if isinstance(body, list) else [ast.Return(body)]
+        definition = ast.FunctionDef(key, signature(parameters), steps, [], lineno=1, col_offset=0)
+        module = ast.Module([definition], [])
+        ast.fix_missing_locations(module)
+        exec(compile(module, FILE, "exec"), self.globals)
+        return key
+
+    def build(
+        self, parameters: Sequence[str], body: ast.expr | list[ast.stmt]
+    ) -> Callable[..., Any]:
+        """Define a function and return the function itself."""
+        found: Callable[..., Any] = self.globals[self.define(parameters, body)]
+        return found
+
+    def mark(self, node: ast.expr, place: Place) -> ast.expr:
+        """Give `node` the line number that stands for `place`."""
+        self._places.append(place)
+        node.lineno = node.end_lineno = len(self._places)
+        node.col_offset = node.end_col_offset = 0
+        return node
+
+    def place_of(self, error: BaseException) -> Place | None:
+        """Return the place in the specification at which `error` was raised."""
+        trace, found = error.__traceback__, None
+        while trace is not None:
+            if trace.tb_frame.f_code.co_filename == FILE and trace.tb_lineno <= len(self._places):
+                found = self._places[trace.tb_lineno - 1]
+            trace = trace.tb_next
+        return found
+
+    # Code that enumerates a set.
+
+    def enumerated(self, found: ast.expr) -> ast.expr:
+        """Return the quickest code for a value that is written out at once."""
+        match found:
+            case ast.Call(func=ast.Name(id="Filtered"), args=[over, _, ast.Lambda(body=made)]):
+                if self.is_plain(over):
+                    return made
+        return found
+
+    def elements(self, over: ast.expr, pattern: s.Pattern) -> ast.expr:
+        """Return what a loop runs through; Python would also run through a function."""
+        if not isinstance(pattern, str):
+            return call("tuples", over, const(len(pattern)))
+        known, over = self.known(over), self.enumerated(over)
+        is_small = v.is_set(known) and not set_operators.is_large(known)
+        return over if is_small or callee(over) in ENUMERATED_SETS else call("elements", over)
+
+    def ordered(self, over: ast.expr) -> ast.expr:
+        """Return the elements of a set in their order, once and for all if they are known."""
+        known = self.known(over)
+        if isinstance(known, frozenset | range) and v.size(known) < SMALL_SET:
+            return self.constant(tuple(v.ordered(known)))
+        if isinstance(over, ast.Call) and callee(over) == "elements":
+            over = over.args[0]
+        return call("ordered", over)
+
+    # Type inference, which lets the compiler omit checks at run time.
+
+    def is_truth(self, found: ast.expr) -> bool:
+        """Is it certain that this is TRUE or FALSE?"""
+        match found:
+            case ast.Constant():
+                return isinstance(found.value, bool)
+            case ast.Compare() | ast.UnaryOp(op=ast.Not()):
+                return True
+            case ast.BoolOp():
+                return all(map(self.is_truth, found.values))
+            case ast.IfExp():
+                return self.is_truth(found.body) and self.is_truth(found.orelse)
+            case ast.Call(func=ast.Name(id=called)):
+                return called in PREDICATES or called in self.predicates
+        return False
+
+    def is_number(self, found: ast.expr) -> bool:
+        """Is it certain that this is a number?  Else the operator looks."""
+        if isinstance(found, ast.Constant):
+            return type(found.value) is int
+        return isinstance(found, ast.BinOp) or callee(found) in self.numeric
+
+    def is_plain(self, found: ast.expr) -> bool:
+        """Is it certain that this code gives a plain value?"""
+        match found:
+            case ast.Name(id=python) if python.startswith(("v_", "p_")):
+                return python not in self.held_names
+            case ast.Constant() | ast.Subscript() | ast.BinOp() | ast.Call(func=ast.Name(id="at")):
+                return True
+            case ast.Call(func=ast.Name(id="changed")):
+                return self.is_plain(found.args[0])
+            case ast.Call(func=ast.Name(id="union")):
+                return all(map(self.is_plain, found.args))
+        if self.is_number(found) or callee(found) in (
+            *ENUMERATED_SETS,
+            "tuple",
+            "Function",
+            "record",
+        ):
+            return True
+        return isinstance(found, ast.Tuple) or type(self.known(found)) in v.PLAIN

@@ -1,0 +1,76 @@
+"""x"""
+
+from __future__ import annotations
+
+import ast
+
+from comitia.tla.compiler.branch_context import Continuation
+from comitia.tla.compiler.environment import Environment
+from comitia.tla.compiler.expressions import Compiler
+from comitia.tla.compiler.python_ast import assign, call, const, function, target, tuple_
+from comitia.tla.syntax import tree as s
+from comitia.tla.syntax.scopes import Local
+
+
+def is_application_of(node: s.Node, definition: s.Definition) -> bool:
+    """Is `node` f[x], and `definition` f[y \\in S] == ...?"""
+    return (
+        isinstance(node, s.FunctionApplication)
+        and isinstance(node.function, s.Apply)
+        and node.function.name == definition.name
+        and len(node.arguments) == 1
+        and definition.function is not None
+        and len(definition.function) == 1
+        and len(definition.function[0].patterns) == 1
+        and isinstance(definition.function[0].patterns[0], str)
+    )
+
+
+def repeated(
+    compiler: Compiler,
+    node: s.Node,
+    definition: s.Definition,
+    env: Environment,
+    steps: list[ast.stmt],
+    then: Continuation,
+) -> Continuation:
+    """A condition `f[x]`, where LET defines f: TLC generates a successor for every way in which
+    the body of f is true, so the code that follows runs as often."""
+    assert isinstance(node, s.FunctionApplication) and isinstance(definition.body, s.Node)
+    assert definition.function is not None
+    count, parameter = compiler.code.fresh(), compiler.code.fresh()
+    bound = {str(definition.function[0].patterns[0]): Local(parameter)}
+    inner = env.inside(env.scope.within(bound))
+    ways = _ways(compiler, definition.body, inner, definition.name, count)
+    rule = function([count], function([parameter], ways))
+    steps.append(assign(count, call("fixed", rule)))
+    number = call(count, compiler.plain(node.arguments[0], env))
+    return lambda v: [ast.For(target("_"), call("range", number), then(v), [])]
+
+
+def _ways(compiler: Compiler, node: s.Node, env: Environment, named: str, count: str) -> ast.expr:
+    """Return in how many ways `node` is true; `count` says it for the function `named`."""
+
+    def ways(part: s.Node, inside: Environment = env) -> ast.expr:
+        return _ways(compiler, part, inside, named, count)
+
+    match node:
+        case s.Junction(conjunction=True):
+            return call("ways_of_all", *(function([], ways(item)) for item in node.items))
+        case s.Junction():
+            return call("sum", tuple_([ways(item) for item in node.items]))
+        case s.Quantifier():
+            loops, inner = compiler.loops(node.bounds, env, node.place)
+            each = ast.GeneratorExp(ways(node.body, inner), loops)
+            return call("ways_of_each" if node.universal else "sum", each)
+        case s.Apply(name="=>"):
+            one, other = node.arguments
+            return ast.IfExp(compiler.truth(one, env), ways(other), const(1))
+        case s.If():
+            test = compiler.truth(node.test, env)
+            return ast.IfExp(test, ways(node.then), ways(node.other))
+        case s.FunctionApplication(function=s.Apply(name=called), arguments=[argument]) if (
+            called == named
+        ):
+            return call(count, compiler.plain(argument, env))
+    return call("int", compiler.truth(node, env))

@@ -1,0 +1,319 @@
+"""x"""
+
+from __future__ import annotations
+
+import ast
+from itertools import zip_longest
+from typing import TYPE_CHECKING
+
+from comitia.tla.compiler import caches, constructs
+from comitia.tla.compiler.analysis import ACTION, FIRST_VARIABLE, LOCAL, RANDOM, STATE
+from comitia.tla.compiler.environment import CURRENT, NEXT, Environment
+from comitia.tla.compiler.python_ast import call, callee, delayed, function, is_simple_read, name
+from comitia.tla.compiler.runtime import Lazy
+from comitia.tla.compiler.strictness import Strictness
+from comitia.tla.errors import SpecError
+from comitia.tla.stdlib.standard import Builtin
+from comitia.tla.syntax import tree as s
+from comitia.tla.syntax.scopes import (
+    BarredVariable,
+    Closure,
+    Local,
+    Meaning,
+    Operator,
+    PassingMode,
+    Scope,
+    UnsetConstant,
+    Value,
+    Variable,
+)
+
+if TYPE_CHECKING:
+    from comitia.tla.compiler.expressions import Compiler
+
+
+PLAIN, HELD, LAZY = PassingMode.PLAIN, PassingMode.HELD, PassingMode.LAZY
+ARITHMETIC: dict[str, ast.operator] = {"+": ast.Add(), "-": ast.Sub(), "*": ast.Mult()}
+COMPARISONS: dict[str, ast.cmpop] = {
+    "<": ast.Lt(), ">": ast.Gt(), "<=": ast.LtE(), ">=": ast.GtE(),
+}  # fmt: skip
+SYMBOLIC_SETS = ("Subsets", "Functions", "Records", "Tuples")
+"""Those that return a set that is not."""
+
+
+class OperatorCalls:
+    def __init__(self, compiler: Compiler) -> None:
+        self.compiler, self.code, self.analysis = compiler, compiler.code, compiler.analysis
+        self._strictness = Strictness(self.analysis.meaning)
+        self._functions: dict[tuple[Operator, tuple[PassingMode, ...]], str] = {}
+        """The generated function of each operator, for each way of passing its arguments."""
+
+    def applied(
+        self, meaning: Meaning, arguments: list[s.Node], env: Environment, node: s.Apply
+    ) -> ast.expr:
+        """Return Python for `meaning` with these arguments."""
+        match meaning:
+            case Variable():
+                return env.current.variable(meaning)
+            case Value():
+                # A value that replaces an operator is its result for all arguments.
+                return self.code.constant(meaning.value)
+            case Local():
+                found = name(meaning.python)
+                if meaning.lazy:
+                    found = call(found)
+                return self._local_call(meaning, arguments, env) if arguments else found
+            case BarredVariable() if meaning in env.current.barred:
+                return env.current.barred[meaning]
+            case Closure():
+                inner = env.inside(meaning.scope)
+                if not arguments:
+                    return self.compiler.expression(meaning.node, inner)
+                return self._by_name(meaning, arguments, env, node)
+            case Builtin():
+                return self._built_in(meaning, arguments, env, node)
+            case Operator():
+                return self._operator(meaning, arguments, env, node)
+            case UnsetConstant():
+                raise SpecError(
+                    f"constant {meaning.name} has no value: give it in the configuration",
+                    node.place,
+                )
+        raise SpecError(f"{node.name} is an instance of a module, and no value", node.place)
+
+    def _local_call(self, meaning: Local, arguments: list[s.Node], env: Environment) -> ast.expr:
+        """Apply an operator of LET, or a parameter."""
+        given = []
+        for argument, passing in zip_longest(arguments, meaning.passing or ()):
+            if passing is LAZY:
+                given.append(self.compiler.lazy(argument, env))
+            elif passing is HELD:
+                given.append(self.compiler.held(argument, env)[0])
+            else:
+                given.append(self.compiler.plain(argument, env))
+        return call(meaning.python, *given)
+
+    def _by_name(
+        self, meaning: Closure, arguments: list[s.Node], env: Environment, node: s.Apply
+    ) -> ast.expr:
+        """Apply an operator that was handed over by its name or as a LAMBDA."""
+        passed = meaning.node
+        if isinstance(passed, s.Lambda):
+            given = {
+                p.name: Closure(argument, env.scope)
+                for p, argument in zip(passed.parameters, arguments, strict=True)
+            }
+            return self.compiler.expression(passed.body, env.inside(meaning.scope.within(given)))
+        if isinstance(passed, s.Apply) and not passed.arguments:
+            if passed.name in constructs.BY_OPERATOR and not passed.path:
+                applied = s.Apply(node.place, passed.name, arguments)
+                return constructs.apply(self.compiler, applied, env)
+            target = self.analysis.meaning(passed, meaning.scope)
+            return self.applied(target, arguments, env, node)
+        raise SpecError(f"{node.name} is no operator", node.place)
+
+    def _built_in(
+        self, meaning: Builtin, arguments: list[s.Node], env: Environment, node: s.Apply
+    ) -> ast.expr:
+        if len(arguments) != meaning.arity:
+            raise SpecError(f"{node.name} takes {meaning.arity} arguments", node.place)
+        found = [self.compiler.expression(argument, env) for argument in arguments]
+        if meaning.lazy:
+            found = [function([], each) for each in found]
+        if meaning.code and all(map(self.code.is_number, found)):
+            if meaning.code in ARITHMETIC:
+                return ast.BinOp(found[0], ARITHMETIC[meaning.code], found[1])
+            if meaning.code in COMPARISONS:
+                return ast.Compare(found[0], [COMPARISONS[meaning.code]], [found[1]])
+        called = self.code.constant(meaning.call)
+        if meaning.code and isinstance(called, ast.Name):
+            same_type = self.code.predicates if meaning.code in COMPARISONS else self.code.numeric
+            same_type.add(called.id)
+        return call(called, *found)
+
+    def _operator(
+        self, meaning: Operator, arguments: list[s.Node], env: Environment, node: s.Apply
+    ) -> ast.expr:
+        definition = meaning.definition
+        if not arguments and definition.parameters:
+            return self._operator_argument(meaning, env)
+        if len(arguments) != len(definition.parameters):
+            raise SpecError(
+                f"{definition.name} takes {len(definition.parameters)} arguments, and is given "
+                f"{len(arguments)}",
+                node.place,
+            )
+        depends = self.analysis.dependencies_of(meaning)
+        primes = self.analysis.primed_arguments(meaning, arguments, env.scope)
+        if (primes or depends & LOCAL) and self.analysis.is_recursive(meaning):
+            raise SpecError(
+                f"{definition.name} is recursive, and a checker cannot follow the primes here: "
+                "define it outside of LET and without primes, and give it primed arguments",
+                node.place,
+            )
+        if depends & LOCAL or primes or _reads_barred(env, depends):
+            body, scope = self.analysis.inlined(meaning, arguments, env.scope)
+            return self.compiler.expression(body, env.inside(scope))
+        if self._has_lazy_operator_argument(meaning, arguments, env.scope):
+            return self._with_operators_by_name(meaning, arguments, env)
+        states = []
+        if depends & STATE:
+            states.append(env.current.whole)
+        if depends & ACTION:
+            states.append(env.next_state(node).whole)
+        given, passing = [], []
+        strict = self._strictness.of(meaning)
+        for parameter, argument, needed in zip(
+            definition.parameters, arguments, strict, strict=True
+        ):
+            if parameter.arity:
+                found, is_plain = self.compiler.expression(argument, env), True
+            else:
+                found, is_plain = self.compiler.held(argument, env)
+            if parameter.arity or needed or is_simple_read(found):
+                given.append(found)
+                passing.append(PLAIN if is_plain else HELD)
+            else:
+                given.append(delayed(found))
+                passing.append(LAZY)
+        return call(self._function_of(meaning, depends, tuple(passing)), *states, *given)
+
+    def _has_lazy_operator_argument(
+        self, meaning: Operator, arguments: list[s.Node], scope: Scope
+    ) -> bool:
+        """Is one of the arguments an operator that may leave an argument of its own unused?"""
+        analysis = self.analysis
+        for parameter, argument in zip(meaning.definition.parameters, arguments, strict=True):
+            passed = analysis.operator_of(Closure(argument, scope)) if parameter.arity else None
+            if passed is not None and not all(self._strictness.of(passed)):
+                return (
+                    not self.analysis.is_recursive(meaning)
+                    and not self.analysis.dependencies(argument, scope) & ACTION
+                )
+        return False
+
+    def _with_operators_by_name(
+        self, meaning: Operator, arguments: list[s.Node], env: Environment
+    ) -> ast.expr:
+        """Return the body of an operator, whose other arguments are computed at most once."""
+        body, scope = self.analysis.inlined(meaning, arguments, env.scope)
+        given = {}
+        for parameter, argument in zip(meaning.definition.parameters, arguments, strict=True):
+            if not parameter.arity:
+                local = scope.names[parameter.name] = Local(self.code.fresh(), lazy=True)
+                given[local.python] = self.compiler.lazy(argument, env)
+        result = self.compiler.expression(body, env.inside(scope))
+        return call(function([*given], result), *given.values())
+
+    def _parameter(self, parameter: s.Parameter, passing: PassingMode) -> Local:
+        local = Local(self.code.fresh(), parameter.arity, lazy=passing is LAZY)
+        if passing is HELD:
+            self.code.held_names.add(local.python)
+        return local
+
+    def _function_of(
+        self, meaning: Operator, depends: int, passing: tuple[PassingMode, ...]
+    ) -> str:
+        """Return the name of the Python function for an operator that gets its arguments so."""
+        if (meaning, passing) not in self._functions:
+            definition = meaning.definition
+            key = self._functions[meaning, passing] = self.code.fresh("O")
+            pairs = zip(definition.parameters, passing, strict=True)
+            names = {p.name: self._parameter(p, how) for p, how in pairs}
+            states = ["s"] * bool(depends & STATE) + ["t"] * bool(depends & ACTION)
+            env = Environment(meaning.scope.within(dict(names)), CURRENT, NEXT)
+            assert isinstance(definition.body, s.Node)
+            try:
+                if definition.function is None:
+                    body = self.compiler.expression(definition.body, env)
+                else:
+                    body = self._recursive_function(definition, env)
+            except SpecError:
+                del self._functions[meaning, passing]
+                raise
+            made = self.code.define([*states, *(local.python for local in names.values())], body)
+            if self.code.is_truth(body):
+                self.code.predicates.add(key)
+            code = self.code.globals[made]
+            only_state = depends % (1 << FIRST_VARIABLE) == STATE
+            if only_state and not definition.parameters and _is_costly(body):
+                used = [depends >> at & 1 for at in range(FIRST_VARIABLE, depends.bit_length())]
+                code = caches.definition(code, used)
+            self.code.globals[key] = Lazy(code) if meaning in self.analysis.drawn_once else code
+        return self._functions[meaning, passing]
+
+    def _recursive_function(self, definition: s.Definition, env: Environment) -> ast.expr:
+        """`f[x \\in S] == e`, where e may use f."""
+        assert definition.function is not None and isinstance(definition.body, s.Node)
+        own = self.code.fresh()
+        inner = env.inside(env.scope.within({definition.name: Local(own)}))
+        over, rule = self.compiler.rule(definition.function, definition.body, env, inner)
+        return call("recursive", over, function([own], rule))
+
+    def _operator_argument(self, meaning: Operator, env: Environment) -> ast.expr:
+        """Return an operator that is handed to another as a Python function."""
+        definition = meaning.definition
+        assert isinstance(definition.body, s.Node)
+        whole = s.Lambda(definition.place, definition.parameters, definition.body)
+        if self.analysis.is_recursive(meaning):  # its body may hand it over again
+            by_name = s.Apply(definition.place, definition.name)
+            whole = constructs.as_lambda(by_name, len(whole.parameters))
+        return self.compiler.lambda_(whole, env.inside(meaning.scope))
+
+    def local_definition(
+        self, definition: s.Definition, rest: s.Node, env: Environment
+    ) -> tuple[Local, ast.expr] | None:
+        """Return a definition of LET as a Python variable; None where it has to be put in by name:
+        one that speaks of the next state, has a prime in the `rest` of the LET, or does not depend
+        on what is around it."""
+        inner = env.scope.within({})
+        operator = Operator(definition, inner)
+        inner.names[definition.name] = operator
+        depends = self.analysis.dependencies_of(operator)
+        if (
+            depends & ACTION
+            or not depends & (LOCAL | STATE | RANDOM)
+            or isinstance(definition.body, s.Instance)
+            or self.analysis.primed_parameters(operator)
+            or (
+                depends & STATE
+                and definition.name in self.analysis.primed_names(rest, inner, False)
+            )
+        ):
+            return None
+        own = self.code.fresh()
+        if definition.function is not None:
+            made = self._recursive_function(definition, env)
+            return Local(own, lazy=True), call("Lazy", function([], made))
+        if not definition.parameters:
+            return Local(own, lazy=True), self.compiler.lazy(definition.body, env)
+        passing = tuple(
+            PLAIN if parameter.arity else HELD if needed else LAZY
+            for parameter, needed in zip(
+                definition.parameters, self._strictness.of(operator), strict=True
+            )
+        )
+        names = {
+            p.name: self._parameter(p, how)
+            for p, how in zip(definition.parameters, passing, strict=True)
+        }
+        itself = Local(own, len(names), passing=passing)
+        scope = env.scope.within({definition.name: itself}).within(names)
+        body = self.compiler.expression(definition.body, env.inside(scope))
+        made = function([local.python for local in names.values()], body)
+        if self.analysis.is_recursive(operator):
+            made = call("fixed", function([own], made))
+        return itself, made
+
+
+def _reads_barred(env: Environment, depends: int) -> bool:
+    """Has the code to read variables that no state has?"""
+    barred = env.current.barred or (env.next is not None and env.next.barred)
+    return bool(depends & (STATE | ACTION) and barred)
+
+
+def _is_costly(found: ast.expr) -> bool:
+    """Does this code loop, hand a function to an operator that may, or describe a set?"""
+    return callee(found) in SYMBOLIC_SETS or any(
+        isinstance(part, ast.comprehension | ast.Lambda) for part in ast.walk(found)
+    )

@@ -1,0 +1,83 @@
+"""x"""
+
+from __future__ import annotations
+
+import ast
+from collections.abc import Sequence
+from typing import Any
+
+
+def name(text: str) -> ast.expr:
+    return ast.Name(text, ast.Load())
+
+
+def call(function: str | ast.expr, *arguments: ast.expr) -> ast.expr:
+    return ast.Call(name(function) if isinstance(function, str) else function, [*arguments], [])
+
+
+def const(value: Any) -> ast.expr:
+    return ast.Constant(value)
+
+
+def tuple_(items: Sequence[ast.expr]) -> ast.expr:
+    return ast.Tuple([*items], ast.Load())
+
+
+def function(parameters: Sequence[str], body: ast.expr) -> ast.expr:
+    return ast.Lambda(signature(parameters), body)
+
+
+def signature(parameters: Sequence[str]) -> ast.arguments:
+    return ast.arguments([], [ast.arg(p) for p in parameters], None, [], [], None, [])
+
+
+def target(pattern: str | tuple[str, ...]) -> ast.expr:
+    if isinstance(pattern, str):
+        return ast.Name(pattern, ast.Store())
+    return ast.Tuple([ast.Name(part, ast.Store()) for part in pattern], ast.Store())
+
+
+def loaded(node: ast.expr) -> ast.expr:
+    if isinstance(node, ast.Tuple):
+        return tuple_([loaded(part) for part in node.elts])
+    assert isinstance(node, ast.Name)
+    return name(node.id)
+
+
+def assign(variable: str, value: ast.expr) -> ast.stmt:
+    return ast.Assign([target(variable)], value)
+
+
+def callee(found: ast.expr) -> str:
+    """Return the name of the function that this code calls, if it is such a call."""
+    return found.func.id if isinstance(found, ast.Call) and isinstance(found.func, ast.Name) else ""
+
+
+def is_simple_read(found: ast.expr) -> bool:
+    """Does this code only read a value that is there already?"""
+    return isinstance(found, ast.Name | ast.Constant | ast.Subscript)
+
+
+def delayed(found: ast.expr) -> ast.expr:
+    """Return a function without arguments that computes `found` once."""
+    match found:
+        case ast.Call(func=ast.Name(id="held"), args=[ast.Call(func=ast.Name() as lazy, args=[])]):
+            if lazy.id.startswith("v_"):  # it is one already
+                return lazy
+    return function([], found) if is_simple_read(found) else call("Lazy", function([], found))
+
+
+def by_value(item: ast.expr, loops: list[ast.comprehension]) -> ast.expr:
+    """Return the item of a comprehension with its own copies of the variables, if it makes
+    functions: a set that is only described may call one when the loops have gone on."""
+    if not any(isinstance(part, ast.Lambda) for part in ast.walk(item)):
+        return item
+    targets = [part for loop in loops for part in ast.walk(loop.target)]
+    names = [part.id for part in targets if isinstance(part, ast.Name)]
+    return call(function(names, item), *map(name, names))
+
+
+def spread(names: Sequence[str], body: ast.expr, whole: str) -> ast.expr:
+    """Return `body`, in which `names` are the parts of the tuple `whole`."""
+    parts = call("unpacked", name(whole), const(len(names)))
+    return call(function(names, body), ast.Starred(parts, ast.Load()))

@@ -1,0 +1,171 @@
+"""x"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from itertools import product
+from typing import Any
+
+from comitia.tla import set_operators, strict_equality
+from comitia.tla import values as v
+from comitia.tla.stdlib.standard import at_level
+
+MAX_EAGER_DOMAIN = 1 << 16
+"""A function on a larger set computes its values when they are asked for."""
+
+
+class Unbound:
+    """The value of a primed variable that the action has not given yet."""
+
+    def __eq__(self, other: object) -> bool:
+        raise v.EvalError("a primed variable is read before the action gives it a value")
+
+    def __hash__(self) -> int:
+        raise v.EvalError("a primed variable is read before the action gives it a value")
+
+    def __repr__(self) -> str:
+        return "a primed variable that has no value yet"
+
+
+UNBOUND = Unbound()
+
+
+class Lazy:
+    """An argument, or a value of LET, that is computed when it is first needed."""
+
+    __slots__ = ("_make", "_value")
+
+    def __init__(self, make: Callable[[], Any]) -> None:
+        self._make: Callable[[], Any] | None = make
+
+    def __call__(self) -> Any:
+        if self._make is not None:
+            self._value, self._make = self._make(), None
+        return self._value
+
+
+def choose(values: Any, test: Callable[[Any], Any]) -> Any:
+    """`CHOOSE x \\in values : test(x)`, the same for equal sets."""
+    for item in v.ordered(values):
+        if v.true(test(item)):
+            return item
+    return v.no_value(f"CHOOSE finds nothing in {v.show(values)}")
+
+
+def mapping(over: Any, rule: Callable[[Any], Any]) -> Any:
+    """`[x \\in over |-> rule(x)]`"""
+    if type(over) is not frozenset and v.size_bound(v.as_set(over)) > MAX_EAGER_DOMAIN:
+        return v.LazyFunction(over, rule)
+    return v.function({key: v.plain(rule(key)) for key in v.ordered(over)})
+
+
+def recursive(over: Any, make: Callable[[Any], Callable[[Any], Any]]) -> v.LazyFunction:
+    """A function whose rule uses the function itself."""
+    found = v.LazyFunction(v.as_set(over), lambda argument: rule(argument))
+    rule = make(found)
+    return found
+
+
+def fixed(make: Callable[[Any], Callable[..., Any]]) -> Callable[..., Any]:
+    """An operator of LET that uses itself."""
+
+    def call(*arguments: Any) -> Any:
+        return rule(*arguments)
+
+    rule = make(call)
+    return call
+
+
+def unpacked(item: Any, count: int) -> Any:
+    """Return a value for the pattern `<<a, b>>`."""
+    if type(item) is not tuple or len(item) != count:
+        raise v.EvalError(f"{v.show(item)} is no tuple of {count} values")
+    return item
+
+
+def tuples(over: Any, count: int) -> Any:
+    """Return the elements of a set for such a pattern."""
+    for item in (found := v.elements(over)):
+        unpacked(item, count)
+    return found
+
+
+def given(value: Any, variable: str) -> Any:
+    """Return the value of a primed variable that may not have one yet."""
+    if value is UNBOUND:
+        raise v.EvalError(f"{variable} is read before the action gives it a value")
+    return value
+
+
+def complete(state: tuple[Any, ...], names: list[str]) -> tuple[Any, ...]:
+    """Return a successor; raise EvalError where an action says nothing of a variable."""
+    missing = [n for value, n in zip(state, names, strict=True) if value is UNBOUND]
+    if missing:
+        raise v.EvalError(f"the action does not say what becomes of {', '.join(missing)}")
+    return state
+
+
+def combinations_of(*sets: Any) -> tuple[Any, ...]:
+    """Return every choice of one element of each set, which is in its order."""
+    return tuple(product(*sets))
+
+
+def ways_of_each(ways: Iterable[int]) -> int:
+    """Return in how many ways all parts are true together; a false one is the last asked."""
+    total = 1
+    for number in ways:
+        total *= number
+        if not total:
+            break
+    return total
+
+
+def ways_of_all(*parts: Callable[[], int]) -> int:
+    return ways_of_each(part() for part in parts)
+
+
+RUNTIME = {
+    "plain": v.plain,
+    "held": set_operators.held,
+    "same": strict_equality.same,
+    "becomes": strict_equality.becomes,
+    "distinct": strict_equality.distinct,
+    "member": strict_equality.member,
+    "subset": strict_equality.subset,
+    "at": v.apply,
+    "domain": v.domain,
+    "changed": v.changed,
+    "function": v.function,
+    "Function": v.Function,
+    "elements": v.elements,
+    "no_value": v.no_value,
+    "beyond": v.beyond_limit,
+    "unpacked": unpacked,
+    "tuples": tuples,
+    "Subsets": v.Subsets,
+    "Functions": v.Functions,
+    "Records": v.Records,
+    "Tuples": v.Tuples,
+    "choose": choose,
+    "mapping": mapping,
+    "recursive": recursive,
+    "fixed": fixed,
+    "union": set_operators.union,
+    "intersection": set_operators.intersection,
+    "difference": set_operators.difference,
+    "big_union": set_operators.big_union,
+    "union_of": set_operators.union_of,
+    "Filtered": v.FilteredSet,
+    "true": v.true,
+    "TRUE": v.TRUE,
+    "FALSE": v.FALSE,
+    "Lazy": Lazy,
+    "at_level": at_level,
+    "UNBOUND": UNBOUND,
+    "given": given,
+    "complete": complete,
+    "combinations_of": combinations_of,
+    "ways_of_all": ways_of_all,
+    "ways_of_each": ways_of_each,
+}
+"""x"""
