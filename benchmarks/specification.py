@@ -1,10 +1,10 @@
-"""The speed of a TLA+ specification, beside the same model written in Python.
+"""Compares the speed of checking a TLA+ specification with that of the same model in Python.
 
     python benchmarks/specification.py Examples/specifications/transaction_commit/TwoPhase.tla
 
 The file is Lamport's two-phase commit from https://github.com/tlaplus/Examples; the search has
-seven resource managers.  Every row runs in a process of its own, so that its memory is its own.
-Seconds are those of the processor, and in the last row those of the clock.
+seven resource managers.  Each row runs in its own process, so that its memory is measured alone.
+The seconds are CPU time, except in the last row, which shows wall-clock time.
 """
 
 from __future__ import annotations

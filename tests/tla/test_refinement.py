@@ -86,7 +86,7 @@ def test_a_specification_may_not_ask_all_of_a_set_without_end(changed) -> None:
     wrong = changed("/\\ b > maxBal[a]\n", "/\\ \\A c \\in Ballot : c = b \\/ b > maxBal[a]\n")
     code, said = run("check", "paxos", "--refines", wrong)
     assert code == 2
-    assert "Mine.tla, line 29, column 6: this set has no end" in said
+    assert "Mine.tla, line 29, column 6: this set is infinite" in said
 
 
 @pytest.mark.slow

@@ -134,7 +134,7 @@ def test_properties_of_runs_are_judged_under_fairness(spec, specification, claim
 
 
 def test_a_formula_that_the_checker_cannot_judge_is_refused_with_its_place(spec):
-    with pytest.raises(SpecError, match=r"M.tla, line \d+, column .*cannot judge this temporal"):
+    with pytest.raises(SpecError, match=r"M.tla, line \d+, column .*cannot check this temporal"):
         spec(COUNTER + "P == Full -+-> Often", "SPECIFICATION Spec PROPERTY P").check()
 
 

@@ -87,7 +87,7 @@ def test_a_module_without_variables_is_checked_only_if_it_claims_something(spec)
         spec("Inv == 1 > 2").check()
     assert spec("Inv == 1 > 2", "INVARIANT Inv").check().property == "Inv"
     assert spec("Inv == 1 < 2", "INVARIANT Inv").check().outcome == "holds"
-    with pytest.raises(SpecError, match="nothing says how runs begin"):
+    with pytest.raises(SpecError, match="there is no initial predicate"):
         spec("VARIABLE x\nASSUME 1 < 2", name="Forgotten")
     report = spec("VARIABLE x\nASSUME PrintT(1 + 2)", name="Toolbox").check()
     assert "only the assumptions were checked" in report.cautions[0]
@@ -151,7 +151,7 @@ def test_the_variables_of_an_instance_are_unknowns_only_in_its_own_ENABLED(write
 
 
 def test_constants_that_stand_for_each_other_are_refused(spec):
-    with pytest.raises(SpecError, match="in a circle"):
+    with pytest.raises(SpecError, match="in a cycle"):
         spec(COUNTER + "CONSTANTS A, B\nInv == A", "CONSTANTS A <- B B <- A INVARIANT Inv")
 
 

@@ -189,7 +189,7 @@ def test_a_note_says_when_a_constraint_leaves_no_fair_run(spec):
     body = RING + "Spec == Safe /\\ WF_x(Next)\nP == <>(x < 0)\nLow == x < 5"
     report = spec(body, "SPECIFICATION Spec PROPERTY P CONSTRAINT Low").check()
     assert report.outcome == "holds"
-    assert "no fair run stays within the constraints" in report.cautions[0]
+    assert "no fair behaviour stays within the constraints" in report.cautions[0]
 
 
 def test_initial_states_may_look_alike_in_a_view(spec):

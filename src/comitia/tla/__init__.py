@@ -1,4 +1,4 @@
-"""TLA+ specifications, read and checked without Java.
+"""Loads and model-checks TLA+ specifications, without Java.
 
     from comitia import tla
 
@@ -6,8 +6,8 @@
     report = spec.check()
     assert report.outcome == "holds", report.counterexample
 
-Values of TLA+ are Python's own: numbers, `str`, `bool`, `frozenset`, `tuple` for sequences, and
-`Function`, a `dict` that can be hashed, for records and other functions.
+TLA+ values are ordinary Python values: `int`, `str`, `bool`, `frozenset`, `tuple` for sequences,
+and `Function`, a hashable `dict`, for records and other functions.
 """
 
 from __future__ import annotations

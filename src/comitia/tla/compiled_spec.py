@@ -1,4 +1,4 @@
-"""x"""
+"""A module combined with its configuration and compiled: the input of the model checker."""
 
 from __future__ import annotations
 
@@ -56,22 +56,25 @@ HINTS = {
     ("PROPERTY", Level.ACTION): OF_STEPS,
     ("CONSTRAINT", Level.ACTION): "name it in ACTION_CONSTRAINT",
 }
-"""The statement that people mostly mean when they name a formula in the wrong statement."""
+"""Advice for a formula whose level does not fit its statement in the configuration."""
 
 
 @dataclass
 class BehaviourSpec:
-    """A temporal formula taken apart: `Init /\\ [][Next]_v /\\ fairness`, or claims about runs."""
+    """A temporal formula split into conjuncts: `Init`, `[][Next]_v`, and the rest."""
 
     initial: list[Closure] = field(default_factory=list)
     steps: list[tuple[Closure, Closure]] = field(default_factory=list)
-    """[][A]_v: the action and the subscript"""
+    """The action and the subscript of each conjunct `[][A]_v`."""
     rest: list[Closure] = field(default_factory=list)
-    """Fairness, and other formulas about runs."""
+    """Fairness conditions and other temporal formulas."""
 
 
 class CompiledSpec:
-    """One specification with one configuration."""
+    """A specification with one configuration, whose formulas compile to functions of states.
+
+    A state is a tuple with one value for each of `variables`.
+    """
 
     def __init__(
         self, module: s.Module, config: Config, library: ModuleLibrary, allow_exec: bool = False
@@ -90,7 +93,7 @@ class CompiledSpec:
         if allow_exec:
             self.analysis.replaced.update(ALLOWED)
         self.unused: list[str] = []
-        """The constants of the configuration that the specification does not know."""
+        """The constants that the configuration sets and the specification does not declare."""
         for name in sorted({*config.replaced, *constants} - linker.unknown.keys()):
             self._replace(name)
         self._replace_in_modules()
@@ -106,7 +109,8 @@ class CompiledSpec:
         self.context = SearchContext()
         """The values that TLCGet returns."""
         self._postponed: list[Closure] = []
-        """The assumptions that ask for the settings of the search."""
+        """The assumptions that read the settings of the search, and so are checked when it
+        starts."""
         self.has_assumptions = bool(linker.assumptions)
         with self.context:
             self._check_assumptions(linker.assumptions)
@@ -124,21 +128,22 @@ class CompiledSpec:
 
     @property
     def modules(self) -> list[s.Module]:
-        """All modules that were read."""
+        """The root module and all modules that were loaded for it."""
         return [each for each in (self.module, *self._library.known.values()) if each]
 
     @property
     def algorithms(self) -> list[s.Algorithm]:
-        """The algorithms in PlusCal of all modules that were read."""
+        """The PlusCal algorithms of all loaded modules."""
         return [each.algorithm for each in self.modules if each.algorithm]
 
     # Names in the configuration.
 
     def _replace(self, name: str) -> None:
-        """Put what the configuration says in the place of a definition."""
+        """Replace the definition `name` with the value or definition that the configuration
+        gives."""
         config, former = self.config, self.scope.get(name.split("!")[0])
         if former is None and name in config.values:
-            if config.values[name] is not ModelValue(name):  # the way to introduce a model value
+            if config.values[name] is not ModelValue(name):  # `x = x` declares a model value
                 self.unused.append(name)
             return
         if former is None:
@@ -161,7 +166,7 @@ class CompiledSpec:
         self.analysis.replaced[key] = Closure(other, scope)
 
     def _replace_in_modules(self) -> None:
-        """Check each `Name <- [Module] Other`, and follow it if the module is built in."""
+        """Validate each `Name <- [Module] Other`, and apply it here if the module is built in."""
         for module, found in self.config.overrides.items():
             for name, other in found.items():
                 if self._semantics.arity(name, module) is None:
@@ -175,8 +180,11 @@ class CompiledSpec:
                     )
 
     def _check_replacements(self, declared: Mapping[str, int]) -> None:
-        """Refuse `Name <- Other` if the two are of different sorts.  `declared` has the constants,
-        with the numbers of their arguments."""
+        """Refuse `Name <- Other` if the arities differ, or if a constant would depend on a
+        variable.
+
+        `declared` maps each declared constant to its arity.
+        """
         for name, other in self.config.replaced.items():
             self._check_arity(name, other)
             node = self._name(other)
@@ -195,7 +203,7 @@ class CompiledSpec:
             raise SpecError(text, place)
 
     def _name(self, name: str) -> s.Apply:
-        """Return `Op` or `I!Op` as an expression.  Raises SpecError."""
+        """Return the syntax node for a name like `Op` or `I!Op`.  Raises SpecError."""
         *path, last = name.split("!")
         if self.scope.get(name.split("!")[0]) is None:
             alike = get_close_matches(name, self.scope.names, 3, 0.5)
@@ -206,7 +214,8 @@ class CompiledSpec:
         return s.Apply(place, last, [], tuple((step, []) for step in path))
 
     def named(self, name: str) -> Closure:
-        """Return a definition by its name, or what an expression says.  Raises SpecError."""
+        """Return the formula for `name`, a definition's name or an expression.  Raises
+        SpecError."""
         if re.fullmatch(r"[\w!]+", name):
             return Closure(self._name(name), self.scope)
         node = _expression(name)
@@ -214,7 +223,7 @@ class CompiledSpec:
         return Closure(node, self.scope)
 
     def _check_levels(self) -> None:
-        """Refuse a formula that speaks of more than its statement in the configuration allows."""
+        """Refuse a formula whose level is too high for its statement in the configuration."""
         config = self.config
         for statement, names, most in (
             ("INIT", [config.init], Level.STATE),
@@ -236,17 +245,17 @@ class CompiledSpec:
                     raise SpecError(f"{statement} {name} is {level!s}: {hint}", node.place)
 
     def predicate(self, what: str | Closure) -> Callable[[State], Any]:
-        """Return a function of a state."""
+        """Compile a state function to a Python function that takes a state."""
         formula = self.named(what) if isinstance(what, str) else what
         found = self.compiler.expression(formula.node, Environment(formula.scope, CURRENT, None))
         return self.compiler.code.build(["s"], found)
 
     def value(self, name: str) -> Any:
-        """Return the value of a definition that speaks of no variable."""
+        """Return the value of a constant-level definition."""
         return as_python(self.run(lambda: plain(self.predicate(name)(()))))
 
     def relation(self, what: str | Closure) -> Callable[[State, State], Any]:
-        """Return a function of two states: is this a step that the action allows?"""
+        """Compile an action to a Python function that takes a state and the next state."""
         formula = self.named(what) if isinstance(what, str) else what
         found = self.compiler.expression(formula.node, Environment(formula.scope, CURRENT, NEXT))
         return self.compiler.code.build(["s", "t"], found)
@@ -277,7 +286,8 @@ class CompiledSpec:
 
     @contextmanager
     def searching(self, **settings: Any) -> Iterator[None]:
-        """Let TLCGet speak of a search with these settings; check the assumptions about them."""
+        """Make TLCGet report a search with these `settings`, and check the postponed
+        assumptions."""
         self.context.settings = self._settings(**settings)
         with self.context:
             for assumption in self._postponed:
@@ -285,19 +295,19 @@ class CompiledSpec:
             yield
 
     def alias(self, before: State, after: State, level: int) -> Function:
-        """Return what the configuration's ALIAS shows of a state, given the next one of the run."""
+        """Evaluate the configuration's ALIAS for the state `before`, which `after` follows."""
         if self._alias is None:
             self._alias = self.relation(self.config.alias)
         self.context.level = level
         found = as_python(plain(self.run(self._alias, before, after)))
         return found if isinstance(found, Function) else Function(alias=found)
 
-    # Formulas about runs.
+    # Temporal formulas.
 
     def _behaviour(self) -> BehaviourSpec:
         config, found = self.config, BehaviourSpec()
         if not config.specification and not config.init and not config.next:
-            # People who have no configuration mostly use these names.
+            # Without a configuration, assume the conventional names.
             if self.scope.get("Spec") is not None:
                 config.specification = "Spec"
             elif self.scope.get("Init") is not None and self.scope.get("Next") is not None:
@@ -323,13 +333,13 @@ class CompiledSpec:
         )
         if self.variables and not found.initial and not evaluates:
             raise SpecError(
-                "nothing says how runs begin: configure SPECIFICATION, or INIT and NEXT",
+                "there is no initial predicate: configure SPECIFICATION, or INIT and NEXT",
                 self.module.place,
             )
         return found
 
     def take_apart(self, formula: Closure, into: BehaviourSpec) -> None:
-        """Sort the parts of a conjunction by what they speak of."""
+        """Add each conjunct of `formula` to the matching list of `into`, by its form and level."""
         formula = self.followed(formula)
         node, scope = formula.node, formula.scope
         depends = self.analysis.dependencies(node, scope)
@@ -348,13 +358,13 @@ class CompiledSpec:
         (into.rest if depends & (TEMPORAL | ACTION) else into.initial).append(formula)
 
     def followed(self, formula: Closure) -> Closure:
-        """Follow the names and the LETs around a temporal formula to what they stand for."""
+        """Expand the definitions and LETs at the top of a temporal formula."""
         while (inner := self.opened(formula.node, formula.scope)) is not None:
             formula = inner
         return formula
 
     def opened(self, node: s.Node, scope: Scope) -> Closure | None:
-        """Return the body of a definition or a LET that speaks of whole runs."""
+        """Expand a temporal definition or LET by one level; return None for any other `node`."""
         if not self.analysis.dependencies(node, scope) & TEMPORAL:
             return None
         if isinstance(node, s.Let):
@@ -371,7 +381,7 @@ class CompiledSpec:
         return Closure(body, inner)
 
     def instances(self, formula: Closure) -> Iterator[Closure]:
-        """Yield the body of a quantifier around a temporal formula for each choice of values."""
+        """Yield the body of a quantified temporal formula once for each value of its variables."""
         node, names = formula.node, list[str]()
         assert isinstance(node, s.Quantifier)
         for bound, over in s.bound(node):
@@ -386,10 +396,10 @@ class CompiledSpec:
             given = dict(zip(names, map(Value, values), strict=True))
             yield Closure(node.body, formula.scope.within(given))
 
-    # Runs, with states as tuples: what the model checker works with.
+    # States and steps.
 
     def first(self) -> list[State]:
-        """Return the initial states; one that can be reached in two ways stands there twice."""
+        """Return the initial states, each once for every way in which it satisfies `Init`."""
         if self._first is None:
             formulas = {f"init {i}": f for i, f in enumerate(self.behaviour.initial)}
             scope = self.scope.within(formulas)
@@ -408,14 +418,16 @@ class CompiledSpec:
 
     @cached_property
     def parts(self) -> list[tuple[int, Callable[[State], list[State]]]]:
-        """Functions that together list the successors of a state, each with the variables that it
-        touches, as `Compiler.touched` says them."""
+        """The subactions of `Next`, grouped by the variables that they touch.
+
+        Each group is a mask from `Analysis.touched` and a function that lists successors.
+        """
         if not self.behaviour.steps:
             return []
         return by_variables(self.actions, self.behaviour.steps[0][0])
 
     def named_after(self, state: State) -> Iterator[tuple[Step, State]]:
-        """Yield the steps that begin in `state`, each with the successor as a tuple."""
+        """Yield each labelled step from `state`, with its successor as a tuple."""
         if not self.behaviour.steps:
             return
         if self._named is None:
@@ -425,16 +437,16 @@ class CompiledSpec:
             step = Step(action, as_python(arguments), as_python(chosen), self.shown(after))
             yield step, after
 
-    # Runs, with states as mappings from variables to values.
+    # Conversions and errors.
 
     def allowed(self, before: State, after: State) -> bool:
-        """As `allows`, with states as tuples."""
+        """Return whether the specification allows the step between two state tuples."""
         if self._allows is None:
             self._allows = [self.step(*part) for part in self.behaviour.steps]
         return all(self.run(test, before, after) for test in self._allows)
 
     def step(self, action: Closure, subscript: Closure) -> Callable[[State, State], Any]:
-        """Return a function of two states: does `[action]_subscript` allow the step?"""
+        """Compile `[action]_subscript` to a function that takes a state and the next state."""
         return self.relation(self.stuttering(action, subscript))
 
     def stuttering(self, action: Closure, subscript: Closure) -> Closure:
@@ -445,7 +457,7 @@ class CompiledSpec:
         return Closure(s.SubscriptedAction(place, "[]", *parts), scope)
 
     def state(self, values: Mapping[str, Any]) -> State:
-        """Return a state as a tuple.  Raises SpecError where a variable has no value."""
+        """Convert a mapping from variables to values into a state tuple.  Raises SpecError."""
         if missing := [name for name in self.variables if name not in values]:
             raise SpecError(f"the state has no value for {', '.join(missing)}")
         if strange := [name for name in values if name not in self.variables]:
@@ -456,17 +468,18 @@ class CompiledSpec:
             raise SpecError(str(error)) from error
 
     def shown(self, state: State) -> Function:
-        """Return the values of the variables by their names."""
+        """Convert a state tuple into a mapping from variables to values."""
         return Function(zip(self.variables, map(as_python, state), strict=True))
 
     def run(self, function: Callable[..., Any], *arguments: Any) -> Any:
+        """Call a compiled `function`; an evaluation error becomes a SpecError with its position."""
         try:
             return function(*arguments)
         except EVALUATION_ERRORS as error:
             self.explain(error)
 
     def explain(self, error: BaseException) -> NoReturn:
-        """Raise SpecError with the place at which `error` was raised."""
+        """Raise `error` as a SpecError that names the position in the specification."""
         if isinstance(error, SpecError):
             raise error
         place, text = self.compiler.code.place_of(error), str(error)
@@ -481,7 +494,7 @@ class CompiledSpec:
 
 
 def _expression(text: str) -> s.Node:
-    """Return what `text` says.  Raises SpecError."""
+    """Parse `text` as one expression.  Raises SpecError."""
     try:
         found = parse(f"---- MODULE Expression ----\nit ==\n{text}\n====", text).definitions
     except SpecError as error:

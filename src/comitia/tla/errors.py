@@ -1,4 +1,4 @@
-"""The errors of a specification, with their places."""
+"""Errors in a specification, and the source positions that they refer to."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ class Place(NamedTuple):
 
 
 class SpecError(ValueError):
-    """The specification or its configuration cannot be used; the text names the place."""
+    """The specification or its configuration is invalid; the message names the position."""
 
     def __init__(self, text: str, place: Place | None = None) -> None:
         super().__init__(f"{place}: {text}" if place else text)
@@ -25,4 +25,4 @@ class SpecError(ValueError):
 
 
 class CheckerLimitError(SpecError):
-    """The specification may be right, but the checker cannot evaluate this part of it."""
+    """The specification may be valid, but the checker cannot evaluate this part of it."""

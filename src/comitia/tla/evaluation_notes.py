@@ -1,4 +1,5 @@
-"""Notes about what the evaluation of a specification has met, for the report of a search."""
+"""Warnings that arise while a specification is evaluated, collected for the report of the
+search."""
 
 from __future__ import annotations
 
@@ -10,24 +11,24 @@ from comitia.check.state_encoding import Numbering, NumberingFrozenError
 
 
 class NoteTopic(Enum):
-    """A report has at most one note about each."""
+    """The subject of a note.  A report has at most one note on each subject."""
 
     EXCEPT = auto()
     RANDOM = auto()
     TEXT = auto()
-    """An operator has made a string that TLC writes in another way."""
+    """An operator has produced a string that TLC would format differently."""
 
 
 class Notes(dict[NoteTopic, str]):
-    """The notes about one specification."""
+    """The notes collected for one specification, by topic."""
 
     now: ClassVar[Notes | None] = None
-    """Those of the specification that is being loaded or searched."""
+    """The notes of the specification that is being loaded or searched."""
 
 
 def note(topic: NoteTopic, text: Callable[[], str]) -> None:
-    """Keep `text` if it is the first about its topic."""
+    """Record the result of `text()` as a note, unless `topic` already has one."""
     if Notes.now is not None and topic not in Notes.now:
         if not Numbering.allowed:
-            raise NumberingFrozenError  # what a child process learns would be lost
+            raise NumberingFrozenError  # a child process leaves this to its parent
         Notes.now[topic] = text()

@@ -1,4 +1,5 @@
-"""The operators that make sets of sets.  They write out only what is small."""
+"""Union, intersection and difference of sets.  Small results are enumerated; large stay
+symbolic."""
 
 from __future__ import annotations
 
@@ -9,18 +10,19 @@ from comitia.tla import values as v
 from comitia.tla.strict_equality import member, must_be_comparable
 
 SMALL = 1 << 12
-"""A set of which it is certain that it has at most so many elements is quicker if written out."""
+"""A symbolic set known to have at most this many elements is faster to use once enumerated."""
 
 
 def is_large(value: Any) -> bool:
-    """Is this a set that is only described, and may have many elements?  Raises EvalError."""
+    """Return whether `value` is a symbolic set that may have many elements.  Raises EvalError."""
     while type(value) is v.FilteredSet:
         value = value.of
     return type(value) is not frozenset and v.size_bound(v.as_set(value)) > SMALL
 
 
 def held(value: Any) -> Any:
-    """Return `value` as a name holds it: plain, unless it would be much work to write it out."""
+    """Return `value` in the form that is bound to a name: plain, unless enumerating it is
+    costly."""
     kind = type(value)
     if kind in v.PLAIN or kind is v.LazyFunction or (v.is_set(value) and is_large(value)):
         return value
@@ -29,7 +31,7 @@ def held(value: Any) -> Any:
 
 def union(one: Any, other: Any) -> Any:
     if type(one) is frozenset and type(other) is frozenset:
-        return one if other <= one else one | other  # the same object is found again quickly
+        return one if other <= one else one | other  # reusing the object makes lookups fast
     if is_large(one) or is_large(other):
         return union_of([one, other])
     return v.plain(one) | v.plain(other)
@@ -66,7 +68,7 @@ def intersection(one: Any, other: Any) -> Any:
 def difference(one: Any, other: Any) -> Any:
     if type(one) is frozenset and type(other) is frozenset:
         found = one - other
-        if found and len(found) + len(other) > len(one):  # something was looked for in vain
+        if found and len(found) + len(other) > len(one):  # `other` has elements outside `one`
             must_be_comparable(found, other)
         return found
     if is_large(one) or is_large(other):
@@ -75,7 +77,8 @@ def difference(one: Any, other: Any) -> Any:
 
 
 def _part(whole: Any, other: Any, inside: bool) -> Any:
-    """Return the elements of `whole` that are in `other`, or those that are not."""
+    """Return the elements of `whole` that are in `other` if `inside`, or else those that are
+    not."""
 
     def written() -> frozenset[Any]:
         if v.is_infinite(whole):

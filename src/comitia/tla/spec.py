@@ -1,4 +1,4 @@
-"""A specification, ready to be checked, played or compared with a program.
+"""The public interface: load a specification, then check it or step through it.
 
 spec = load("Outbox.tla", constants={"N": 3})
 report = spec.check()
@@ -23,22 +23,24 @@ from comitia.tla.values import EvalError, Function, value_of
 
 
 class Spec(CompiledSpec):
-    """x"""
+    """A TLA+ specification with one configuration.  `load` creates it."""
 
     def initial(self) -> list[Function]:
         """Return the initial states."""
         return [self.shown(state) for state in dict.fromkeys(self.first())]
 
     def next(self, state: Mapping[str, Any]) -> list[Step]:
-        """Return every step that the specification allows in `state`, by the names of its actions.
+        """Return every step that the specification allows in `state`, labelled with its action.
 
-        Steps that change nothing because of `[Next]_vars` are not among them.
+        The stuttering steps that only `[Next]_vars` allows are not included.
         """
         return [step for step, _ in self.named_after(self.state(state))]
 
     def allows(self, before: Mapping[str, Any], after: Mapping[str, Any]) -> bool:
-        """Does the specification allow the step from `before` to `after`?  One that leaves all
-        variables as they are is allowed, as `[Next]_vars` says."""
+        """Return whether the specification allows the step from `before` to `after`.
+
+        A stuttering step, which changes no variable, is always allowed.
+        """
         return self.allowed(self.state(before), self.state(after))
 
     def check(
@@ -47,18 +49,21 @@ class Spec(CompiledSpec):
         on_progress: OnProgress | None = None,
         jobs: int | None = 1,
     ) -> Report:
-        """Explore every reachable state, and judge invariants and properties.
+        """Explore every reachable state, and check the invariants and properties.
 
-        `jobs`: processes; None for one on each core.  `report.outcome` is "holds", "broken" or
-        "cut"; `report.counterexample` is the shortest run to what is broken.
+        `jobs` is the number of processes, or None for one per core.  `report.outcome` is "holds",
+        "broken" or "cut"; for an invariant, `report.counterexample` is a shortest one.
         """
         return check(self, limits, on_progress, jobs)
 
     def simulate(
         self, limits: Limits, on_progress: OnProgress | None = None, seed: int = 1
     ) -> Report:
-        """Judge random runs of at most `limits.depth` states, by default 100, until `limits.states`
-        or `limits.seconds` is reached.  `report.outcome` is "broken" or "cut"."""
+        """Check random behaviours until `limits.states` or `limits.seconds` is reached.
+
+        Each has at most `limits.depth` states, by default 100.  `report.outcome` is "broken" or
+        "cut".
+        """
         return simulate(self, limits, on_progress, seed)
 
 
@@ -71,11 +76,11 @@ def load(
     *,
     allow_exec: bool = False,
 ) -> Spec:
-    """Read a specification with its configuration: by default the .cfg file beside it, if any.
+    """Load a specification and its configuration, by default the .cfg file beside it, if any.
 
-    `constants` come before those of the configuration; `invariants` and `properties`, names of
-    definitions, are added to its own.  `allow_exec` lets it run programs with IOExec.  Raises
-    SpecError, with the file, the line and the column.
+    `constants` override those of the configuration.  `invariants` and `properties` name definitions
+    to check in addition to its own.  `allow_exec` lets the specification run programs with IOExec.
+    Raises SpecError, with the file, line and column.
     """
     path = Path(path)
     if not isinstance(config, Config):
@@ -96,7 +101,7 @@ def load(
     try:
         return Spec(module, config, ModuleLibrary([path.parent]), allow_exec)
     except RecursionError:
-        text = "an expression is nested too deeply, or the configuration replaces names in a circle"
+        text = "an expression is nested too deeply, or the configuration replaces names in a cycle"
         raise CheckerLimitError(text, module.place) from None
     except SpecError as error:  # a stale translation may hold what is missing
         if module.algorithm is None or not module.algorithm.notes:
@@ -106,8 +111,8 @@ def load(
 
 
 def constant(text: str) -> Any:
-    """Return the value of `text`: as in a configuration, where `r1` is a model value, or of any
-    constant expression."""
+    """Evaluate `text` as a value in a configuration, where `r1` is a model value, or else as a
+    constant expression.  Raises SpecError."""
     try:
         return read_config(f"CONSTANT x = {text}", "").values["x"]
     except SpecError as unread:

@@ -1,4 +1,4 @@
-"""Runs of a specification, one step after the other, as people and links name them."""
+"""Steps through a behaviour by the names of its steps, as the explorer and saved files do."""
 
 from __future__ import annotations
 
@@ -18,16 +18,17 @@ if TYPE_CHECKING:
     from comitia.check import Report
 
 STUTTERING_STEP = "nothing changes"
-"""The name of a step that `[Next]_vars` allows in every state."""
+"""The name of the stuttering step, which `[Next]_vars` allows in every state."""
 
 
 def initial_states(spec: Spec) -> dict[str, State]:
-    """Return the initial states by their numbers."""
+    """Return the initial states, keyed by their numbers as strings, starting at "1"."""
     return {str(number): state for number, state in enumerate(dict.fromkeys(spec.first()), 1)}
 
 
 def steps(spec: Spec, state: State) -> dict[str, State]:
-    """Return the states that follow, by the names of the steps: each step has a name of its own."""
+    """Return the successors of `state`, keyed by step name.  Repeated names get a suffix like
+    #2."""
     found: dict[str, State] = {}
     seen: dict[tuple[str, State], None] = {}
     for step, after in spec.named_after(state):
@@ -42,7 +43,7 @@ def steps(spec: Spec, state: State) -> dict[str, State]:
 
 
 def follow(spec: Spec, names: Iterable[str]) -> list[State]:
-    """Return the states of a run, given the names of its steps.  Raises SpecError."""
+    """Return the states of a behaviour, given the names of its steps.  Raises SpecError."""
     run: list[State] = []
     for name in names:
         known = steps(spec, run[-1]) if run else initial_states(spec)
@@ -56,7 +57,7 @@ def follow(spec: Spec, names: Iterable[str]) -> list[State]:
 
 
 def step_names(spec: Spec, run: Sequence[State]) -> list[str]:
-    """Return the names of the steps of a run, for `follow`."""
+    """Return the names of the steps of the behaviour `run`; the inverse of `follow`."""
     first = next(name for name, state in initial_states(spec).items() if state == run[0])
     found = [first]
     for before, after in pairwise(run):
@@ -66,7 +67,7 @@ def step_names(spec: Spec, run: Sequence[State]) -> list[str]:
 
 
 class SavedBehaviour(msgspec.Struct, kw_only=True, omit_defaults=True):
-    """A run in a file, with all that is needed to walk through it again."""
+    """A behaviour as it is saved in a file, with everything needed to replay it."""
 
     specification: str
     config: str | None = None
@@ -76,13 +77,13 @@ class SavedBehaviour(msgspec.Struct, kw_only=True, omit_defaults=True):
     properties: list[str] = []
     steps: list[str] = []
     property: str = ""
-    """The property that the run breaks, and the reason."""
+    """The property that the behaviour violates; `reason` says how."""
     reason: str = ""
     again: int | None = None
-    """The run goes on for ever, from the step that leads to this state."""
+    """For a behaviour that ends in a cycle: the index of the state at which the cycle begins."""
 
     def load(self, constants: Mapping[str, str] | None = None, allow_exec: bool = False) -> Spec:
-        """Return the specification; `constants` come before those that were recorded."""
+        """Load the specification; `constants` override the saved ones."""
         values = {
             name: constant(text) for name, text in {**self.constants, **(constants or {})}.items()
         }
@@ -90,7 +91,7 @@ class SavedBehaviour(msgspec.Struct, kw_only=True, omit_defaults=True):
         return load(self.specification, self.config, values, *checked, allow_exec=allow_exec)
 
     def of(self, spec: Spec, report: Report) -> SavedBehaviour:
-        """Return the same with the run of `report`, for readers in any folder."""
+        """Return a copy that holds the counterexample of `report`, and absolute file paths."""
         run = [spec.state(state) for _, state in report.counterexample]
         return msgspec.structs.replace(
             self,
@@ -107,7 +108,7 @@ class SavedBehaviour(msgspec.Struct, kw_only=True, omit_defaults=True):
 
 
 def decode_behaviour(text: bytes) -> SavedBehaviour:
-    """Return what `SavedBehaviour.write` wrote.  Raises SpecError."""
+    """Decode a file that `SavedBehaviour.write` wrote.  Raises SpecError."""
     try:
         return msgspec.json.decode(text, type=SavedBehaviour)
     except msgspec.MsgspecError as error:
@@ -115,7 +116,7 @@ def decode_behaviour(text: bytes) -> SavedBehaviour:
 
 
 def changes(before: Mapping[str, Any], after: Mapping[str, Any]) -> list[str]:
-    """Return the parts of a state that a step changes, one on a line."""
+    """Return one line for each part of the state that differs between `before` and `after`."""
     return [line for name in after for line in _changed(name, before[name], after[name])]
 
 

@@ -1,9 +1,9 @@
-"""Equality and membership, which TLA+ defines only for some values.
+"""Equality and membership that raise an error where TLA+ leaves the result unspecified.
 
-Nobody knows whether 1 equals "1", so a formula that asks has no value.  Values that Python finds
-equal are equal.  Others must *differ*: a model value without a type differs from everything else,
-and two functions or sets differ if some part of them does.  So the work is done only for the answer
-"no", and mostly by looking up the shapes of the two values.
+TLA+ does not say whether 1 equals "1", so such a comparison is an error.  Values that are equal in
+Python are equal.  Other values must provably *differ*: an untyped model value differs from
+everything else, and two functions or sets differ if some part of them does.  So only the answer
+"no" costs extra work, which is usually a lookup of the two values' cached shapes.
 """
 
 from __future__ import annotations
@@ -19,11 +19,11 @@ from comitia.tla.values import EvalError, Function, ModelValue, Truth, plain, sh
 SCALARS = frozenset([int, str, Truth, ModelValue])
 SHORT, FEW = 4, 256
 SHAPES = 1 << 14
-"""The most values whose shapes are remembered."""
+"""The maximum number of values whose shapes are cached."""
 
 
 def same(one: Any, other: Any) -> bool:
-    """`one = other`.  Raises EvalError where TLA+ does not say."""
+    """Evaluate `one = other`.  Raises EvalError if TLA+ leaves the result unspecified."""
     kind = type(one)
     if kind is type(other) and kind in SCALARS:
         return one == other  # type: ignore[no-any-return]
@@ -37,13 +37,16 @@ def same(one: Any, other: Any) -> bool:
 
 
 def becomes(one: Any, other: Any) -> bool:
-    """`x' = other` for a step that is known.  Another action may have given x' its value, so the
-    parts of the two need not be comparable."""
+    """Evaluate `x' = other` for a given step, where `one` is x'.
+
+    Another action may have assigned x', so the parts of the two values need not be comparable.
+    """
     return bool(one == other) if type(one) is type(other) else same(one, other)
 
 
 def member(item: Any, whole: Any) -> bool:
-    """`item \\in whole`, for a plain item.  Raises EvalError where TLA+ does not say."""
+    """Evaluate `item \\in whole` for a plain `item`.  Raises EvalError if TLA+ leaves it
+    unspecified."""
     if type(whole) is frozenset:
         if item in whole:
             return True
@@ -57,7 +60,7 @@ def member(item: Any, whole: Any) -> bool:
 
 
 def subset(part: Any, whole: Any) -> bool:
-    """`part \\subseteq whole`.  Raises EvalError where TLA+ does not say."""
+    """Evaluate `part \\subseteq whole`.  Raises EvalError if TLA+ leaves the result unspecified."""
     if type(part) is frozenset and type(whole) is frozenset:
         if part <= whole:
             return True
@@ -71,14 +74,15 @@ def subset(part: Any, whole: Any) -> bool:
 
 
 def must_be_comparable(items: frozenset[Any], whole: frozenset[Any]) -> None:
-    """Raise EvalError unless TLA+ says of each item whether it is in `whole`."""
+    """Raise EvalError unless TLA+ specifies for each of `items` whether it is in `whole`."""
     if items and whole and _clash(_shapes[items], _shapes[whole]):
         for item in v.ordered(items):
             member(item, whole)
 
 
 def distinct(items: frozenset[Any]) -> frozenset[Any]:
-    """Return `items`.  Raises EvalError unless TLA+ says that no two of them are equal."""
+    """Return `items`; raise EvalError unless TLA+ specifies that they all differ from each
+    other."""
     if len(items) < 2:
         return items
     kinds = {*map(type, items)}
@@ -89,7 +93,7 @@ def distinct(items: frozenset[Any]) -> frozenset[Any]:
 
 
 def differ(one: Any, other: Any) -> bool:
-    """Does TLA+ say that two plain values are different, which are not equal for Python?"""
+    """Return whether two plain values that are unequal in Python provably differ in TLA+."""
     kind, another = type(one), type(other)
     if kind is ModelValue or another is ModelValue:
         return True
@@ -117,12 +121,13 @@ def _unequal(one: Any, other: Any) -> bool:
 
 
 def _exceeds(part: Any, whole: Any) -> bool:
-    """Does TLA+ say of some element of `part` that it is not in `whole`?"""
+    """Return whether some element of `part` is provably not in `whole`."""
     return any(item not in whole and is_outside(item, whole) for item in v.elements(part))
 
 
 def is_outside(item: Any, whole: Any) -> bool:
-    """Does TLA+ say that `item` is not in a set in which Python has not found it?"""
+    """Return whether `item`, which Python did not find in the set `whole`, is provably not in
+    it."""
     kind = type(item)
     if kind is ModelValue:
         return True
@@ -165,21 +170,22 @@ def _undefined(text: str, *compared: Any) -> NoReturn:
 class Shape:
     """The type of a value, and the shapes of its parts.
 
-    Those of a function or a short tuple stand with their keys; a long tuple counts as a `list`.
+    For a function or a short tuple, `parts` pairs each key with a shape.  A long tuple has the kind
+    `list`, and no keys.
     """
 
     kind: type
     parts: frozenset[Any]
     comparable: set[Shape] = field(default_factory=set)
-    """For a set: shapes that are known to clash with none of its elements."""
+    """For a set: the shapes that are known to be comparable with all of its elements."""
 
 
 _shape = lru_cache(maxsize=SHAPES)(Shape)
-"""Equal shapes are mostly one object, which Python compares quickly."""
+"""Interns shapes, so that equal ones are usually one object, which Python compares quickly."""
 
 
 class _Shapes(dict[Any, Shape]):
-    """The shapes of the values that were met last."""
+    """A cache that maps recently seen values to their shapes."""
 
     def __missing__(self, value: Any) -> Shape:
         kind: Any = type(value)
@@ -200,7 +206,7 @@ _shapes = _Shapes()
 
 @lru_cache(maxsize=SHAPES)
 def _clash(one: Shape, other: Shape) -> bool:
-    """May two values of these shapes be such that TLA+ cannot compare them?"""
+    """Return whether two values with these shapes may be incomparable in TLA+."""
     kinds = {one.kind, other.kind}
     if kinds == {tuple, Function}:
         return len(one.parts) == len(other.parts)

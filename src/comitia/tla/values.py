@@ -1,11 +1,12 @@
-"""Values of TLA+ as Python's own: numbers, text, `frozenset`, `tuple` and `Function`.
+"""TLA+ values as Python values: `int`, `str`, `frozenset`, `tuple` and `Function`.
 
-TRUE and FALSE are `Truth`, because Python takes True for 1; `as_python` turns them into `bool`.
+TRUE and FALSE have the type `Truth`, because Python's True equals 1; `as_python` converts them to
+`bool`.
 
-A function on 1..n is a tuple, however it was written, so equal functions are equal and have one
-hash.  Large or infinite sets (`Nat`, `SUBSET S`, `[S -> T]`) are `SymbolicSet`: asked for members,
-they need not be written out.  `plain` writes one out; whatever becomes part of another value is
-plain.
+A function on 1..n is always a tuple, however it was written, so equal functions compare and hash
+alike.  A large or infinite set (`Nat`, `SUBSET S`, `[S -> T]`) is a `SymbolicSet`, which tests
+membership without enumerating its elements.  A value is *plain* if every finite set and function in
+it is enumerated.  `plain` converts to this form, which every part of another value must have.
 """
 
 from __future__ import annotations
@@ -20,14 +21,14 @@ from typing import Any, ClassVar, NoReturn
 from comitia.tla.evaluation_notes import NoteTopic, note
 
 MAX_ENUMERATED = 20_000_000
-"""A larger set is not written out."""
+"""Enumerating a set with more elements raises LimitError."""
 MAX_CACHED_MEMBERS = 1 << 16
 MAX_LISTED = 12
-"""A message does not list the values of a larger function."""
+"""An error message shows only the domain of a function with more values."""
 
 
 class EvalError(ValueError):
-    """An expression has no value, as TLC would say; the text says why."""
+    """An expression has no value, as TLC would also report; the message says why."""
 
 
 class LimitError(EvalError):
@@ -35,13 +36,13 @@ class LimitError(EvalError):
 
 
 OPERAND_ERRORS = (ArithmeticError, AttributeError, LookupError, TypeError, ValueError)
-"""The exceptions that the operators raise when they get values that they cannot take."""
+"""The exceptions that operators raise for operands that they cannot take."""
 LIMIT_ERRORS = (LimitError, RecursionError, MemoryError, OverflowError)
 EVALUATION_ERRORS = (*OPERAND_ERRORS, *LIMIT_ERRORS)
 
 
 class Truth(bytes):
-    """TRUE or FALSE within a value: true and false for Python, too, and equal to no number."""
+    """TRUE or FALSE inside a value.  It works in Python conditions, and equals no number."""
 
     __slots__ = ()
 
@@ -53,11 +54,10 @@ TRUE, FALSE = Truth(b"TRUE"), Truth()
 
 
 class ModelValue:
-    """A value of the configuration that equals nothing but itself.
+    """A model value of TLC: a constant that equals only itself.
 
-    As in TLC, a name such as `n_1` gives it the type `n`.  Each type is a subclass, so its values
-    are a kind of their own, like numbers: they can be compared only with each other, and with
-    model values that have no type.
+    As in TLC, a name such as `n_1` gives it the type `n`.  Each type is a subclass, whose values
+    can be compared only with each other and with untyped model values.
     """
 
     __slots__ = ("name",)
@@ -65,7 +65,7 @@ class ModelValue:
     _known: ClassVar[dict[str, ModelValue]] = {}
 
     def __new__(cls, name: str) -> ModelValue:
-        """There is one object for each name, so that Python compares and hashes it quickly."""
+        """Return the one object for `name`, so that Python compares and hashes it by identity."""
         found = cls._known.get(name)
         if found is None:
             kind = _typed(name[0]) if name[1:2] == "_" and name[2:] else ModelValue
@@ -75,7 +75,7 @@ class ModelValue:
 
     @classmethod
     def named(cls, name: str) -> list[ModelValue]:
-        """Return the model value with this name, if there is one."""
+        """Return a list of the model value with this name, or an empty list if none exists."""
         return [cls._known[name]] if name in cls._known else []
 
     def __reduce__(self) -> tuple[Any, ...]:
@@ -94,34 +94,34 @@ def _typed(letter: str) -> type[ModelValue]:
 
 
 class Function(dict[Any, Any]):
-    """A function whose domain is not 1..n; a record is one on text.  Nobody changes it."""
+    """An immutable function whose domain is not 1..n.  A record is a function on strings."""
 
     __slots__ = ("_hash",)
 
     _hash: int
-    """A sum over the items, so that `with_item` need not look at all of them."""
+    """The sum of the items' hashes, so that `with_item` can update it in constant time."""
 
     def __hash__(self) -> int:  # type: ignore[override]
         return self._hash
 
     def hashed(self) -> Function:
-        """Compute the hash now, which is quicker than to find it missing later."""
+        """Compute the hash now, which is faster than doing so lazily in `__getattr__`."""
         self._hash = sum(map(hash, self.items()))
         return self
 
     def with_item(self, key: Any, item: Any) -> Function:
-        """Return the function that has another value at `key`, which is in its domain."""
+        """Return a copy that maps `key`, which must be in the domain, to `item`."""
         old = self[key]
         if item is old:
             return self
         copy = Function(self)
         copy[key] = item
-        # The exact sum: Python shortens it in different ways, depending on its size.
+        # Use the exact sum, not `hash(self)`, which Python reduces if the sum is large.
         copy._hash = self._hash - hash((key, old)) + hash((key, item))
         return copy
 
     def __getattr__(self, name: str) -> Any:
-        """Fields of a record read as attributes, for Python's readers."""
+        """Let Python code read the fields of a record as attributes."""
         if name == "_hash":  # it is computed when it is first needed
             return self.hashed()._hash
         try:
@@ -149,12 +149,12 @@ def function(pairs: Mapping[Any, Any]) -> Any:
 
 
 Constraints = Iterable[tuple[Any, Any]] | None
-"""The parts of a function, each with the set in which it must be for the function to belong to a
-set of functions; None if it has another domain."""
+"""The conditions for a function to be in a set of functions: pairs of one of its values and the set
+that must contain it.  None if the function has the wrong domain."""
 
 
 class SymbolicSet:
-    """A set that is known by its description."""
+    """A set that is represented by its definition, and enumerated only on demand."""
 
     infinite = False
 
@@ -162,11 +162,11 @@ class SymbolicSet:
         raise NotImplementedError
 
     def each(self) -> Iterable[Any]:
-        """Every element, once."""
+        """Return an iterable with every element once.  Raises LimitError for an infinite set."""
         raise LimitError(f"{self!r} is infinite and cannot be enumerated")
 
     def size_bound(self) -> float:
-        """Return a number of elements that it does not exceed, without much work."""
+        """Return a cheap upper bound on the number of elements."""
         return math.inf
 
     def size(self) -> int:
@@ -180,7 +180,8 @@ class SymbolicSet:
         return iter(self.plain)
 
     def __eq__(self, other: object) -> bool:
-        """Raises EvalError for infinite sets that are described in different ways."""
+        """Compare as sets.  Raises LimitError if the definitions of infinite sets do not decide
+        it."""
         if not self.infinite:
             return bool(self.plain == plain(other))
         if self is other or not is_set(other):
@@ -201,12 +202,13 @@ class SymbolicSet:
 
 
 class InfiniteSet(SymbolicSet):
-    """`Nat`, `Int`, `Real`, `STRING`."""
+    """An infinite set given by a membership test: `Nat`, `Int`, `Real` or `STRING`."""
 
     infinite = True
 
     def __init__(self, name: str, has: Callable[[Any], bool], of: type | None = None) -> None:
-        """`of`: the type of the only values that can be compared with its elements."""
+        """`has` tests membership.  Only values of the type `of` are comparable with the
+        elements."""
         self.name, self.has, self.of = name, has, of
 
     def __contains__(self, value: Any) -> bool:
@@ -219,7 +221,7 @@ class InfiniteSet(SymbolicSet):
 NAT = InfiniteSet("Nat", lambda value: type(value) is int and value >= 0, int)
 INT = InfiniteSet("Int", lambda value: type(value) is int, int)
 REAL = InfiniteSet("Real", INT.has, int)
-"""Comitia has no other numbers than whole ones."""
+"""Comitia's only numbers are integers."""
 STRING = InfiniteSet("STRING", lambda value: type(value) is str, str)
 BOOLEAN = frozenset((FALSE, TRUE))
 
@@ -371,7 +373,7 @@ class Sequences(SymbolicSet):
 
 
 class FilteredSet(SymbolicSet):
-    """`{x \\in S : P(x)}`, which need not be written out to ask whether something is in it."""
+    """`{x \\in S : P(x)}`, which tests membership without enumerating the set."""
 
     def __init__(
         self, of: Any, test: Callable[[Any], Any], make: Callable[[], frozenset[Any]]
@@ -399,13 +401,13 @@ class FilteredSet(SymbolicSet):
 
 
 class UnionSet(SymbolicSet):
-    """A union in which a large set takes part."""
+    """A union of sets of which at least one is too large to enumerate."""
 
     def __init__(self, parts: list[Any]) -> None:
         self.parts = parts
         self.infinite = any(map(is_infinite, parts))
         self.found: set[Any] = set()
-        """Elements that were asked for: state after state has the same messages."""
+        """A cache of known members, because state after state tests the same messages."""
 
     def __contains__(self, value: Any) -> bool:
         if value not in self.found:
@@ -431,7 +433,7 @@ class UnionSet(SymbolicSet):
 
 
 class LazyFunction:
-    """A function with an infinite domain, or one that is defined by itself."""
+    """A function whose values are computed on demand: it is recursive, or has a huge domain."""
 
     def __init__(self, domain: Any, rule: Callable[[Any], Any]) -> None:
         self.domain, self.rule = domain, rule
@@ -458,7 +460,7 @@ PLAIN = frozenset([frozenset, int, tuple, Function, str, ModelValue, Truth])
 
 
 def plain(value: Any) -> Any:
-    """Return `value` as it may be part of a state: written out."""
+    """Return `value` in the form that a state holds, with finite sets and functions enumerated."""
     kind = type(value)
     if kind in PLAIN:
         return value
@@ -472,7 +474,7 @@ def plain(value: Any) -> Any:
 
 
 def true(value: Any) -> bool:
-    """Return a truth value as Python's; anything else is an error, as in TLC."""
+    """Convert TRUE or FALSE to `bool`.  Any other value raises EvalError, as in TLC."""
     if value is True or value is False:
         return bool(value)
     if type(value) is Truth:
@@ -493,7 +495,7 @@ def as_python(value: Any) -> Any:
 
 
 def value_of(value: Any) -> Any:
-    """Return Python's value as one of TLA+: lists are sequences, mappings functions or records."""
+    """Convert a Python value to TLA+: a list becomes a sequence, and a mapping a function."""
     if isinstance(value, Mapping):
         return function({value_of(key): value_of(item) for key, item in value.items()})
     if isinstance(value, list | tuple):
@@ -512,12 +514,13 @@ def is_set(value: Any) -> bool:
 
 
 def as_set(value: Any) -> Any:
-    """Return `value`; Python would also search a function or a string.  Raises EvalError."""
+    """Return `value`, or raise EvalError if it is no set; Python's `in` also accepts other
+    types."""
     return value if isinstance(value, SETS) else no_value(f"{show(value)} is no set")
 
 
 def size_bound(value: Any) -> float:
-    """Return a number of elements that a set does not exceed."""
+    """Return a cheap upper bound on the number of elements of a set."""
     return value.size_bound() if isinstance(value, SymbolicSet) else float(size(value))
 
 
@@ -600,7 +603,7 @@ RANKS = {Truth: 0, int: 1, str: 2, ModelValue: 3}
 
 
 def rank(value: Any) -> tuple[Any, ...]:
-    """A key by which values of all kinds can be sorted."""
+    """Return a sort key that orders values of all types."""
     kind = type(value)
     if kind in RANKS:
         return RANKS[kind], value.name if kind is ModelValue else value
@@ -618,7 +621,8 @@ def _rank_of_set(value: Any) -> tuple[Any, ...]:
 
 @lru_cache(maxsize=1 << 12)
 def _rank_of_function(value: Function) -> tuple[Any, ...]:
-    """Many states share the same few records, such as their messages."""
+    """Return the sort key of a function.  It is cached, because many states share the same
+    records."""
     return 5, len(value), tuple(sorted([(rank(key), rank(item)) for key, item in value.items()]))
 
 
@@ -652,7 +656,8 @@ def domain(what: Any) -> Any:
 
 
 def changed(what: Any, path: tuple[Any, ...], new: Callable[[Any], Any]) -> Any:
-    """`[what EXCEPT !path = new(@)]`; what is outside the domain stays away, as in TLA+."""
+    """Evaluate `[what EXCEPT !path = new(@)]`.  As in TLA+, a key outside the domain has no
+    effect."""
     key = path[0]
     if type(what) is LazyFunction:
         return _changed_lazily(what, path, new)
@@ -671,7 +676,8 @@ def changed(what: Any, path: tuple[Any, ...], new: Callable[[Any], Any]) -> Any:
 
 
 def _unchanged(what: Any, key: Any) -> Any:
-    """Return a function whose domain lacks the `key` of an EXCEPT, which is mostly a slip."""
+    """Return `what` and note that the `key` of an EXCEPT is outside its domain: usually a
+    mistake."""
     kinds = {type(key), *map(type, domain(what))} - {ModelValue}
     if type(key) is not ModelValue and len(kinds) > 1 and kinds != {tuple, Function}:
         return no_value(f"{show(key)} cannot be compared with the domain of this EXCEPT")
@@ -695,12 +701,14 @@ def _changed_lazily(what: LazyFunction, path: tuple[Any, ...], new: Callable[[An
 
 
 ESCAPES = {code: f"\\x{code:02x}" for code in (*range(0x20), *range(0x7F, 0xA0))}
+"""Control characters are escaped: clients' values may hold any byte, which a terminal might
+obey."""
 ESCAPES |= {ord(raw): "\\" + to for raw, to in zip('\\"\t\n\f\r', '\\"tnfr', strict=True)}
 """The values of clients may hold any byte, and a terminal would obey some of them."""
 
 
 def show(value: Any) -> str:
-    """Return `value` as TLA+ writes it."""
+    """Format `value` in TLA+ syntax."""
     if isinstance(value, bool | Truth):
         return "TRUE" if value else "FALSE"
     if isinstance(value, str):

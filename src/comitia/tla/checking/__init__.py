@@ -1,1 +1,1 @@
-"""Checks a specification: its state space, temporal properties, coverage and refinement."""
+"""Model checking of a specification: its state space, temporal properties and refinement."""

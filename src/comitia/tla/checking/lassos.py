@@ -1,8 +1,8 @@
-"""The search for a run through a graph of states of which a temporal formula is true.
+"""Searches a state graph for a behaviour that satisfies a temporal formula.
 
-If there is such a run, there is one that ends in a cycle: a lasso.  The search looks for it in the
-product of the graph and the formula's automaton, among the strong components (Emerson and Lei,
-1987).
+If such a behaviour exists, one exists that ends in a cycle: a lasso.  The search looks for it in
+the strongly connected components of the product of the graph and the formula's automaton (Emerson
+and Lei, 1987).
 """
 
 from __future__ import annotations
@@ -23,23 +23,25 @@ Edges = dict[int, list[int]]
 
 
 class Lasso(NamedTuple):
-    """A run without steps that change nothing, except where it stays in one state for ever."""
+    """A behaviour that ends in a cycle.  It has no stuttering steps, unless the cycle is one
+    state."""
 
     path: list[Any]
     """The states before the loop."""
     loop: list[Any]
-    """The last of these leads to the first."""
+    """The states of the cycle; the last one leads back to the first."""
 
 
 def stuttering(after: Iterable[tuple[Hashable, Iterable[Hashable]]]) -> Graph:
-    """Return the graph with these steps, in which a run may also stay where it is."""
+    """Build a graph from pairs of a state and its successors, adding a stuttering step to each."""
     return {state: [*{state: None, **dict.fromkeys(steps)}] for state, steps in after}
 
 
 def lasso(
     formula: Formula, graph: Graph, first: Iterable[Any], look: Callable[[], None] = lambda: None
 ) -> Lasso | None:
-    """Return a run of which `formula` is true.  `look` is called now and then, and may raise."""
+    """Return a behaviour that satisfies `formula`, or None.  `look` is called periodically, and may
+    raise to stop the search."""
     product = Product(Tableau(formula), graph, first, look)
     edges = product.accepting(product.edges)
     if edges is None:
@@ -53,7 +55,8 @@ def lasso(
 
 
 class Product:
-    """The pairs of a state and its obligations that runs reach, numbered breadth first."""
+    """The product of a state graph and a tableau.  Each node pairs a state with its obligations,
+    and nodes are numbered breadth first."""
 
     def __init__(
         self, tableau: Tableau, graph: Graph, first: Iterable[Any], look: Callable[[], None]
@@ -65,8 +68,8 @@ class Product:
         self.edges: Edges = {}
         """The successors of the nodes that may lie on an accepting cycle."""
         self._numbers = {tableau.start: {state: node for node, state in enumerate(self.states)}}
-        for node, state in enumerate(self.states):  # grows while it is read
-            if node % POLL_EVERY == POLL_EVERY - 1:
+        for node, state in enumerate(self.states):  # the list grows during the loop
+            if node % LOOK_EVERY == LOOK_EVERY - 1:
                 look()
             obligations, found = self.obligations[node], list[int]()
             steps = graph[state]
@@ -94,8 +97,11 @@ class Product:
         return found
 
     def accepting(self, edges: Edges) -> Edges | None:
-        """Return a strongly connected part of `edges`, near the beginning, such that a run which
-        takes all its steps again and again is accepted."""
+        """Return an accepting, strongly connected subgraph of `edges` near the start, or None.
+
+        It is accepting if the automaton accepts a behaviour that takes all its steps infinitely
+        often.
+        """
         strong = sorted(components(edges, lambda node: edges.get(node, ())), key=min)
         for count, component in enumerate(strong, 1):
             if count % POLL_EVERY == 0:
@@ -103,7 +109,7 @@ class Product:
             if reduce(
                 and_, map(self.obligations.__getitem__, component), self.tableau.eventualities
             ):
-                continue  # something is postponed for ever
+                continue  # some <>F is postponed for ever
             members = set(component)
             inside = {a: [b for b in edges.get(a, ()) if b in members] for a in component}
             if inside[component[0]] and (found := self._fair(inside)) is not None:
@@ -111,7 +117,7 @@ class Product:
         return None
 
     def _fair(self, edges: Edges) -> Edges | None:
-        """Return the part of a strong component in which a run can be fair."""
+        """Return the part of a strongly connected component that has a fair cycle, or None."""
         states = self.states
         steps = [(states[a], states[b]) for a, found in edges.items() for b in found]
         for often, must in self.tableau.pairs(self.obligations[next(iter(edges))]):
@@ -125,7 +131,7 @@ class Product:
         return edges
 
     def loop(self, edges: Edges) -> list[int]:
-        """Return a short way round through an accepting component that is accepted as well."""
+        """Return a short accepting cycle within the accepting component `edges`."""
         states, obligations, found = self.states, self.obligations, [min(edges)]
         for _, must in self.tableau.pairs(obligations[found[0]]):
             if must and not any(must(states[a], states[b]) for a, b in pairwise(found)):
@@ -140,9 +146,9 @@ class Product:
 
 
 def _shortest_path(edges: Edges, begin: int, wanted: Callable[..., Any]) -> list[int]:
-    """Return the nodes after `begin` on a shortest way that ends with a wanted step, if any."""
+    """Return the nodes after `begin` on a shortest path whose last edge is `wanted`, or []."""
     parents, level = {begin: begin}, [begin]
-    for node in level:  # grows while it is read
+    for node in level:  # the list grows during the loop
         for after in edges[node]:
             if wanted(node, after):
                 back = [after]
@@ -157,7 +163,8 @@ def _shortest_path(edges: Edges, begin: int, wanted: Callable[..., Any]) -> list
 
 
 def _shortened(path: list[Any], loop: list[Any]) -> Lasso:
-    """No formula of TLA+ notices a step that changes nothing, or where a loop is said to begin."""
+    """Remove stuttering steps and start the cycle as early as possible; no TLA+ formula can
+    tell."""
     path = [state for state, _ in groupby([*path, loop[0]])][:-1]
     loop = [state for state, _ in groupby([*loop, loop[0]])][:-1] or loop[:1]
     while path and path[-1] == loop[-1]:

@@ -1,8 +1,8 @@
-"""Questions about packed states, answered from memory.
+"""Evaluates formulas and actions on packed states, with memoization.
 
-A packed state is one integer with a field for each variable.  Most formulas and actions depend on a
-few variables only, which take far fewer values together than there are states.  So an answer is
-looked up by the fields on which it depends, and computed only the first time.
+A packed state is one integer with a bit field for each variable.  Most formulas and actions depend
+on a few variables, which have far fewer combinations of values than there are states.  So each
+result is cached under the fields that it depends on.
 """
 
 from __future__ import annotations
@@ -23,25 +23,25 @@ from comitia.tla.values import plain, true
 
 Packed = int
 MIN_ENTRIES = 1 << 15
-"""A memory keeps this many answers before it considers whether they are worth their place.  Early
-in a search nearly all questions are new, even those that are repeated often later."""
+"""A table holds this many results before it checks its hit rate.  Early in a search nearly all
+lookups miss, even those that will often hit later."""
 LOOKUPS_PER_ENTRY = 8
-"""A memory never keeps more than one answer for so many questions."""
+"""Beyond `MIN_ENTRIES`, a table keeps at most one result for this many lookups."""
 
 
 class MemoTable:
-    """Answers of `ask` by the fields of a state, or of two, on which they depend."""
+    """The cached results of one formula, keyed by the fields in `mask` of one or two states."""
 
     __slots__ = ("_began", "_most", "asked", "known", "mask", "remembers")
 
     def __init__(self, mask: int, remembers: bool, asked: Callable[[], int]) -> None:
-        """`asked` says how many questions there were, more or less."""
+        """`asked` returns the approximate number of lookups so far."""
         self.mask, self.remembers, self.asked = mask, remembers, asked
         self.known: dict[Any, Any] = {}
         self._most, self._began = MIN_ENTRIES, 0
 
     def keep(self, key: Any, answer: Any) -> None:
-        """Remember `answer`, unless experience shows that few questions are repeated."""
+        """Cache `answer`, unless the hit rate has been too low to justify the memory."""
         known = self.known
         if not self.remembers:
             return
@@ -55,30 +55,30 @@ class MemoTable:
 
 
 class MemoizedEvaluator:
-    """The questions of a search about the states of a specification."""
+    """Compiles a specification's formulas to memoized functions of packed states."""
 
     def __init__(self, spec: CompiledSpec, space: SystemSpace) -> None:
         self.spec, self.space = spec, space
         self.analysis = spec.analysis
         self.impure = False
-        """Does something that was asked use TLCSet, or say other things at other times?"""
+        """True if a compiled formula has side effects, such as TLCSet, or chooses at random."""
         self.states = 0
         """The number of states that were expanded."""
         self._last: tuple[Packed, Any] = (-1, None)
 
     def value(self, state: Packed) -> Any:
-        """Return the state as a tuple."""
+        """Unpack `state` into a tuple; the last result is cached."""
         if self._last[0] != state:
             self._last = state, self.space.unpack(state)
         return self._last[1]
 
     def fields(self, depends: int) -> int:
-        """Return the mask of the variables in `depends`."""
+        """Return the bit mask that selects from a packed state the variables in `depends`."""
         places = range(len(self.spec.variables))
         return sum(MASK << BITS * at for at in places if depends >> FIRST_VARIABLE + at & 1)
 
     def is_impure(self, formula: Closure) -> bool:
-        """May `formula` have other values for equal states?"""
+        """Return whether `formula` may have different values in equal states."""
         return bool(self.analysis.dependencies(formula.node, formula.scope) & IMPURE)
 
     def _memory(self, depends: int) -> MemoTable:
@@ -86,7 +86,7 @@ class MemoizedEvaluator:
         return MemoTable(self.fields(depends), not depends & IMPURE, lambda: self.states)
 
     def holds(self, formula: Closure) -> Callable[[Packed], bool]:
-        """Return the question whether `formula` is true in a state.  It raises EvalError."""
+        """Return a function that tests `formula` in a packed state, and may raise EvalError."""
         memory = self._memory(self.analysis.dependencies(formula.node, formula.scope))
         test = self.spec.predicate(formula)
         mask, known = memory.mask, memory.known
@@ -102,7 +102,7 @@ class MemoizedEvaluator:
         return ask
 
     def allows(self, formula: Closure) -> Callable[[Packed, Packed], bool]:
-        """Return the question whether `formula` is true of a step.  It raises EvalError."""
+        """Return a function that tests the action `formula` on a step, and may raise EvalError."""
         memory = self._memory(self.analysis.dependencies(formula.node, formula.scope))
         test, unpack = self.spec.relation(formula), self.space.unpack
         if self.is_impure(formula):  # the search is at the level of the successor
@@ -120,12 +120,13 @@ class MemoizedEvaluator:
         return ask
 
     def steps(self) -> Callable[[Packed], list[Packed]]:
-        """Return what lists the successors of a state.  It raises EvalError."""
+        """Return a function that lists the successors of a packed state, and may raise
+        EvalError."""
         columns = self.space.columns
         parts = []
         for touches, code in self.spec.parts:
             memory = self._memory(touches)
-            memory.remembers &= not self.spec.actions.composes  # its code must run to count
+            memory.remembers &= not self.spec.actions.composes  # it counts states as it runs
             mine = [
                 (at, *columns[at])
                 for at in range(len(columns))
@@ -135,7 +136,7 @@ class MemoizedEvaluator:
             parts.append((memory.mask, memory.known, memory, code, mine))
 
         def learn(state: Packed, memory: MemoTable, code: Any, mine: Any) -> tuple[int, ...]:
-            """Return the fields that `code` gives the next states."""
+            """Run `code`, and cache and return the packed fields that it gives each successor."""
             found = []
             for after in code(self.value(state)):
                 key = 0
@@ -164,8 +165,8 @@ class MemoizedEvaluator:
         return after
 
     def _with_level_and_seed(self, code: Callable[[Any], list[Any]]) -> Callable[[Any], list[Any]]:
-        """Return the same for an action that asks TLCGet for its level, or chooses at random: the
-        same in equal states."""
+        """Wrap an impure action so that TLCGet sees the level of the current state, and so that its
+        random choices are the same in equal states."""
 
         def search(state: Any) -> list[Any]:
             now = SearchContext.now
@@ -175,7 +176,8 @@ class MemoizedEvaluator:
         return partial(at_level, -1, search)
 
     def view(self, formula: Closure) -> Callable[[Packed], Any]:
-        """Return what tells the states apart that differ in the value of `formula`."""
+        """Return a function that maps a packed state to a key for its value of the VIEW
+        `formula`."""
         depends = self.analysis.dependencies(formula.node, formula.scope)
         if self.analysis.only_variables(formula.node, formula.scope):
             mask = self.fields(depends)
@@ -193,7 +195,8 @@ class MemoizedEvaluator:
         return look
 
     def conjuncts(self, formula: Closure) -> Iterator[Closure]:
-        """Yield the parts of a conjunction, through names: each depends on fewer variables."""
+        """Yield the conjuncts of `formula`, expanding definitions; each depends on fewer
+        variables."""
         node, scope = formula.node, formula.scope
         if isinstance(node, s.Junction) and node.conjunction:
             for item in node.items:

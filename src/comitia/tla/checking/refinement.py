@@ -1,8 +1,8 @@
-"""Is every step of a protocol's class a step of its specification?
+"""Checks that a protocol's Python class refines its TLA+ specification.
 
-`refining(protocol)` returns the protocol with one more invariant, `Refinement`.  The model checker
-and the simulator evaluate it like the others.  A protocol's `specification` says how the variables
-of the module follow from a node.
+`refining(protocol)` returns the protocol with one more invariant, `Refinement`, which the model
+checker and the simulator evaluate like the others.  The protocol's `specification` is the
+refinement mapping: it computes the module's variables from a node.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ def refining(protocol: Protocol, file: str | Path | None = None) -> Protocol:
 
 
 def refinement(protocol: Protocol, file: str | Path | None = None) -> type[Refinement]:
-    """Return that invariant alone.  Raises SpecError."""
+    """Return the invariant that `refining` adds to `protocol`.  Raises SpecError."""
     found = protocol.specifications
     if not found:
         raise SpecError(
@@ -56,12 +56,12 @@ def refinement(protocol: Protocol, file: str | Path | None = None) -> type[Refin
         voters = tuple(range(1, min(protocol.sizes) + 1))
         invariant.checker(invariant.group_of({id: protocol.make(id, voters) for id in voters}))
     elif path is not None:
-        read(path)  # only the nodes of a run will tell which constants it has
+        read(path)  # only parse it: the constants depend on the nodes
     return invariant
 
 
 def sees_messages(protocol: Protocol) -> bool:
-    """Does a mapping of `protocol` need the messages, which only the model checker shows?"""
+    """Return whether a refinement mapping needs messages, which only the model checker provides."""
     return any(each.actions is not None for each in protocol.specifications)
 
 
@@ -74,30 +74,32 @@ def path_of(specification: Specification) -> Path:
 
 
 Group = tuple[int, Function]
-"""The number of the specification that describes a group of nodes, and its constants."""
+"""The index of the specification that describes a group of nodes, and the values of its
+constants."""
 
 
 class Refinement(Invariant):
-    """Every step of a node is one or several steps of the specification, or changes no variable."""
+    """Every step of a node is one or more steps of the specification, or a stuttering step."""
 
     released: ClassVar[bool] = True
     mappings: ClassVar[tuple[Specification, ...]]
     path: ClassVar[Path | None]
     """The file that replaces the protocol's own, if any."""
     known: ClassVar[dict[Group, RefinementChecker]]
-    """By group: the constants of a simulation depend on the number of nodes."""
+    """The checker for each group.  A simulation's constants depend on its number of nodes."""
     covers: ClassVar[bool] = False
-    """Does it note which actions the steps take?  That costs time."""
+    """True to record which actions the steps take, which costs time."""
 
     def __init__(self) -> None:
         self.group: Group | None = None
-        """None before the first step."""
+        """The specification and constants for these nodes; None before the first step."""
         self.state: State = ()
 
     def begin(self, nodes: Mapping[NodeId, Node]) -> Group:
-        """Take the state of the specification in which these nodes begin.
+        """Set `state` to the state of the specification in which `nodes` start, and return the
+        group.
 
-        Raises ValueError, and Broken if the specification does not allow their past.
+        Raises ValueError, or Broken if the specification does not allow the nodes' earlier steps.
         """
         self.group = self.group_of(nodes)
         checker = self.checker(self.group)
@@ -111,12 +113,13 @@ class Refinement(Invariant):
         try:
             checker = self.checker(self.group or self.begin({**nodes, node.id: node}))
             self.state = checker.check_step(node.id, checker.value_paths(self.state, node))
-        except ValueError as error:  # also one of the mapping, which may not know the node
+        except ValueError as error:  # the mapping raises it too, for an unknown node
             raise Broken(str(error)) from error
 
     @classmethod
     def group_of(cls, nodes: Mapping[NodeId, Node]) -> Group:
-        """Return the first specification that describes `nodes`.  Raises ValueError."""
+        """Return the first specification that describes `nodes`, with constants.  Raises
+        ValueError."""
         reasons = []
         for number, mapping in enumerate(cls.mappings):
             try:
@@ -129,7 +132,7 @@ class Refinement(Invariant):
 
     @classmethod
     def checker(cls, group: Group) -> RefinementChecker:
-        """Return the specification with these constants.  Raises SpecError."""
+        """Return the checker for `group`, loading its specification once.  Raises SpecError."""
         if group not in cls.known:
             mapping = cls.mappings[group[0]]
             cls.known[group] = RefinementChecker(cls.path or path_of(mapping), group[1], mapping)
@@ -140,7 +143,7 @@ class Refinement(Invariant):
 
     @classmethod
     def left_out(cls) -> list[str]:
-        """Return a sentence for each specification with actions that no step has taken."""
+        """Return a warning for each specification that has actions which no step has taken."""
         return [
             f"no step took {', '.join(each.coverage.names)} of {each.spec.module.name}"
             for each in cls.known.values()
@@ -148,8 +151,8 @@ class Refinement(Invariant):
         ]
 
     def shown(self, ids: Iterable[NodeId]) -> dict[str, Any] | None:
-        """Return the module's name and its variables as texts, for each of the nodes `ids` those
-        that concern it; None before the first step."""
+        """Return the module's name and each node's variables as text; None before the first
+        step."""
         if self.group is None:
             return None
         checker = self.checker(self.group)
@@ -167,12 +170,12 @@ class Refinement(Invariant):
 
 
 class ActionRefinement(Refinement):
-    """The same, where the mapping sees the messages of a step and names its actions."""
+    """A `Refinement` whose mapping sees the messages of each step and names the actions taken."""
 
     def __init__(self) -> None:
         super().__init__()
         self.exchange: Exchange | None = None
-        """That of the step which is about to be judged."""
+        """The messages of the step that `on_step` will check next."""
         self.restarted = False
 
     def on_restart(self, node: Node) -> None:
@@ -194,18 +197,19 @@ class ActionRefinement(Refinement):
 
 ONLY_MODELS = "a mapping with `actions` needs the messages, which only `comitia check` shows it"
 MAX_INTERMEDIATE_STATES = 10_000
-"""So many states between the beginning and the end of a step are examined."""
+"""The search through the intermediate states of one step stops after this many states."""
 MAX_UNCHANGED_SHOWN = 5
-"""A refusal does not show more unchanged elements of a value than this."""
+"""An error message omits the unchanged elements of a value if there are more than this."""
 
 Positions = tuple[int, ...]
-"""For each variable, how far it has come on its path."""
+"""For each variable, an index into its path of values."""
 ValuePaths = list[tuple[Any, ...]]
-"""For each variable, the values that it takes during a step, the former one first."""
+"""For each variable, the values that it takes during a step, starting with its old value."""
 
 
 class RefinementChecker:
-    """A specification with the constants of one group of nodes."""
+    """Checks the steps of one group of nodes against a specification loaded with their
+    constants."""
 
     def __init__(self, path: Path, constants: Function, mapping: Specification) -> None:
         self.spec = load(path, constants=constants)
@@ -224,8 +228,10 @@ class RefinementChecker:
         return EventIndex(self.spec)
 
     def follow(self, state: State, node: Node, exchange: Exchange) -> State:
-        """Return the state after the actions that the mapping names for a step; raise Broken unless
-        the specification allows them and then agrees with `node`."""
+        """Take the actions that the mapping names for a step, and return the resulting state.
+
+        Raises Broken unless the specification allows them and the result agrees with `node`.
+        """
         if self.mapping.actions is None:
             return self.check_step(node.id, self.value_paths(state, node))
         module, names = self.spec.module.name, self.spec.variables
@@ -247,7 +253,8 @@ class RefinementChecker:
         return state
 
     def _take(self, id: NodeId, state: State, name: str, arguments: tuple[Any, ...]) -> State:
-        """Return the state after one action."""
+        """Return the state after the action `name`.  Raises Broken if it is disabled or
+        ambiguous."""
         module, label = self.spec.module.name, label_of(name, arguments, {})
         routes = self._events.routes.get(name, [])
         if not routes or len(routes[0].parameters) != len(arguments):
@@ -280,7 +287,7 @@ class RefinementChecker:
             ) from error
         for name, value in found.items():
             if name not in names:
-                continue  # the class knows more than this specification speaks of
+                continue  # the mapping has a variable that this specification lacks
             if name not in former:
                 raise SpecError(
                     f"{self.spec.module.name} does not describe n{id}, which has no entry in {name}"
@@ -306,7 +313,7 @@ class RefinementChecker:
         after = state_at(paths, [at + 1 for at in stuck])
         if self._explainer is None:
             self._explainer = StepExplainer(self.spec)
-        self.allows(before, after)  # the parameters of actions are those of this step
+        self.allows(before, after)  # fills the witness sets for the explanation
         refusals = "\n".join(map(str, self._explainer.of(before, after, id)))
         raise Broken(
             f"{self.spec.module.name} does not allow this step of n{id}\n"
@@ -314,22 +321,22 @@ class RefinementChecker:
         )
 
     def allows(self, before: State, after: State) -> bool:
-        """Does the specification allow this step?"""
+        """Return whether the specification allows the step from `before` to `after`."""
         self._update_witnesses(before, after)
         return self.spec.allowed(before, after)
 
     def _update_witnesses(self, before: State, after: State) -> None:
-        """Let the sets without an end hold what occurs in this step."""
+        """Fill each `WitnessSet` with the values that this step introduces."""
         if self.witness_sets:
             brought = introduced_values(before, after)
             for each in self.witness_sets:
                 each.set_witnesses(brought)
 
     def farthest_allowed(self, paths: ValuePaths) -> Positions | None:
-        """Return None if the specification allows the step, or else the farthest point on the path.
+        """Return None if the specification allows the step, or else the farthest positions reached.
 
-        A step of the class may be several steps of the specification.  Then the variables change in
-        any order, alone or together, each through the values of its path.
+        One step of the class may be several steps of the specification.  The variables may then
+        change in any order, alone or together, each through the values of its path.
         """
         moving = [index for index, path in enumerate(paths) if len(path) > 1]
         if not moving:
@@ -368,12 +375,12 @@ class RefinementChecker:
 
 
 def state_at(paths: ValuePaths, positions: Iterable[int]) -> State:
-    """Return the state in which each variable has reached this position on its path."""
+    """Return the state in which each variable has the value at its position in its path."""
     return tuple([path[min(at, len(path) - 1)] for path, at in zip(paths, positions, strict=True)])
 
 
 def describe_changes(spec: CompiledSpec, id: NodeId, before: State, after: State) -> str:
-    """Return the variables that a step changes, with both values."""
+    """Return one line for each variable that a step changes, with its old and new value."""
     lines = []
     for name, old, new in zip(spec.variables, before, after, strict=True):
         if old != new:
@@ -386,7 +393,7 @@ def describe_changes(spec: CompiledSpec, id: NodeId, before: State, after: State
 
 
 def _change(old: Any, new: Any) -> str:
-    """Return both values; of large sets and sequences, only the parts that differ."""
+    """Format an old and a new value; for large sets and sequences, only the parts that differ."""
     if type(old) is type(new) is frozenset and len(old & new) > MAX_UNCHANGED_SHOWN:
         parts = (("loses", old - new), ("gains", new - old))
         return ", ".join(f"{word} {show(part)}" for word, part in parts if part)
@@ -398,12 +405,12 @@ def _change(old: Any, new: Any) -> str:
 
 
 def _differ_only_at(id: NodeId, old: Any, new: Any) -> bool:
-    """Do the functions `old` and `new` differ at `id` alone?"""
+    """Return whether the functions `old` and `new` differ only at `id`."""
     return in_domain(new, id) and bool(changed(old, (id,), _constantly(apply(new, id))) == new)
 
 
 def in_domain(value: Any, id: NodeId) -> bool:
-    """Is `id` in the domain of the function `value`?"""
+    """Return whether `value` is a function with `id` in its domain."""
     if isinstance(value, tuple):
         return 0 < id <= len(value)
     return isinstance(value, Function) and id in value
@@ -414,10 +421,9 @@ def _constantly(value: Any) -> Callable[[Any], Any]:
 
 
 def value_of(value: Any, former: Any = None) -> Any:
-    """Return a value of a node as one of TLA+; `int`, `str` and `frozenset` stand for all that
-    occur.
+    """Convert a node's value to TLA+.  The types `int`, `str` and `frozenset` become `WitnessSet`s.
 
-    What is also in `former`, a value of TLA+, need not be looked at again.
+    Parts that are also in `former`, the previous TLA+ value, are reused without conversion.
     """
     kind = type(value)
     if kind is frozenset and type(former) is frozenset:

@@ -1,4 +1,4 @@
-"""Which actions of a specification do the steps of a class leave out?"""
+"""Finds the actions of a specification that no step of the implementation has taken."""
 
 from __future__ import annotations
 
@@ -26,12 +26,13 @@ class RefinementCoverage(NamedActions):
         return list(dict.fromkeys(part.name for part, _, _ in self.parts))
 
     def note(self, before: State, after: State, action: str = "") -> None:
-        """Forget the actions that allow this step, or only `action` if that is one of them."""
+        """Mark the actions that allow this step as taken, or only `action` if `Next` has that
+        name."""
         if action in self._all:
             self._forget(action)
             return
         for part, allows, _ in self.parts:
-            with suppress(EvalError):  # an earlier action may have kept `Next` from asking this one
+            with suppress(EvalError):  # `Next` may never evaluate this action for this step
                 choices = choices_of(part.choices, before, ())
                 if any(allows(before, after, *chosen) for chosen in choices):
                     self._forget(part.name)

@@ -1,4 +1,5 @@
-"""Random runs of a specification whose states are too many to see them all."""
+"""Simulation mode: checks random behaviours of a specification that has too many states to
+explore."""
 
 from __future__ import annotations
 
@@ -13,11 +14,11 @@ from comitia.tla.checking.state_space import BaseSpecSearch, SpecSpace, check_co
 from comitia.tla.compiled_spec import CompiledSpec
 
 DEPTH = 100
-"""The most states of a run, unless the limits say otherwise; TLC has the same number."""
+"""The default maximum number of states in a behaviour, as in TLC."""
 
 
 class Simulation(BaseSpecSearch):
-    """Makes run after run, and counts a state each time that it is visited."""
+    """Generates and checks random behaviours.  A state is counted each time that it is visited."""
 
     def __init__(
         self, space: SpecSpace, limits: Limits, on_progress: OnProgress | None, seed: int
@@ -48,7 +49,7 @@ class Simulation(BaseSpecSearch):
         return report
 
     def _walk(self, path: list[Packed]) -> None:
-        """Judge the only state of `path`, and go on from it."""
+        """Extend `path`, which holds an initial state, by random steps, and check each state."""
         self._runs += 1
         self.context.level, self.context.seed = 1, self._rng.getrandbits(64)
         while True:
@@ -68,7 +69,8 @@ class Simulation(BaseSpecSearch):
             path.append(self._rng.choice(steps))
 
     def _loops(self, path: list[Packed]) -> Report | None:
-        """Return the report of a fair run with the steps of `path` that breaks a property."""
+        """Report a fair behaviour that uses only the steps of `path` and violates a property, if
+        any."""
         after = defaultdict[Packed, list[Packed]](list, {path[-1]: []})
         for state, following in pairwise(path):
             after[state].append(following)
@@ -78,7 +80,7 @@ class Simulation(BaseSpecSearch):
 def simulate(
     spec: CompiledSpec, limits: Limits, on_progress: OnProgress | None, seed: int
 ) -> Report:
-    """Judge random runs of `spec` until a property is broken or a limit is reached."""
+    """Check random behaviours of `spec` until a property is violated or a limit is reached."""
     if limits.states is None and limits.seconds is None:
         raise ValueError("random runs never end: give a limit of states or of seconds")
     with spec.searching(mode="simulate", depth=limits.depth or DEPTH, seed=str(seed)):

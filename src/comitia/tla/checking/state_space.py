@@ -1,4 +1,4 @@
-"""A specification as one more world for the model checker."""
+"""Adapts a specification to the searches of `comitia.check`, and runs the exhaustive search."""
 
 from __future__ import annotations
 
@@ -38,15 +38,15 @@ from comitia.tla.stdlib.standard import SearchContext, as_json, values_of
 from comitia.tla.values import EVALUATION_ERRORS, EvalError, Function, show, true
 
 ERROR = "Error"
-"""The property that is broken where an expression in a step has no value."""
+"""The property that is reported as violated when the evaluation of a step fails."""
 LIMIT = "a limit of the checker"
-"""It ends a search as a violation does, but the result is "cut": nothing is known to be broken."""
+"""A pseudo-property that stops a search like a violation, but gives the outcome "cut"."""
 STUTTERING_STEP = "nothing changes"
 INITIAL_STATE = "initial state"
 
 
 class StepViolation(Violation):
-    """A violation by a step whose successor the search does not keep."""
+    """A violation in a step whose successor, `after`, the search does not store."""
 
     def __init__(self, property: str, reason: str, after: Packed) -> None:
         super().__init__(property, reason)
@@ -54,17 +54,17 @@ class StepViolation(Violation):
 
 
 class SpecCounterexample(list[tuple[str, Function]]):
-    """The states of a run, each with the action that leads to it."""
+    """The states of a counterexample, each with the label of the action that leads to it."""
 
     def __init__(
         self, spec: CompiledSpec, steps: list[tuple[str, State]], again: int | None
     ) -> None:
-        """`again`: the run goes on for ever, from the step that leads to this state."""
+        """`again` is the index of the state at which the final cycle begins, if there is one."""
         super().__init__((label, spec.shown(state)) for label, state in steps)
         self.again, self.note = again, ""
         self._labels = {name: at for each in spec.algorithms for name, at in each.actions.items()}
         self.shown: list[Function] = [state for _, state in self]
-        """Each state as people see it: by itself, or as ALIAS describes it."""
+        """Each state as it is printed: its variables, or the value of ALIAS."""
         if spec.config.alias:
             states = [state for _, state in steps]
             following = [*states[1:], states[-1 if again is None else again]]
@@ -77,7 +77,7 @@ class SpecCounterexample(list[tuple[str, Function]]):
                 self.note = f"ALIAS {spec.config.alias} is not used: {error}"
 
     def __str__(self) -> str:
-        """Every action with the variables that it changes, as TLA+ writes them."""
+        """Format each action with the variables that it changes, in TLA+ syntax."""
         lines, former = [], dict[str, Any]()
         for number, ((label, _), shown) in enumerate(zip(self, self.shown, strict=True), 1):
             at = self._labels.get(label.partition("(")[0])
@@ -95,16 +95,19 @@ class SpecCounterexample(list[tuple[str, Function]]):
         return "\n".join(lines)
 
     def as_json(self) -> list[dict[str, Any]]:
-        """Return action and state of every step, for programs: sets are lists there."""
+        """Return the action and state of every step as JSON values, with sets as lists."""
         return [{"action": label, "state": as_json(state)} for label, state in self]
 
 
 class SpecSpace(SystemSpace):
-    """Counts as TLC does: a state that a constraint excludes is generated, and judged by the
-    invariants, but it is not one of the distinct states and has no successors."""
+    """The state space of a specification.
+
+    States are counted as in TLC: one that a constraint excludes counts as generated and is checked
+    against the invariants, but is not a distinct state and has no successors.
+    """
 
     def __init__(self, spec: CompiledSpec, reduced: bool = True) -> None:
-        """`reduced`: do SYMMETRY and VIEW let one state stand for others?"""
+        """With `reduced`, SYMMETRY and VIEW let one state represent equivalent ones."""
         self.spec, self.actions, config = spec, spec.actions, spec.config
         if not spec.behaviour.steps:
             raise SpecError(
@@ -119,7 +122,7 @@ class SpecSpace(SystemSpace):
         super().__init__(System(first, self._labelled, ends=lambda _: True))
         self._ends = config.check_deadlock == "FALSE"
         self.excluded = 0
-        """The number of the last successors, or initial states, that a constraint excludes."""
+        """How many states the constraints excluded in the last call of `expand` or `initial`."""
         self.evaluator = evaluator = MemoizedEvaluator(spec, self)
         self.properties = TemporalProperties(evaluator)
         asked = [(name, spec.named(name)) for name in config.invariants]
@@ -145,7 +148,7 @@ class SpecSpace(SystemSpace):
         ]
         self.bounded = bool(self._state_constraints or self._action_constraints)
         self.unseen = {name: self._witness(name) for name in config.possible}
-        """The formulas of _POSSIBLE that were never true."""
+        """The formulas of _POSSIBLE that have not been true yet."""
         self._vacuity_warnings: list[str] = list(vacuity_warnings(spec, first[0]))
         self._after = evaluator.steps()
         spec.actions.coverage.begin()
@@ -153,16 +156,17 @@ class SpecSpace(SystemSpace):
         self._least_permutation = representative(spec, self, first[0]) if self.symmetric else None
         self.view = evaluator.view(spec.named(config.view)) if reduced and config.view else None
         self._level_shift = 0
-        """Where packed states hold their level, if equal states are to count once a level."""
+        """The bit offset of the level in a packed state, or 0 if states hold no level.  They hold
+        one if VIEW may depend on the level."""
         if self.view is not None and evaluator.is_impure(spec.named(config.view)):
             self._level_shift = BITS * len(spec.variables) + 1
             self.width += 4
         if reduced and self.properties.has_liveness and evaluator.impure:
-            # Whole runs are judged after the search, when a state might have other successors.
+            # Liveness is checked later, when an impure action might give other successors.
             self.expand = cache(self.expand)  # type: ignore[method-assign]
 
     def _witness(self, name: str) -> Callable[[Packed | None, Packed], bool]:
-        """Return the question whether a formula is true in a state, or of the step to it."""
+        """Return a function that tests the formula `name` in a state, or on the step into it."""
         formula = self.spec.named(name)
         if self.properties.depends(formula) & ACTION:
             allows = self.evaluator.allows(formula)
@@ -178,22 +182,24 @@ class SpecSpace(SystemSpace):
                 raise StepViolation(*self._diagnose(name, error), state) from error
             if is_new:
                 if not Numbering.allowed:
-                    raise NumberingFrozenError  # what a child process learns would be lost
+                    raise NumberingFrozenError  # a child process leaves this to its parent
                 del self.unseen[name]
 
     def _labelled(self, state: State) -> list[tuple[str, State]]:
-        """The steps by the names of their actions, for a story."""
+        """Return the successors of `state` with the labels of their actions, for a
+        counterexample."""
         return [(step.label, after) for step, after in self.spec.named_after(state)]
 
     def _diagnose(self, name: str, error: BaseException) -> tuple[str, str]:
-        """Return what is broken if an expression of the property `name` has no value, and why."""
+        """Return the property and reason to report when evaluating `name` has raised `error`."""
         try:
             self.spec.explain(error)
         except SpecError as explained:
             return LIMIT if isinstance(explained, CheckerLimitError) else name, str(explained)
 
     def _meets_constraints(self, state: Packed, before: Packed | None = None) -> bool:
-        """Do the constraints keep this state?  If not, the invariants are asked of it here."""
+        """Return whether the constraints keep `state`.  If they do not, check its invariants
+        now."""
         try:
             kept = all(test(state) for test in self._state_constraints) and (
                 before is None or all(test(before, state) for test in self._action_constraints)
@@ -214,7 +220,7 @@ class SpecSpace(SystemSpace):
         for prop in self.properties.parts:
             for test, state in product(prop.initial, first):
                 if not test(state):
-                    raise StepViolation(prop.name, "it is false at the beginning", state)
+                    raise StepViolation(prop.name, "it is false in an initial state", state)
         found = [state for state in first if not self.bounded or self._meets_constraints(state)]
         if not found:
             raise SpecError("CONSTRAINT excludes every initial state, so nothing would be checked")
@@ -222,7 +228,8 @@ class SpecSpace(SystemSpace):
         return self._representatives(found)
 
     def _representatives(self, states: list[Packed]) -> list[Packed]:
-        """Return the states under which the search knows these."""
+        """Return the keys under which the search stores `states`: after SYMMETRY, and with the
+        level."""
         if self._least_permutation:
             states = list(map(self._least_permutation, states))
         if self._level_shift:
@@ -238,7 +245,7 @@ class SpecSpace(SystemSpace):
             found = self._after(state)
         except EVALUATION_ERRORS as error:
             if not Numbering.allowed:
-                raise NumberingFrozenError from error  # the parent process meets it again
+                raise NumberingFrozenError from error  # the parent process reports it
             name, why = self._diagnose(ERROR, error)
             action = NamedActions(self.spec.actions, self.spec.behaviour.steps[0][0])
             step = action.failing(self.unpack(state)) or "a step"
@@ -265,7 +272,7 @@ class SpecSpace(SystemSpace):
         at = self.spec.shown(self.unpack(stuck)).get(PC) if self.spec.algorithms else None
         if NO_RETURN in (values_of(at) if isinstance(at, tuple | Function) else [at]):
             return f'{PC} is "{NO_RETURN}" after a procedure has reached its end without a return'
-        return "if a run may end so, configure CHECK_DEADLOCK FALSE"
+        return "if a behaviour may end so, configure CHECK_DEADLOCK FALSE"
 
     def _allowed(self, name: str, test: Test, state: Packed, after: Packed) -> bool:
         try:
@@ -295,15 +302,16 @@ class SpecSpace(SystemSpace):
         notes = [note for each in self.spec.algorithms for note in each.notes]
         notes += [*self._vacuity_warnings, *self.spec.context.notes.values()]
         if config.symmetry and self.properties.has_liveness:
-            notes.append("SYMMETRY is not used, because it could hide a run that breaks a property")
+            notes.append("SYMMETRY is not used, because it could hide a counterexample")
         if self.view and self.properties.has_liveness:
-            notes.append("VIEW may hide a run that breaks a property")
+            notes.append("VIEW may hide a counterexample")
         return notes
 
     def story(  # type: ignore[override]
         self, path: list[Packed], violation: Violation, again: int | None = None
     ) -> SpecCounterexample:
-        """Return the run through the states of `path`, and the step that breaks the property."""
+        """Return the counterexample: the states of `path`, then the step that violates the
+        property."""
         last = violation.after if isinstance(violation, StepViolation) else None
         if not path:
             key = last if last is not None else self.initial()[violation.action or 0]
@@ -322,7 +330,7 @@ class SpecSpace(SystemSpace):
         return SpecCounterexample(self.spec, steps, again)
 
     def _matching(self, key: Packed, states: list[State]) -> State:
-        """Return the state for which `key` stands."""
+        """Return the first of `states` that the packed state `key` represents."""
         return next(state for state in states if self._equivalent(self.pack(state), key))
 
     def _equivalent(self, one: Packed, other: Packed) -> bool:
@@ -348,11 +356,11 @@ class SpecSpace(SystemSpace):
 
 
 class SearchLimitReached(Exception):
-    """A limit of the search was reached while whole runs were judged."""
+    """The search reached one of its limits while it checked liveness."""
 
 
 class BaseSpecSearch(Search):
-    """The common part of the searches of a specification."""
+    """The base class of the exhaustive search and the simulation of a specification."""
 
     space: SpecSpace
     bound_by = "CONSTRAINT"
@@ -368,7 +376,7 @@ class BaseSpecSearch(Search):
         return counts | {"diameter": self.depth, "duration": int(seconds)}
 
     def check(self) -> Report:
-        """Search, and then judge _POSSIBLE and POSTCONDITION."""
+        """Run the search, and then check _POSSIBLE and POSTCONDITION."""
         spec = self.space.spec
         try:
             report: Report = spec.run(self.run)
@@ -386,11 +394,11 @@ class BaseSpecSearch(Search):
         return report
 
     def liveness_violation(self, graph: Graph, first: list[Packed]) -> Report | None:
-        """Return the report of a fair run through `graph` that breaks a property."""
+        """Report a fair behaviour in `graph` that violates a property, or return None."""
         for name, formula in self.space.properties.negations():
             if (found := lasso(formula, graph, first, self._look)) is not None:
                 run = [*found.path, *found.loop]
-                violation = Violation(name, "a fair run goes on for ever without it")
+                violation = Violation(name, "a fair behaviour violates it")
                 report = self.report(Outcome.BROKEN, violation)
                 report.depth = len(run)
                 report.counterexample = self.space.story(run, violation, len(found.path))
@@ -412,7 +420,7 @@ class BaseSpecSearch(Search):
 
 
 def check_postconditions(spec: CompiledSpec, report: Report) -> None:
-    """Evaluate each POSTCONDITION, which may ask for the counts and for a counterexample."""
+    """Evaluate each POSTCONDITION, which may read the statistics and the counterexample."""
     for name in spec.config.postconditions:
         if report.outcome == Outcome.CUT:
             note = f"POSTCONDITION {name} was not evaluated, because the search did not end"
@@ -435,13 +443,14 @@ def check_postconditions(spec: CompiledSpec, report: Report) -> None:
 
 
 class SpecSearch(BaseSpecSearch, ParallelBreadthFirst):
-    """A search that judges what the specification claims of whole runs when all states are seen."""
+    """The breadth-first search of a specification.  It checks liveness after it has seen all
+    states."""
 
     def __init__(self, space: SpecSpace, *more: Any) -> None:
         super().__init__(space, *more)
         self._view = space.view
         self._seen: dict[Any, Packed] = {}
-        """By what VIEW shows of them: the states that stand for all that look alike."""
+        """For each value of VIEW, the state that represents all states with that value."""
 
     def one_pass(self) -> Report:
         self.context.level = 1
@@ -459,7 +468,7 @@ class SpecSearch(BaseSpecSearch, ParallelBreadthFirst):
         return len(successors) + self.space.excluded + self.space.actions.intermediate_states
 
     def surpassed(self, state: Packed) -> bool:
-        """Has the search met a state that looks the same?"""
+        """Return whether the search has already seen another state with the same VIEW."""
         return self._view is not None and self._seen.setdefault(self._view(state), state) != state
 
     def verdict(self) -> Report:
@@ -469,8 +478,9 @@ class SpecSearch(BaseSpecSearch, ParallelBreadthFirst):
         return self._check_liveness() if self.space.properties.has_liveness else report
 
     def _check_liveness(self) -> Report:
-        """Return the verdict on whole runs, after all states and steps have passed."""
-        space, self.limits = self.space, replace(self.limits, states=None)  # none are added now
+        """Check the liveness properties, after all states and steps have passed the safety
+        checks."""
+        space, self.limits = self.space, replace(self.limits, states=None)  # no states are added
         graph = stuttering(
             (key, map(self._representative, space.expand(key))) for key in self.parents
         )
@@ -481,7 +491,7 @@ class SpecSearch(BaseSpecSearch, ParallelBreadthFirst):
         report = self.report(Outcome.HOLDS)
         if fairness != TRUE and lasso(fairness, graph, first, self._look) is None:
             where = " stays within the constraints" if space.bounded else " exists"
-            report.cautions.append(f"no fair run{where}, so every claim about whole runs is true")
+            report.cautions.append(f"no fair behaviour{where}, so liveness holds vacuously")
         return report
 
     def _representative(self, state: Packed) -> Packed:
@@ -489,7 +499,7 @@ class SpecSearch(BaseSpecSearch, ParallelBreadthFirst):
 
 
 def check_constant_module(spec: CompiledSpec) -> Report:
-    """Judge a module that describes no runs.  Its assumptions were checked when it was loaded."""
+    """Check a module that specifies no behaviours.  Loading it has checked its assumptions."""
     config, name = spec.config, spec.module.name
     if config.properties or config.possible or not (config.invariants or spec.has_assumptions):
         raise SpecError(f"there is nothing to check: {name} has no variables", spec.module.place)
@@ -510,7 +520,7 @@ def check(
     on_progress: OnProgress | None = None,
     jobs: int | None = 1,
 ) -> Report:
-    """Explore every state of `spec`, and judge its invariants and properties."""
+    """Explore every state of `spec`, and check its invariants and properties."""
     with spec.searching():
         if not spec.variables or not spec.behaviour.initial:
             return check_constant_module(spec)

@@ -1,7 +1,8 @@
-"""Why a specification does not allow a step: the parts of each action that are false.
+"""Explains why a specification does not allow a step, by listing the false conjuncts of each
+action.
 
-for refusal in Reasons(spec).of(before, after):
-    print(refusal)  # Accept(2, 1001): maxBal[a] <= b is false (Paxos.tla, line 41)
+    for mismatch in StepExplainer(spec).of(before, after):
+        print(mismatch)  # Accept(2, 1001) would need maxBal[a] <= b  (Paxos.tla, line 41)
 """
 
 from __future__ import annotations
@@ -22,11 +23,12 @@ from comitia.tla.syntax import tree as s
 from comitia.tla.values import EvalError
 
 EXTRA_FALSE_CONJUNCTS = 1
-"""Actions are named that have at most so many more false parts than the nearest one."""
+"""An explanation lists the actions with at most this many more false conjuncts than the closest
+one."""
 
 
 class ActionMismatch(NamedTuple):
-    """One action that does not allow a step, and the parts of it that are false."""
+    """An action that does not allow a step, with the text and position of its false conjuncts."""
 
     action: str
     label: str
@@ -39,16 +41,17 @@ class ActionMismatch(NamedTuple):
 
 
 class StepExplainer(NamedActions):
-    """The actions of a specification, each with its parts as separate questions."""
+    """Evaluates each conjunct of each action separately, to find those that a step violates."""
 
     def __init__(self, spec: CompiledSpec) -> None:
         self.spec, self._lines = spec, dict[str, list[str]]()
         super().__init__(spec.actions, spec.behaviour.steps[0][0])
 
     def of(self, before: State, after: State, node: Any = None) -> list[ActionMismatch]:
-        """Return the actions that come nearest to allowing the step, the nearest first.
+        """Return the actions that come closest to allowing the step, the closest first.
 
-        Actions of `node`, whose first argument it is, are preferred to those of others.
+        For each action, arguments in which `node` comes early are preferred, since it took the
+        step.
         """
         found: dict[str, tuple[tuple[int, int], ActionMismatch]] = {}
         for part, asked, shown in self.parts:
@@ -88,7 +91,8 @@ class StepExplainer(NamedActions):
         return ActionMismatch(part.name, label, tuple(false))
 
     def _code(self, part: Subaction, node: s.Node) -> Callable[..., Any]:
-        """Return a function of two states: the parts of the action, each with its question."""
+        """Compile an action to a function of two states that returns one entry for each conjunct:
+        its source span, whether it has primes, and a thunk that evaluates it."""
         env = Environment(part.scope, CURRENT, NEXT)
         parts = []
         line = s.Span(node.place._replace(column=1), node.place.line, None)
@@ -102,7 +106,7 @@ class StepExplainer(NamedActions):
         return self.compiler.code.build(["s", "t", *part.locals], call("tuple", tuple_(parts)))
 
     def text(self, span: s.Span) -> str:
-        """Return the part of an action as it is written, on one line."""
+        """Return the source text of `span` on one line, without comments."""
         lines = span.within(self._source(span.first.file))
         if not any(lines):
             return "this part"
@@ -118,13 +122,13 @@ class StepExplainer(NamedActions):
 
 
 def nearest(refusals: list[ActionMismatch]) -> list[ActionMismatch]:
-    """Return those with the fewest false parts, in this order."""
+    """Return the mismatches with the fewest false conjuncts, sorted by that number."""
     refusals = sorted(refusals, key=lambda refusal: len(refusal.false))
     return [r for r in refusals if len(r.false) <= len(refusals[0].false) + EXTRA_FALSE_CONJUNCTS]
 
 
 def conjuncts(node: s.Node, span: s.Span) -> Iterator[tuple[s.Node, s.Span]]:
-    """Yield the parts of a conjunction, which is written at `span`, each with its own text."""
+    """Yield the conjuncts of `node`, each with its source span; `span` is that of `node` itself."""
     match node:
         case s.Junction(conjunction=True):
             for item, own in zip_longest(node.items, node.spans):
@@ -132,7 +136,7 @@ def conjuncts(node: s.Node, span: s.Span) -> Iterator[tuple[s.Node, s.Span]]:
         case s.Let():
             for item, at in conjuncts(node.body, span):
                 yield s.Let(item.place, node.definitions, item), at
-        case s.If():  # its parts count where the test chooses them
+        case s.If():  # a conjunct of a branch counts only if the test selects that branch
             for item, at in conjuncts(node.then, span):
                 yield s.If(item.place, node.test, item, s.Literal(item.place, True)), at
             for item, at in conjuncts(node.other, span):

@@ -1,4 +1,4 @@
-"""SYMMETRY: states that differ only by an exchange of model values count as one."""
+"""Symmetry reduction: states that differ only by a permutation of model values count as one."""
 
 from __future__ import annotations
 
@@ -14,8 +14,11 @@ from comitia.tla.values import Function, ModelValue, Truth, ordered, show
 
 
 class PermutationNode(dict[int, tuple[int, "PermutationNode"]]):
-    """The permutations that make the earlier variables least.  For a value of the next variable it
-    holds the least field that they make of it, and the permutations that do so."""
+    """A node of a decision tree that finds the least permuted state, one variable at a time.
+
+    `perms` are the permutations that minimise the earlier variables.  The node maps each value of
+    the next variable to its least permuted field, and to the node of the permutations that give it.
+    """
 
     __slots__ = ("perms",)
 
@@ -24,10 +27,10 @@ class PermutationNode(dict[int, tuple[int, "PermutationNode"]]):
 
 
 def representative(spec: CompiledSpec, space: SystemSpace, first: State) -> Callable[[int], int]:
-    """Return what maps a packed state to the least of those that look like it.
+    """Return a function that maps a packed state to the least state symmetric to it.
 
     States are compared variable by variable, so each variable leaves fewer permutations to try.
-    Those that are sets in the `first` state come last: they tend to grow large, like messages.
+    Variables that are sets in the state `first` come last, since they tend to grow large.
     """
     perms: list[tuple[Mapping[Any, Any], dict[Any, Any]]]
     perms = [(perm, {}) for perm in permutations(spec)]
@@ -56,7 +59,7 @@ def representative(spec: CompiledSpec, space: SystemSpace, first: State) -> Call
 
 
 def permutations(spec: CompiledSpec) -> Iterator[Mapping[Any, Any]]:
-    """Yield every change of places that the configuration's SYMMETRY allows."""
+    """Yield every permutation in the group that the configuration's SYMMETRY generates."""
     if not spec.config.symmetry:
         return
     perms: list[Mapping[Any, Any]] = []
@@ -75,11 +78,11 @@ def permutations(spec: CompiledSpec) -> Iterator[Mapping[Any, Any]]:
 
 
 def generated_group(perms: list[Mapping[Any, Any]]) -> list[Mapping[Any, Any]]:
-    """Return all that the permutations make when one follows another."""
+    """Return all permutations that compositions of `perms` produce."""
     values = ordered(frozenset(value for perm in perms for value in perm))
     known = {tuple(values)}
     waiting = list(known)
-    for one in waiting:  # grows while it is read
+    for one in waiting:  # the list grows during the loop
         for perm in perms:
             after = tuple([perm.get(value, value) for value in one])
             if after not in known:
@@ -89,7 +92,7 @@ def generated_group(perms: list[Mapping[Any, Any]]) -> list[Mapping[Any, Any]]:
 
 
 def permuted(value: Any, perm: Mapping[Any, Any], known: dict[Any, Any]) -> Any:
-    """Return `value` with each model value replaced as `perm` says; `known` is its memory."""
+    """Return `value` with `perm` applied to each model value in it; `known` caches the results."""
     kind = type(value)
     if kind is int or kind is str or kind is Truth:
         return value

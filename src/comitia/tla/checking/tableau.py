@@ -1,12 +1,12 @@
-"""Temporal formulas, and the automaton that accepts the runs of which one is true.
+"""Temporal formulas, and the tableau automaton that accepts the behaviours which satisfy one.
 
-A state of the automaton is a set of *obligations*: formulas that the rest of the run must fulfil.
-Each step of the run turns them into those for the next step, by the laws `[]F = F /\\ next []F` and
-`<>F = F \\/ next <>F` (Gerth, Peled, Vardi and Wolper, 1995).  A run is accepted if it postpones no
-`<>F` for ever.
+A state of the automaton is a set of *obligations*: formulas that the rest of the behaviour must
+satisfy.  Each step turns them into the obligations for the next step, by the laws
+`[]F = F /\\ next []F` and `<>F = F \\/ next <>F` (Gerth, Peled, Vardi and Wolper, 1995).  A
+behaviour is accepted if it postpones no `<>F` for ever.
 
-Fairness would double the automaton with each condition.  But it speaks only of the cycle in which a
-run ends, so it stays an obligation as it is, and the search for cycles judges it.
+Expanding fairness would double the automaton for each condition.  But fairness constrains only the
+final cycle of a behaviour, so it stays an unexpanded obligation, which the cycle search checks.
 """
 
 from __future__ import annotations
@@ -16,12 +16,12 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple, TypeAlias
 
 Test = Callable[[Any, Any], bool]
-"""Is something true of a step?  What speaks of a state is asked of the step's first."""
+"""A predicate on a step, given as two states.  A state predicate looks only at the first."""
 
 
 @dataclass(frozen=True)
 class Atom:
-    """A formula about one state or one step, or its negation."""
+    """A state predicate or, with `of_step`, an action.  It is negated if `expected` is false."""
 
     test: Test
     of_step: bool
@@ -50,9 +50,9 @@ class Eventually:
 
 @dataclass(frozen=True)
 class StreettPair:
-    """`[]<>often => []<>must`, for two formulas without temporal operators: a Streett pair.
+    """The fairness condition `[]<>often => []<>must`, where neither part has temporal operators.
 
-    With TRUE or FALSE on one side, it also says `[]<>P` and `<>[]P`.
+    With TRUE or FALSE on one side, it also expresses `[]<>P` and `<>[]P`.
     """
 
     often: Formula
@@ -60,12 +60,12 @@ class StreettPair:
 
 
 Formula: TypeAlias = Atom | And | Or | Always | Eventually | StreettPair
-"""Only atoms are negated.  The functions below build formulas, and simplify them."""
+"""A formula in negation normal form.  The functions below build and simplify formulas."""
 TRUE, FALSE = And(()), Or(())
 
 
 def _joined(kind: type[And] | type[Or], parts: Iterable[Formula]) -> Formula:
-    """Read `parts` only as far as the first that decides."""
+    """Join `parts` with And or Or, and stop reading them at the first that decides the result."""
     found: dict[Formula, None] = {}
     for part in parts:
         if part == (FALSE if kind is And else TRUE):
@@ -79,7 +79,7 @@ def both(parts: Iterable[Formula]) -> Formula:
 
 
 def either(parts: Iterable[Formula]) -> Formula:
-    """Fairness that is written as `<>[]P \\/ []<>Q` becomes one condition."""
+    """Return the disjunction of `parts`; `<>[]P \\/ []<>Q` is merged into one Streett pair."""
     found = _joined(Or, parts)
     pairs = [part for part in cases(found) if isinstance(part, StreettPair)]
     merged = [pair for pair in pairs if pair.often != TRUE][:1]
@@ -91,7 +91,7 @@ def either(parts: Iterable[Formula]) -> Formula:
 
 
 def cases(formula: Formula) -> tuple[Formula, ...]:
-    """Return formulas of which one is true exactly if `formula` is."""
+    """Return the disjuncts of `formula`, or `formula` alone if it is no disjunction."""
     return formula.parts if isinstance(formula, Or) else (formula,)
 
 
@@ -145,7 +145,7 @@ def is_temporal(formula: Formula) -> bool:
 
 
 def as_test(formula: Formula) -> Test:
-    """Return the question whether a formula without temporal operators is true of a step."""
+    """Return a function that evaluates a formula without temporal operators on a step."""
     if isinstance(formula, Atom):
         test = formula.test
         return test if formula.expected else lambda state, after: not test(state, after)
@@ -170,35 +170,35 @@ class Successors(NamedTuple):
 
     each: list[Obligations]
     of_step: bool
-    """May they be others for another step from the same state?"""
+    """True if the result depends on the next state too, and not only on the current one."""
 
 
 class StreettTests(NamedTuple):
-    """A `StreettPair` as two questions; None stands for TRUE in `often`, and for FALSE in
-    `must`."""
+    """A `StreettPair` as two predicates.  None means TRUE in `often`, and FALSE in `must`."""
 
     often: Test | None
     must: Test | None
 
 
 class Tableau:
-    """The automaton of a formula, built as far as a search asks for it."""
+    """The automaton of a formula, built lazily as the search needs it."""
 
     def __init__(self, formula: Formula) -> None:
         self._bits: dict[Formula, Obligations] = {}
         self._decisions: dict[Any, Any] = {}
-        """For each state, a tree of the atoms that decide on its successors.  A node has its test
-        under the key None, and its branches under the answers."""
+        """For each automaton state, a decision tree of atoms whose leaves are its successors.  An
+        inner node has its test under the key None, and its branches under True and False."""
         self._pairs: dict[Obligations, list[StreettTests]] = {}
         self.start = self._bit(formula)
         self.eventualities = 0
-        """The formulas `<>F`."""
+        """The set of all subformulas `<>F`."""
         recurring = 0
         for eventuality, recurs in _eventualities(formula, False):
             self.eventualities |= self._bit(eventuality)
             recurring |= self._bit(eventuality) * recurs
         self.transient = self.eventualities & ~recurring
-        """Those that stand under no `[]`: once they are fulfilled, they never return."""
+        """The eventualities outside any `[]`: once satisfied, they never become obligations
+        again."""
 
     def _bit(self, formula: Formula) -> Obligations:
         return self._bits.setdefault(formula, 1 << len(self._bits))
@@ -207,7 +207,7 @@ class Tableau:
         return [formula for formula, bit in self._bits.items() if bit & obligations]
 
     def pairs(self, obligations: Obligations) -> list[StreettTests]:
-        """Return the conditions of fairness among the obligations, weak ones last."""
+        """Return the fairness conditions among `obligations`, with weak fairness last."""
         if obligations not in self._pairs:
             found = [each for each in self._formulas(obligations) if isinstance(each, StreettPair)]
             self._pairs[obligations] = [
@@ -220,7 +220,8 @@ class Tableau:
         return self._pairs[obligations]
 
     def after(self, obligations: Obligations, state: Any, following: Any) -> Successors:
-        """Return what a run may still have to fulfil after this step."""
+        """Return the alternative obligations that remain after the step from `state` to
+        `following`."""
         node = self._decisions.get(obligations)
         while type(node) is dict:
             node = node.get(node[None](state, following))
@@ -243,7 +244,7 @@ class Tableau:
         return found
 
     def _ways(self, formula: Formula, ask: Callable[[Atom], bool]) -> list[Obligations]:
-        """Return for each way in which `formula` can be true what it leaves to the next step."""
+        """Return, for each way to satisfy `formula` now, the obligations left for the next step."""
         match formula:
             case Atom():
                 return [0] if ask(formula) else []
@@ -266,7 +267,7 @@ class Tableau:
 
 
 def _minimal(ways: Iterable[Obligations]) -> list[Obligations]:
-    """Leave out the ways that demand all that another one does, and more."""
+    """Return the sets of obligations in `ways` that are not supersets of another."""
     found: list[Obligations] = []
     for way in sorted(set(ways)):
         if not any(way & other == other for other in found):
@@ -275,7 +276,7 @@ def _minimal(ways: Iterable[Obligations]) -> list[Obligations]:
 
 
 def _eventualities(formula: Formula, recurs: bool) -> Iterator[tuple[Eventually, bool]]:
-    """Yield every `<>F` in `formula`, and whether it stands under a `[]`."""
+    """Yield every `<>F` in `formula`, and whether it is inside a `[]`."""
     if isinstance(formula, Eventually):
         yield formula, recurs
     if isinstance(formula, And | Or):

@@ -1,7 +1,7 @@
-"""Claims of a specification about whole runs: its properties, and its fairness.
+"""Translates the properties and the fairness of a specification into tests and tableau formulas.
 
-What a property says of the first state, of every state and of every step is judged during the
-search.  The rest is false if a run is fair and fulfils its negation.
+The safety parts of a property, about the initial state, every state or every step, are checked
+during the search.  The rest is violated if some fair behaviour satisfies its negation.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from comitia.tla.values import true
 
 @dataclass
 class PropertyParts:
-    """A property of the configuration, taken apart."""
+    """The conjuncts of one PROPERTY: initial predicates, invariants, `[][A]_v`, and liveness."""
 
     name: str
     initial: list[Callable[[Packed], bool]] = field(default_factory=list)
@@ -31,12 +31,12 @@ class PropertyParts:
 
 
 class TemporalProperties:
-    """The properties of a specification."""
+    """The properties that the configuration names, and the fairness of the specification."""
 
     def __init__(self, evaluator: MemoizedEvaluator) -> None:
         self.evaluator, self.spec = evaluator, evaluator.spec
         for formula in filter(self.invariant, self.spec.behaviour.rest):
-            raise SpecError(  # the search would report runs that the specification excludes
+            raise SpecError(  # the search would report behaviours that the specification excludes
                 "a checker cannot use []P as a part of the specification: to check P, name it in "
                 "INVARIANT; to assume it, add P to Init and P' to Next",
                 formula.node.place,
@@ -48,7 +48,7 @@ class TemporalProperties:
         )
 
     def _decompose(self, name: str) -> PropertyParts:
-        """Sort the parts of a property: the first state, every state, every step, whole runs."""
+        """Split the property `name` into its parts."""
         prop, parts, spec = PropertyParts(name), BehaviourSpec(), self.spec
         spec.take_apart(spec.named(name), parts)
         prop.initial = [self.evaluator.holds(formula) for formula in parts.initial]
@@ -61,7 +61,7 @@ class TemporalProperties:
         return prop
 
     def invariant(self, formula: Closure) -> Closure | None:
-        """Return P if `formula` is `[]P` for a formula about one state."""
+        """Return P if `formula` is `[]P` for a state predicate P, or else None."""
         always = formula.node
         if not isinstance(always, s.Apply) or always.name != "[]":
             return None
@@ -69,7 +69,7 @@ class TemporalProperties:
         return None if self.depends(inside) & (TEMPORAL | ACTION) else inside
 
     def negations(self) -> Iterator[tuple[str, t.Formula]]:
-        """Yield formulas of which each describes fair runs that break the property beside it."""
+        """Yield pairs of a property's name and a formula for fair behaviours that violate it."""
         for prop in self.parts:
             for case in t.cases(t.negated(t.both(prop.liveness))):
                 yield prop.name, t.both([case, self.fairness])
@@ -78,7 +78,7 @@ class TemporalProperties:
         return self.spec.analysis.dependencies(formula.node, formula.scope)
 
     def formula(self, formula: Closure) -> t.Formula:
-        """Return what `formula` says of a run.  Raises SpecError."""
+        """Translate a TLA+ temporal formula into a tableau formula.  Raises SpecError."""
         formula = self.spec.followed(formula)
         node, scope = formula.node, formula.scope
         if not self.depends(formula) & TEMPORAL:
@@ -88,7 +88,8 @@ class TemporalProperties:
             return self.formula(Closure(part, scope))
 
         def choice(test: s.Node, then: s.Node, other: Callable[[], t.Formula]) -> t.Formula:
-            """An arm that a constant excludes need not have a meaning."""
+            """Translate IF.  A branch that a constant test excludes may be invalid, so it is
+            skipped."""
             yes = of(test)
             first = t.FALSE if yes == t.FALSE else t.both([yes, of(then)])
             return t.either(
@@ -122,7 +123,7 @@ class TemporalProperties:
             case s.Apply(name="~>", arguments=[one, other]):
                 return t.always(t.either([t.negated(of(one)), t.eventually(of(other))]))
         raise SpecError(
-            "Comitia cannot judge this temporal formula: build it from [], <>, ~>, WF, SF, IF and "
+            "Comitia cannot check this temporal formula: build it from [], <>, ~>, WF, SF, IF and "
             "the operators of logic, without recursion",
             node.place,
         )
@@ -137,7 +138,7 @@ class TemporalProperties:
         return t.Atom(lambda state, _: holds(state), of_step=False)
 
     def fair(self, node: s.SubscriptedAction, formula: Closure) -> t.Formula:
-        """`WF_v(A)` or `SF_v(A)`"""
+        """Translate `WF_v(A)` or `SF_v(A)` into a Streett pair."""
         angle = s.SubscriptedAction(node.place, "<>", node.action, node.subscript)
         enabled = self.atom(Closure(s.Apply(node.place, "ENABLED", [angle]), formula.scope))
         allows = self.evaluator.allows(Closure(angle, formula.scope))

@@ -1,4 +1,4 @@
-"""TLC, the model checker in Java, on the same files: does it find the same?"""
+"""Runs TLC, the Java model checker, on the same files, and compares its results with Comitia's."""
 
 from __future__ import annotations
 
@@ -33,15 +33,18 @@ class TlcResult:
     """The results that TLC printed."""
 
     outcome: str
-    """holds or broken, as in a `Report`."""
+    """Either "holds" or "broken", as in a `Report`."""
     states: int = 0
     generated: int = 0
     depth: int = 0
     property: str = ""
 
     def differences(self, report: Report) -> list[str]:
-        """Return what Comitia found otherwise.  Both stop at different states when a property is
-        broken, so counts are compared only if everything holds."""
+        """Return a phrase for each result in which Comitia's `report` differs.
+
+        The two checkers stop at different states after a violation, so counts are compared only if
+        neither found one.
+        """
         names = ["outcome"] if "broken" in (self.outcome, report.outcome) else []
         names = names or ["states", "generated", "depth"]
         pairs = [(name, getattr(self, name), getattr(report, name)) for name in names]
@@ -53,7 +56,7 @@ class TlcResult:
 
 
 def jar() -> Path:
-    """Return the place of tla2tools.jar.  Raises SpecError."""
+    """Return the path of tla2tools.jar.  Raises SpecError if it or Java is missing."""
     if given := os.environ.get("TLA2TOOLS"):
         places = [Path(given)]
     else:
@@ -66,7 +69,7 @@ def jar() -> Path:
     if found is None:
         raise SpecError(
             f"{given or JAR} was not found: download it from "
-            f"https://github.com/tlaplus/tlaplus/releases and set TLA2TOOLS=/FOLDER/{JAR}"
+            f"https://github.com/tlaplus/tlaplus/releases and set TLA2TOOLS=/DIRECTORY/{JAR}"
         )
     if shutil.which("java") is None:
         raise SpecError("TLC needs Java, and there is no program java")
@@ -74,7 +77,7 @@ def jar() -> Path:
 
 
 def run(program: Path, specification: Path, config: Config, seconds: float | None) -> TlcResult:
-    """Return what TLC finds.  Raises SpecError if it cannot check the specification."""
+    """Run TLC from the jar `program`.  Raises SpecError if it cannot check the specification."""
     with tempfile.TemporaryDirectory(prefix="comitia-tlc-") as directory:
         own = Path(directory) / f"{specification.stem}.cfg"
         # Older versions of TLC know the option -deadlock, but no CHECK_DEADLOCK.
@@ -93,12 +96,12 @@ def run(program: Path, specification: Path, config: Config, seconds: float | Non
                 check=False,
             )
         except subprocess.TimeoutExpired as error:
-            raise SpecError(f"TLC was not ready after {seconds:g} s") from error
+            raise SpecError(f"TLC timed out after {seconds:g} s") from error
     return parse_output(done.stdout)
 
 
 def parse_output(text: str) -> TlcResult:
-    """Read what TLC printed.  Raises SpecError."""
+    """Parse the output of TLC.  Raises SpecError."""
     counts, depth = COUNTS.search(text), DEPTH.search(text)
     if (broken := BROKEN.search(text)) is not None:
         name = broken["name"] or ("Deadlock" if broken["deadlock"] else "")

@@ -1,4 +1,4 @@
-"""Notes about a model that checks less than its author may think."""
+"""Warns about a model that checks less than its author may think."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from comitia.tla.values import ordered, plain, show
 
 
 def vacuity_warnings(spec: CompiledSpec, first: State) -> Iterator[str]:
-    """Yield the notes about `spec`, of which `first` is an initial state."""
+    """Yield the warnings about `spec`; `first` is one of its initial states."""
     config = spec.config
     yield from _shared_identifiers(spec, first)
     if not (config.invariants or config.properties or config.possible):
@@ -24,7 +24,7 @@ def vacuity_warnings(spec: CompiledSpec, first: State) -> Iterator[str]:
         formula = spec.named(name)
         depends = spec.analysis.dependencies(formula.node, formula.scope)
         if not depends & (STATE | ACTION | TEMPORAL | IMPURE):
-            yield f"{name} mentions no variable, so it says nothing about the runs"
+            yield f"{name} mentions no variable, so it says nothing about behaviours"
         elif name not in config.invariants and not depends & TEMPORAL:
             yield f"PROPERTY {name} speaks only of initial states: for all, name it in INVARIANT"
     watched = spec.behaviour.steps[0][1]
@@ -39,7 +39,7 @@ def vacuity_warnings(spec: CompiledSpec, first: State) -> Iterator[str]:
 
 
 def _shared_identifiers(spec: CompiledSpec, first: State) -> Iterator[str]:
-    """Processes of PlusCal with the same identifier have one `pc`, so only the first runs."""
+    """Warn about PlusCal processes with the same identifier: they share `pc`, so only one runs."""
     everybody = spec.scope.get("ProcSet")
     if not isinstance(everybody, Operator):
         return
@@ -48,7 +48,7 @@ def _shared_identifiers(spec: CompiledSpec, first: State) -> Iterator[str]:
         if not (algorithm and algorithm.processes[1:] and everybody.definition in module.units):
             continue
         parts: list[s.Node] = []
-        for _ in algorithm.processes[1:]:  # ProcSet is the union of one set for each
+        for _ in algorithm.processes[1:]:  # ProcSet is a union with one set per process
             assert isinstance(rest, s.Apply)
             rest, last = rest.arguments
             parts.insert(0, last)

@@ -1,9 +1,9 @@
-"""Sets without an end from which an action may still choose its parameters.
+"""Infinite sets from which an action may still choose its parameters, during a refinement check.
 
-A ballot or a value can be anything, but in one step only those matter that occur in it.  So the
-set of all ballots is enumerated as the ballots that the step brings in.  This finds a witness for
-`\\E b \\in Ballot` if there is one among them, and never a false one.  `\\A b \\in Ballot` would
-become weaker, and is refused.
+A ballot or a value can be anything, but only those that occur in a step matter for that step.  So
+the set of all ballots is enumerated as the ballots that the step introduces.  This finds a witness
+for `\\E b \\in Ballot` if one is among them, and never a false one.  `\\A b \\in Ballot` would
+become weaker, so it is refused.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from comitia.tla.values import Function, InfiniteSet
 
 
 class WitnessSet(InfiniteSet):
-    """All numbers, all strings or all sets; as elements, those that occur in the present step."""
+    """All integers, strings or sets; enumerating it yields only those in the current step."""
 
     def __init__(self, kind: type) -> None:
         super().__init__(
@@ -39,12 +39,12 @@ class WitnessSet(InfiniteSet):
         return self._now
 
     def set_witnesses(self, values: Iterable[Any]) -> None:
-        """From now on, the elements are those of `values` that are in the set."""
+        """Make enumeration yield those of `values` that belong to this set."""
         self._now = frozenset([value for value in values if type(value) is self.kind])
 
 
 def introduced_values(old: Any, new: Any) -> set[Any]:
-    """Return the numbers, strings and sets that a change of a value brings in."""
+    """Return the numbers, strings and sets in the parts of `new` that differ from `old`."""
     found: set[Any] = set()
     _add_introduced(old, new, found.add)
     return found
@@ -84,17 +84,17 @@ def _leaves(value: Any, add: Callable[[Any], None]) -> None:
 
 
 def require_existential_use(spec: CompiledSpec) -> None:
-    """Raise SpecError if a step asks such a set for more than the existence of an element."""
+    """Raise SpecError if an action enumerates a `WitnessSet` other than in a non-negated `\\E`."""
     seen: set[tuple[int, bool]] = set()
 
     def visit(node: s.Node, scope: Scope, finds: bool) -> None:
-        """`finds`: does a witness make the whole formula true?"""
+        """Check `node`; `finds` is true if it occurs positively in the action."""
         overs = [bound.over for bound in getattr(node, "bounds", ())]
         overs += [node.over] if isinstance(node, s.SetFilter | s.Choose) else []
         exists = isinstance(node, s.Quantifier) and not node.universal and finds
         if not exists and any(isinstance(value_of(over, scope), WitnessSet) for over in overs):
             raise SpecError(
-                "this set has no end: only `\\E` may choose from it, and under no negation",
+                "this set is infinite: only `\\E` may choose from it, and under no negation",
                 node.place,
             )
         if isinstance(node, s.Apply):
@@ -114,7 +114,7 @@ def require_existential_use(spec: CompiledSpec) -> None:
             return None
 
     def value_of(over: s.Node | None, scope: Scope) -> Any:
-        """Return the value of a name, also where it stands for another name."""
+        """Return the constant value that `over` names, following other names, or else None."""
         while isinstance(over, s.Apply) and not over.arguments:
             match meaning(over, scope):
                 case Value(value=value):
@@ -133,7 +133,7 @@ def require_existential_use(spec: CompiledSpec) -> None:
 
 
 def parts(node: Any) -> Iterator[tuple[s.Node, bool]]:
-    """Yield the expressions directly in `node`; is the whole true whenever one more of them is?"""
+    """Yield each direct subexpression of `node`, and whether it occurs positively (not negated)."""
     match node:
         case s.Junction():
             yield from ((item, True) for item in node.items)
@@ -152,7 +152,7 @@ def parts(node: Any) -> Iterator[tuple[s.Node, bool]]:
 
 
 def _inside(value: Any) -> Iterator[s.Node]:
-    """Yield the nearest expressions in the fields of a node."""
+    """Yield the outermost expressions in the fields of the dataclass `value`."""
     for field in fields(value):
         yield from _nearest(getattr(value, field.name))
 

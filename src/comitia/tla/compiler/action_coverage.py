@@ -1,4 +1,4 @@
-"""Which actions a search has never taken: a model says nothing about those."""
+"""Tracks which actions a search has never taken, since the search proves nothing about those."""
 
 from __future__ import annotations
 
@@ -6,11 +6,11 @@ from comitia.check.state_encoding import Numbering, NumberingFrozenError
 
 
 class Coverage:
-    """The generated code reports here the actions through which it finds a successor."""
+    """The actions that have not yet produced a successor; the generated code calls `took`."""
 
     def __init__(self) -> None:
         self.actions: dict[str, None] = {}
-        """All that the code can report, in the order in which `Next` uses them."""
+        """All actions that the code can report, in the order in which `Next` uses them."""
         self.untaken: set[str] = set()
 
     def begin(self) -> None:
@@ -19,7 +19,7 @@ class Coverage:
     def took(self, names: tuple[str, ...]) -> None:
         if not self.untaken.isdisjoint(names):
             if not Numbering.allowed:
-                raise NumberingFrozenError  # what a child process learns would be lost
+                raise NumberingFrozenError  # a child process leaves this to its parent
             self.untaken.difference_update(names)
 
     def never_taken(self) -> list[str]:

@@ -1,4 +1,9 @@
-"""x"""
+"""Compiles actions to Python code that finds a state's successors, from left to right as TLC does.
+
+The first `x' = e` assigns x', and later ones compare.  `x' \\in S`, `\\E` and `\\/` branch.  An
+action becomes nested loops and conditions.  The code that follows a branch becomes a function, so
+that it is not duplicated.  `Init` is compiled in the same way, but assigns unprimed variables.
+"""
 
 from __future__ import annotations
 
@@ -42,10 +47,10 @@ from comitia.tla.syntax.scopes import (
 from comitia.tla.values import beyond_limit
 
 MAX_LOOP_DEPTH = 12
-"""The most loops within each other; Python allows 20, and other parts of the code add some."""
+"""The deepest nesting of loops in one function.  Python allows 20, and other code adds some."""
 VARYING = STATE | LOCAL | RANDOM
 BINDING = ("=", "\\in", "\\subseteq", "UNCHANGED", "\\cdot")
-"""The operators that may give a variable its value."""
+"""The operators that can assign a variable."""
 CONDITIONS = frozenset(
     [
         "=",
@@ -67,10 +72,11 @@ CONDITIONS = frozenset(
         "'",
     ]
 )
+"""Operators of logic and comparison, which the compiler never expands as a named action."""
 
 
 class Actions:
-    """Writes the code for actions of one specification."""
+    """Compiles the actions and initial predicates of one specification."""
 
     def __init__(self, compiler: Compiler, variables: list[str]) -> None:
         self.compiler, self.variables = compiler, variables
@@ -78,25 +84,26 @@ class Actions:
         self._recursions: dict[tuple[Operator, SearchMode], str] = {}
         self.coverage = Coverage()
         self.composes, self.intermediate_states = False, 0
-        """Has `Next` steps `A \\cdot B`?  TLC counts the states between the two as generated."""
+        """Whether `Next` uses `A \\cdot B`, and how many intermediate states the code has produced.
+        TLC counts those as generated."""
         self.code.globals |= {"VARIABLES": variables, "passing": self._count_intermediate}
         self.code.globals |= {"UNTAKEN": self.coverage.untaken, "took": self.coverage.took}
         compiler.enabled, compiler.between = self.enabled, self.between
 
     def steps(self, node: s.Node, scope: Scope, action: str = "") -> list[ast.stmt]:
-        """Return code that adds the successors of `s` under the action `node` to the list `out`.
+        """Return code that appends the successors of `s` under the action `node` to the list `out`.
 
-        With a name for the action, the code reports it and those within it to `coverage`.
+        If `action` is a name, the code reports that action and those inside it to `coverage`.
         """
         here = self._begin(scope, SearchMode(primes=True, covers=bool(action)))
         return self.branch(node, self._covering(action, here) if action else here)
 
     def listing(self, steps: list[ast.stmt]) -> Callable[[Any], list[Any]]:
-        """Return a function of a state that runs `steps` and returns the list."""
+        """Return a function that runs the code `steps` on a state and returns the successors."""
         return self.code.build(["s"], _listed(steps))
 
     def searched(self, node: s.Node, scope: Scope) -> list[ast.stmt]:
-        """Return code that returns the successors of `s`, for a function with more parameters."""
+        """Return a function body that returns the successors of `s` under the action `node`."""
         return _listed(self.steps(node, scope))
 
     def initial(self, node: s.Node, scope: Scope) -> Callable[[], list[Any]]:
@@ -109,7 +116,7 @@ class Actions:
         return BranchContext(Environment(scope, CURRENT, None), search, slots, StateEmitter())
 
     def _covering(self, action: str, here: BranchContext) -> BranchContext:
-        """Return `here` for the body of an action, which is taken if what follows finds a state."""
+        """Return a context that reports `action` as taken if its continuation finds a successor."""
         self.coverage.actions[action] = None
         if isinstance(here.then, StateEmitter):
             return replace(here, then=StateEmitter((*here.then.actions, action)))
@@ -123,7 +130,7 @@ class Actions:
         return replace(here, then=then)
 
     def enabled(self, node: s.Node, around: Environment) -> ast.expr:
-        """`ENABLED A`: is there a successor?  The code is a function of what surrounds it."""
+        """Compile `ENABLED A` to a call of a function that searches for one successor."""
         search = SearchMode(primes=True, bars=around.scope.barred, eager=True)
         nothing = (UNASSIGNED,) * len(self.variables)
 
@@ -135,8 +142,11 @@ class Actions:
         return self._called([*steps, ast.Return(const(False))], around)
 
     def between(self, node: s.Apply, env: Environment) -> ast.expr:
-        """Return code that lists the states in the middle of `A \\cdot B`.  A may leave a variable
-        open of which B does not speak: any value will do, so it keeps the one that it has."""
+        """Return code that lists the intermediate states of `A \\cdot B`.
+
+        A may leave a variable unassigned if B does not use it.  Any value would do, so the variable
+        keeps its current one.
+        """
         first, second = node.arguments
         used = self.analysis.dependencies(second, env.scope) >> FIRST_VARIABLE
         needed = {variable for at, variable in enumerate(self.variables) if used >> at & 1}
@@ -155,13 +165,14 @@ class Actions:
         return self._called(_listed(self.branch(first, here)), env)
 
     def _called(self, body: list[ast.stmt], env: Environment) -> ast.expr:
+        """Define a function with this `body`, and return a call that passes its free variables."""
         free = sorted(_free(body))
         return call(self.code.define(["s", *free], body), env.current.whole, *map(name, free))
 
-    # What can be known of the variables.
+    # Variables.
 
     def _environment(self, here: BranchContext) -> Environment:
-        """Return what is around `here`, with the values that the variables have by now."""
+        """Return the environment at `here`, in which variables have the values assigned so far."""
         env, search, values = here.env, here.search, here.values
         parts: dict[int, ast.expr] = {}
         # Slots of an instance's variables may follow.
@@ -182,14 +193,17 @@ class Actions:
         return Environment(env.scope, reader, None)
 
     def _index(self, variable: Variable | BarredVariable) -> int:
-        """Return the place among the slots."""
+        """Return the index of the slot of `variable`; barred variables follow the others."""
         behind = len(self.variables) if isinstance(variable, BarredVariable) else 0
         return variable.index + behind
 
     def _variable(
         self, node: s.Node, scope: Scope, search: SearchMode, primed: bool
     ) -> Variable | BarredVariable | None:
-        """Return the variable for which `node` stands, with a prime or without, through names."""
+        """Return the variable that `node` names, looking through definitions, or else None.
+
+        With `primed`, `node` must be a primed variable; without it, an unprimed one.
+        """
         if isinstance(node, s.Let):
             return self._variable(node.body, self.analysis.let_scope(node, scope), search, primed)
         if not isinstance(node, s.Apply):
@@ -213,7 +227,8 @@ class Actions:
     # Branches.
 
     def branch(self, node: s.Node, here: BranchContext) -> list[ast.stmt]:
-        """Return the code that goes on from `here` for every way in which `node` can be true."""
+        """Return code that runs the continuation of `here` once for each way that `node` is
+        true."""
         env, primes = here.env, here.search.primes
         match node:
             case s.Junction(conjunction=True):
@@ -251,7 +266,7 @@ class Actions:
         return self._test(node, here)
 
     def _test(self, node: s.Node, here: BranchContext) -> list[ast.stmt]:
-        """The node is a condition."""
+        """Compile `node` as a guard, which assigns no variable."""
         test = self.compiler.truth(node, self._environment(here))
         if isinstance(test, ast.Constant):
             return here.continuation() if test.value is True else [ast.Pass()]
@@ -265,7 +280,7 @@ class Actions:
             there = replace(here, values=values)
             known = all(slot.known is SlotState.YES for slot in values)
             if known and items[1:] and not here.search.bars:
-                # As in TLC, the rest is one condition: its ways would all lead to the same state.
+                # As in TLC, the rest is one guard: all its branches would give the same state.
                 return self._test(s.Junction(items[1].place, True, [*items[1:]]), there)
             return self._all(items[1:], there)
 
@@ -274,7 +289,7 @@ class Actions:
     def _any(
         self, ways: Sequence[Callable[[BranchContext], list[ast.stmt]]], here: BranchContext
     ) -> list[ast.stmt]:
-        """Several ways, after each of which the same code goes on: it becomes a function."""
+        """Compile alternatives that share one continuation, which becomes a function."""
         if isinstance(here.then, StateEmitter) or len(ways) == 1:
             return [step for way in ways for step in way(here)]
         after, ends = self.code.fresh("C"), list[tuple[Slots, list[ast.expr]]]()
@@ -282,7 +297,7 @@ class Actions:
         def resume(reached: Slots) -> list[ast.stmt]:
             given_: list[ast.expr] = []
             ends.append((reached, given_))
-            # The arguments are known when all ways are.
+            # The arguments are filled in once all alternatives are compiled.
             return here.returns(ast.Call(name(after), given_, []))
 
         steps = [step for way in ways for step in way(replace(here, then=resume))]
@@ -314,7 +329,8 @@ class Actions:
     def _loop(
         self, each: ast.expr, over: ast.expr, steps: list[ast.stmt], here: BranchContext
     ) -> list[ast.stmt]:
-        """Return a loop.  Python allows few within each other: a function holds the inner ones."""
+        """Return a loop over `steps`.  Python limits nesting, so deep loops move into a
+        function."""
         deep = _loops_in(steps)
         if deep >= MAX_LOOP_DEPTH:
             inner = self.code.fresh("C")
@@ -326,7 +342,8 @@ class Actions:
         return [loop]
 
     def _for_all(self, node: s.Quantifier, here: BranchContext) -> list[ast.stmt]:
-        """`\\A x \\in S : P(x)`, where P can be true in several ways: one x after the other."""
+        """Compile `\\A x \\in S : P(x)` where P may branch, as a recursion over the elements of
+        S."""
         compiler, values = self.compiler, here.values
         loops, inner = compiler.loops(node.bounds, self._environment(here), node.place)
         every, rest = self.code.fresh("D"), self.code.fresh("v")
@@ -354,7 +371,7 @@ class Actions:
         return [ast.FunctionDef(every, signature(parameters), steps, []), *begin]
 
     def may_branch(self, node: s.Node, scope: Scope, primes: bool = True) -> bool:
-        """Can `node` be true in more than one way, or give a variable its value?"""
+        """Return whether `node` can be true in more than one way, or can assign a variable."""
 
         def some(*parts: s.Node | None) -> bool:
             return any(self.may_branch(part, scope, primes) for part in parts if part)
@@ -390,7 +407,8 @@ class Actions:
     def _conditional(
         self, arms: list[tuple[ast.expr | None, s.Node]], here: BranchContext
     ) -> list[ast.stmt]:
-        """IF and CASE: one arm is taken."""
+        """Compile IF or CASE: take the first arm whose test is true; a test of None means
+        "otherwise"."""
         mark = self.code.fresh("a")
 
         def way(index: int, there: BranchContext) -> list[ast.stmt]:
@@ -405,7 +423,7 @@ class Actions:
         return [assign(mark, number), *self._any(ways, here)]
 
     def _let(self, node: s.Let, here: BranchContext) -> list[ast.stmt]:
-        if node.recursive[1:]:  # they may use each other
+        if node.recursive[1:]:  # they may be mutually recursive
             return self.branch(
                 node.body, here.within(self.analysis.let_scope(node, here.env.scope))
             )
@@ -477,7 +495,8 @@ class Actions:
         return self._test(node, here)
 
     def _recursion_assigns(self, meaning: Operator, here: BranchContext) -> bool:
-        """Is this a recursive action that speaks of a variable which may have no value yet?"""
+        """Return whether `meaning` is a recursive action that uses a possibly unassigned
+        variable."""
         depends = self.analysis.dependencies_of(meaning)
         if depends & (ACTION | LOCAL) != ACTION or meaning.definition.function or here.search.bars:
             return False
@@ -489,7 +508,8 @@ class Actions:
     def _recursion(
         self, meaning: Operator, arguments: list[s.Node], here: BranchContext
     ) -> list[ast.stmt]:
-        """A recursive action is a function, which gets the code that follows as another one."""
+        """Compile a call of a recursive action, whose function takes the continuation as an
+        argument."""
         compiler, definition, now = self.compiler, meaning.definition, self._environment(here)
         key = meaning, replace(here.search, covers=False)
         if key not in self._recursions:
@@ -533,7 +553,7 @@ class Actions:
         ]
 
     def _composed(self, node: s.Apply, here: BranchContext) -> list[ast.stmt]:
-        """`A \\cdot B`: the steps of B from each state to which A leads."""
+        """Compile `A \\cdot B`: the B steps from each state that an A step leads to."""
         middle, second = self.code.fresh(), node.arguments[1]
         rest = replace(here, env=Environment(here.env.scope, StateAccess(name(middle)), None))
         over = self.between(node, here.env)
@@ -548,7 +568,7 @@ class Actions:
     def _inlined(
         self, meaning: Operator, arguments: list[s.Node], here: BranchContext
     ) -> list[ast.stmt]:
-        """An operator's body, with arguments that are values computed once."""
+        """Inline the body of an action, computing each of its value arguments at most once."""
         compiler, steps, outside = self.compiler, list[ast.stmt](), here.env.scope
         body, inner = self.analysis.inlined(meaning, arguments, outside)
         if not self.analysis.primed_arguments(meaning, arguments, outside):
@@ -556,7 +576,7 @@ class Actions:
             for parameter, argument in zip(meaning.definition.parameters, arguments, strict=True):
                 depends = self.analysis.dependencies(argument, outside)
                 simple = isinstance(inner.names[parameter.name], Local | Variable)
-                open_ = ACTION if here.search.primes else STATE  # it may have to be given a value
+                open_ = ACTION if here.search.primes else STATE  # it may need assigning
                 if parameter.arity or simple or depends & open_ or not depends & VARYING:
                     continue
                 own = self.code.fresh()
@@ -567,7 +587,7 @@ class Actions:
         return [*steps, *self.branch(body, here.within(inner))]
 
     def _unchanged(self, node: s.Node, here: BranchContext) -> list[ast.stmt]:
-        """`UNCHANGED e`, part by part."""
+        """Compile `UNCHANGED e`, one tuple element at a time."""
         while (
             isinstance(node, s.Apply)
             and not node.arguments
@@ -595,7 +615,7 @@ class Actions:
     def _binding(
         self, node: s.Apply, variable: Variable | BarredVariable, here: BranchContext
     ) -> list[ast.stmt]:
-        """`x' = e`, `x' \\in S` or `x' \\subseteq S`"""
+        """Compile `x' = e`, `x' \\in S` or `x' \\subseteq S`."""
         now, given_ = self._environment(here), node.arguments[1]
         if node.name == "\\subseteq":
             given_ = s.Apply(node.place, "SUBSET", [given_])
@@ -612,7 +632,7 @@ class Actions:
         over: ast.expr | None,
         here: BranchContext,
     ) -> list[ast.stmt]:
-        """Give the variable a value, or compare it with the one that it has."""
+        """Assign `value`, or each element of `over`, to `variable`; compare if it is assigned."""
         values, index = here.values, self._index(variable)
         known, former = slot_at(values, index)
         place = self.code.fresh("p")
@@ -639,7 +659,7 @@ class Actions:
 
 
 def _loops_in(steps: list[ast.stmt]) -> int:
-    """Return how many loops stand within each other; each notes it where Python keeps comments."""
+    """Return the depth of nested loops in `steps`.  Each loop stores its own in `type_comment`."""
     return max(
         (
             int(step.type_comment or 1)
@@ -658,7 +678,7 @@ def _listed(steps: list[ast.stmt]) -> list[ast.stmt]:
 
 
 def _free(body: list[ast.stmt]) -> set[str]:
-    """The variables of the surrounding code that `body` uses."""
+    """Return the variables of the enclosing generated code that `body` reads."""
     read, bound = set[str](), set[str]()
     for step in body:
         for node in ast.walk(step):

@@ -1,4 +1,5 @@
-"""x"""
+"""Static analysis of expressions: what names mean, what expressions depend on, and what is
+primed."""
 
 from __future__ import annotations
 
@@ -23,16 +24,22 @@ from comitia.tla.syntax.scopes import (
 )
 
 STATE, ACTION, TEMPORAL, LOCAL, FILES, RANDOM, REGISTERS = 1, 2, 4, 8, 16, 32, 64
-"""The things on which an expression may depend; 0 for constants."""
+"""The bits of a dependency mask, which is 0 for a constant expression.
+
+STATE, ACTION and TEMPORAL correspond to the levels of TLA+.  LOCAL means a variable of the
+generated code.  The others mean reading files, random choice, and other effects such as TLCSet.
+"""
 IMPURE = RANDOM | REGISTERS
 EFFECTS = {None: 0, Effect.READS: FILES, Effect.RANDOM: RANDOM, Effect.OTHER: REGISTERS}
 FIRST_VARIABLE = 7
-"""The bit of the first variable; the others follow, so that it is known which are used."""
+"""In a dependency mask, bit `FIRST_VARIABLE + i` says that the expression uses variable `i`."""
 NEVER = 1 << 30
 BUILT_IN = {"BOOLEAN": v.BOOLEAN, "STRING": v.STRING}
 
 
 class Analysis:
+    """Resolves the names of one specification and analyses its expressions, with caches."""
+
     def __init__(self, let_meanings: Callable[[s.Definition, Scope], dict[str, Meaning]]) -> None:
         self.let_meanings = let_meanings
         """Returns the names that a definition in a LET introduces; it may be an INSTANCE."""
@@ -55,8 +62,10 @@ class Analysis:
     # Names.
 
     def meaning(self, node: s.Apply, scope: Scope) -> Meaning:
-        """Return what the name of `node` stands for, and the arguments of a parametrized instance
-        that stand before its own."""
+        """Return what the name in `node` refers to, after the configuration's replacements.
+
+        Raises SpecError.
+        """
         names = scope
         for at, (step, arguments) in enumerate(node.path):
             space = names.get(step)
@@ -86,7 +95,7 @@ class Analysis:
         return found
 
     def operator_of(self, meaning: Meaning) -> Operator | None:
-        """Return the definition or the LAMBDA for which `meaning` stands."""
+        """Return the definition or LAMBDA that `meaning` refers to, or None if it is neither."""
         match meaning:
             case Operator():
                 return meaning
@@ -99,7 +108,7 @@ class Analysis:
         return None
 
     def let_scope(self, node: s.Let, scope: Scope) -> Scope:
-        """Return the scope of the body of a LET, whose definitions are put in by name."""
+        """Return the scope of a LET's body, in which its definitions are substituted by name."""
         inner = scope.within({})
         for definition in node.definitions:
             inner.names.update(self.let_meanings(definition, inner))
@@ -108,7 +117,7 @@ class Analysis:
     def inlined(
         self, meaning: Operator, arguments: list[s.Node], scope: Scope
     ) -> tuple[s.Node, Scope]:
-        """Return the body with the arguments put in by name, and what it is compiled in."""
+        """Return an operator's body, and a scope that binds its parameters to the `arguments`."""
         body, parameters = meaning.definition.body, meaning.definition.parameters
         assert isinstance(body, s.Node)
         given = {
@@ -120,7 +129,7 @@ class Analysis:
         return body, meaning.scope.within(given)
 
     def is_recursive(self, operator: Operator) -> bool:
-        """Does the operator use itself, directly or through others?"""
+        """Return whether `operator` calls itself, directly or through other operators."""
         definition = operator.definition
         if definition not in self._recursive:
             found = [definition]
@@ -132,7 +141,8 @@ class Analysis:
         return self._recursive[definition]
 
     def only_variables(self, node: s.Node, scope: Scope) -> bool:
-        """Is this a variable, or a tuple of variables?"""
+        """Return whether `node` is a variable or a tuple of variables, perhaps through
+        definitions."""
         if isinstance(node, s.TupleOf):
             return all(self.only_variables(item, scope) for item in node.items)
         if not isinstance(node, s.Apply) or node.arguments or node.path:
@@ -155,7 +165,8 @@ class Analysis:
     # Dependencies.
 
     def dependencies(self, node: s.Node, scope: Scope) -> int:
-        """Return what `node` depends on."""
+        """Return the dependency mask of `node`: its level, its effects and the variables it
+        uses."""
         match node:
             case s.Literal():
                 return 0
@@ -188,7 +199,7 @@ class Analysis:
         return found
 
     def touched(self, node: s.Node, scope: Scope) -> int:
-        """Return the same for an action, without the variables that it only leaves unchanged."""
+        """Like `dependencies`, but omit the variables that the action only lists as UNCHANGED."""
         self._skips_unchanged, self._dependencies, self._touched = (
             True,
             self._touched,
@@ -204,6 +215,7 @@ class Analysis:
             )
 
     def dependencies_of(self, meaning: Meaning | None) -> int:
+        """Return the dependency mask of whatever a name refers to."""
         match meaning:
             case Variable():
                 return STATE | 1 << FIRST_VARIABLE + meaning.index
@@ -252,8 +264,11 @@ class Analysis:
         return found | self.dependencies_of(meaning)
 
     def _of_operator(self, meaning: Operator) -> int:
-        """Operators may use themselves and each other: what is found while an outer one is still
-        open holds only for that one."""
+        """Return the dependency mask of an operator's body.
+
+        Operators may be mutually recursive.  A result that reached an enclosing, unfinished
+        operator is incomplete, so it is not cached.
+        """
         depth = self._open.get(meaning)
         if depth is not None:
             self._deepest = min(self._deepest, depth)
@@ -283,7 +298,7 @@ class Analysis:
     # definition is used under a prime, the compiler must substitute its expression.
 
     def primed_arguments(self, meaning: Meaning, arguments: list[s.Node], scope: Scope) -> set[int]:
-        """Return the places of the arguments that `meaning` asks for in the next state."""
+        """Return the positions of the arguments that the operator `meaning` may use primed."""
         called = self.operator_of(meaning) if arguments else None
         if called is None:
             return set()
@@ -294,6 +309,7 @@ class Analysis:
         return self.primed_parameters(called)
 
     def primed_parameters(self, operator: Operator) -> set[int]:
+        """Return the positions of the parameters that the body of `operator` uses primed."""
         definition = operator.definition
         if not definition.parameters or not isinstance(definition.body, s.Node):
             return set()
@@ -306,7 +322,7 @@ class Analysis:
         return self._priming[operator]
 
     def primed_names(self, node: s.Node, scope: Scope, under: bool) -> set[str]:
-        """Return the names that `node` asks for in the next state; `under`: it has a prime."""
+        """Return the names that `node` uses primed; `under` is true inside a primed expression."""
         if isinstance(node, s.Let):
             scope = scope.within({})
             scope.names.update({d.name: Operator(d, scope) for d in node.definitions})
@@ -332,7 +348,7 @@ class Analysis:
             elif node.arguments and node.name not in s.OPERATORS:
                 with suppress(SpecError):
                     places = self.primed_arguments(self.meaning(node, scope), node.arguments, scope)
-            # The arguments of an instance follow, and may stand for its variables.
+            # The arguments of an instance follow, and may replace its variables.
             places = places.union(range(len(node.arguments), len(s.all_parts(node))))
         under = under or isinstance(node, s.SubscriptedAction)
         changes = node.changes if isinstance(node, s.Except) else ()
@@ -345,7 +361,8 @@ class Analysis:
 
 
 def _forwarded(node: s.Node, scope: Scope) -> Meaning:
-    """An argument put in by name; a mere name is followed, so that chains stay short."""
+    """Return the meaning of an argument passed by name.  A bare name is resolved now, which keeps
+    chains of closures short."""
     if isinstance(node, s.Apply) and not node.arguments and not node.path:
         found = scope.get(node.name)
         if isinstance(found, Local | Closure | Value | Variable):
@@ -356,7 +373,10 @@ def _forwarded(node: s.Node, scope: Scope) -> Meaning:
 def _selected(
     whole: Operator, steps: Sequence[tuple[str, list[s.Node]]], scope: Scope, place: Place
 ) -> Operator:
-    """`Inv!2` or `Op(a)!label`: `steps` has the name of the whole, and then those of its parts."""
+    """Return the subexpression that `Inv!2` or `Op(a)!label` selects, as an operator.
+
+    `steps` holds the name of `whole` and then the selectors, each with its arguments.
+    """
     definition, inner = whole.definition, whole.scope
     for (_, arguments), (step, _) in pairwise(steps):
         pairs = zip(definition.parameters, arguments, strict=True)
@@ -366,7 +386,7 @@ def _selected(
 
 
 def _names(node: s.Node | s.Instance) -> set[str]:
-    """Return the names that `node` uses, and that mean what surrounds it."""
+    """Return the free names of `node`: those that it uses and does not bind."""
     if isinstance(node, s.Instance):
         return set()
     found = {name for part in s.all_parts(node) for name in _names(part)}

@@ -1,4 +1,5 @@
-"""x"""
+"""The context in which an action is compiled: which variables are assigned, and what code
+follows."""
 
 from __future__ import annotations
 
@@ -14,7 +15,7 @@ from comitia.tla.syntax.scopes import BarredVariable, Scope
 
 
 class SlotState(Enum):
-    """Does a primed variable have a value at this place of the code?"""
+    """Whether a primed variable is assigned at some point of the generated code."""
 
     NO = 0
     YES = 1
@@ -22,7 +23,8 @@ class SlotState(Enum):
 
 
 class Slot(NamedTuple):
-    """Where the code keeps the value of one variable."""
+    """The Python variable that holds the new value of one TLA+ variable, and whether it is
+    assigned."""
 
     known: SlotState
     python: str
@@ -31,26 +33,30 @@ class Slot(NamedTuple):
 Slots = tuple[Slot, ...]
 UNASSIGNED = Slot(SlotState.NO, "UNBOUND")
 Continuation = Callable[[Slots], list[ast.stmt]]
-"""Writes the code that follows, given which variables have values."""
+"""Generates the code that follows, given which variables are assigned."""
 
 
 @dataclass(frozen=True, slots=True)
 class SearchMode:
-    """The code being written: for successors, or for initial states."""
+    """The kind of search that the generated code performs: for successors, or for initial
+    states."""
 
     primes: bool
-    """Are the variables written with a prime?"""
+    """True if the search assigns primed variables; false for an initial predicate."""
     bars: tuple[BarredVariable, ...] = ()
-    """The variables of an instance that have next values of their own, as in an ENABLED."""
+    """The barred variables that get next values of their own, inside an ENABLED."""
     eager: bool = False
-    """Is one way enough?  Then the code says TRUE as soon as it has found one."""
+    """True if one successor is enough: the code returns True as soon as it finds one."""
     covers: bool = False
-    """Does the code report the actions that it takes?"""
+    """True if the code reports the actions that it takes, for coverage."""
 
 
 @dataclass(frozen=True, slots=True)
 class StateEmitter:
-    """Writes the code for a state that is complete.  It is short, so each branch has its own."""
+    """The last continuation: appends the finished state to `out`, and reports `actions` as taken.
+
+    Its code is short, so each branch gets its own copy.
+    """
 
     actions: tuple[str, ...] = ()
 
@@ -64,12 +70,12 @@ class StateEmitter:
 
 @dataclass(frozen=True, slots=True)
 class BranchContext:
-    """The place at which code is being written."""
+    """Everything that the compiler knows at one point inside an action."""
 
     env: Environment
     search: SearchMode
     values: Slots
-    """Which variables have a value by now."""
+    """The slot of each variable at this point."""
     then: Continuation
 
     def within(self, scope: Scope) -> BranchContext:
@@ -79,17 +85,17 @@ class BranchContext:
         return replace(self, values=values, then=then)
 
     def continuation(self) -> list[ast.stmt]:
-        """Return the code that follows."""
+        """Return the code that follows this point."""
         return self.then(self.values)
 
     def returns(self, found: ast.expr) -> list[ast.stmt]:
-        """Return the code that calls a function which goes on from here."""
+        """Return statements that run the call `found`; an eager search returns if it succeeds."""
         if self.search.eager:
             return [ast.If(found, [ast.Return(const(True))], [])]
         return [ast.Expr(found)]
 
     def ends(self) -> list[ast.stmt]:
-        """Return the end of such a function."""
+        """Return the last statements of a helper function; in an eager search it returns False."""
         return [ast.Return(const(False))] if self.search.eager else []
 
 

@@ -1,7 +1,7 @@
-"""Caches of the generated code: state after state asks for the same records, sets and definitions.
+"""Caches for the generated code, because state after state needs the same records, sets and values.
 
-Each specification has its own.  Equal records may list their fields in different orders, and one
-specification is not to be shown in the order of another.
+Each specification has its own caches.  Equal records may list their fields in different orders, and
+one specification must not print its records in the order of another.
 """
 
 from __future__ import annotations
@@ -15,15 +15,15 @@ from comitia.tla import values as v
 
 RECORDS = 1 << 12
 VALUES = 1 << 6
-"""A definition keeps few values, because each may be a large set."""
+"""The cache size for each definition.  It is small, because each value may be a large set."""
 SETS, ELEMENTS = 1 << 7, 1 << 10
-"""The order of so many sets is kept, if each has at most so many elements."""
+"""The cache keeps the sorted elements of `SETS` sets, each with at most `ELEMENTS` elements."""
 
 
 def records() -> Callable[..., v.Function]:
-    """Return a function that makes a record of its names and values.
+    """Return a function that builds a record from its field names and values.
 
-    Equal records are mostly one object, which is hashed once and compared quickly.
+    Equal records usually share one object, which is hashed once and compared quickly.
     """
 
     @lru_cache(maxsize=RECORDS)
@@ -40,7 +40,7 @@ def records() -> Callable[..., v.Function]:
 
 
 def orders() -> Callable[[Any], Sequence[Any]]:
-    """Return `values.ordered` for loops, which do not change the list."""
+    """Return a caching version of `values.ordered`.  Callers must not change the returned list."""
     shared = lru_cache(maxsize=SETS)(v.ordered)
     subsets = lru_cache(maxsize=SETS)(lambda of: v.ordered(v.Subsets(of)))
 
@@ -55,10 +55,11 @@ def orders() -> Callable[[Any], Sequence[Any]]:
 
 
 def definition(compute: Callable[[Any], Any], used: Sequence[int]) -> Callable[[Any], Any]:
-    """Return `compute` with a cache.  `used` has 1 for each variable on which it depends, else 0.
+    """Return a caching version of the state function `compute`.
 
-    The key holds the identities of their values: a search keeps one object for each value, and an
-    incomplete successor has variables that cannot be hashed.
+    `used` has a 1 for each variable that it depends on, and a 0 for the others.  The cache key
+    holds the `id` of their values: a search keeps one object for each value, and the unassigned
+    variables of an incomplete successor cannot be hashed.
     """
     known: dict[tuple[int, ...], tuple[Any, Any]] = {}
 
@@ -68,7 +69,7 @@ def definition(compute: Callable[[Any], Any], used: Sequence[int]) -> Callable[[
         if found is None:
             if len(known) >= VALUES:
                 known.clear()
-            found = known[key] = compute(state), state  # `state` keeps the identities in use
+            found = known[key] = compute(state), state  # `state` keeps the ids from being reused
         return found[0]
 
     return cached

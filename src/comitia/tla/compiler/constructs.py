@@ -1,4 +1,7 @@
-"""x"""
+"""The Python code for each construct and each built-in operator of TLA+.
+
+The tables at the end of the module map syntax nodes and operator symbols to these functions.
+"""
 
 from __future__ import annotations
 
@@ -36,11 +39,12 @@ UNBOUNDED_CHOOSE = (
     "a checker cannot choose from everything: give the set, or replace the definition in the "
     "configuration"
 )
-"""Both are errors only where the expression is evaluated: most such definitions are replaced."""
+"""The error is raised only on evaluation, because configurations replace most such definitions."""
 RUNTIME_FUNCTIONS = {
     "\\cup": "union", "\\cap": "intersection", "\\": "difference", "SUBSET": "Subsets",
     "DOMAIN": "domain", "\\subseteq": "subset",
 }  # fmt: skip
+"""The operators that compile to a single call, with the name of the run-time function."""
 
 
 # One function for each type of syntax node.
@@ -56,13 +60,13 @@ def junction(compiler: Compiler, node: s.Junction, env: Environment) -> ast.expr
     kind: ast.boolop = ast.And() if node.conjunction else ast.Or()
     items = list(node.items)
     if node.conjunction and env.next is NEXT:
-        # Both states are known, and most actions fail at the variables that they leave alone.
+        # Both states are known, and most actions fail on their UNCHANGED, so test that first.
         items.sort(key=lambda item: not _is_frame(compiler, item, env.scope))
     return ast.BoolOp(kind, [compiler.truth(item, env) for item in items])
 
 
 def _is_frame(compiler: Compiler, node: s.Node, scope: Scope) -> bool:
-    """Does `node` only say that some variables are unchanged?  That is quick to answer."""
+    """Return whether `node` is an UNCHANGED of variables only, which is cheap to evaluate."""
     return (
         isinstance(node, s.Apply)
         and node.name == "UNCHANGED"
@@ -130,7 +134,7 @@ def function_of(compiler: Compiler, node: s.FunctionOf, env: Environment) -> ast
     keys = compiler.code.known(over)
     is_small = isinstance(keys, frozenset | range) and 0 < v.size(keys) <= MAX_EAGER_DOMAIN
     if is_small and isinstance(rule, ast.Lambda):
-        # The domain is known: no need to look at it each time.
+        # The domain is known: enumerate it now, and not on every evaluation.
         items, parameter = v.ordered(keys), rule.args.args[0].arg
         loop = ast.comprehension(target(parameter), compiler.code.constant(tuple(items)), [], 0)
         value = by_value(rule.body, [loop])
@@ -203,7 +207,7 @@ def case(compiler: Compiler, node: s.Case, env: Environment) -> ast.expr:
 def let(compiler: Compiler, node: s.Let, env: Environment) -> ast.expr:
     if not node.definitions:
         return compiler.expression(node.body, env)
-    if node.recursive[1:]:  # they may use each other
+    if node.recursive[1:]:  # they may be mutually recursive
         inner = compiler.analysis.let_scope(node, env.scope)
         return compiler.expression(node.body, env.inside(inner))
     first, rest = node.definitions[0], s.Let(node.place, node.definitions[1:], node.body)
@@ -264,7 +268,7 @@ def infix_junction(compiler: Compiler, node: s.Apply, env: Environment) -> ast.e
 
 
 def composition(compiler: Compiler, node: s.Apply, env: Environment) -> ast.expr:
-    """`A \\cdot B`: B leads to the next state from some state to which A leads."""
+    """Compile `A \\cdot B`: some A step leads to a state from which a B step leads to the next."""
     middle, second = compiler.code.fresh(), node.arguments[1]
     loop = ast.comprehension(target(middle), compiler.between(node, env), [], 0)
     rest = Environment(env.scope, StateAccess(name(middle)), env.next_state(node))
@@ -272,7 +276,8 @@ def composition(compiler: Compiler, node: s.Apply, env: Environment) -> ast.expr
 
 
 def big_union(compiler: Compiler, node: s.Apply, env: Environment) -> ast.expr:
-    """The sets in `UNION {S, T}` and `UNION {S(x) : x \\in X}` need not be written out."""
+    """Compile UNION.  The sets inside `UNION {S, T}` and `UNION {S(x) : x \\in X}` may stay
+    symbolic."""
     match node.arguments[0]:
         case s.SetOf(items=items):
             return call("union_of", tuple_([compiler.expression(item, env) for item in items]))
@@ -315,11 +320,11 @@ def enabled(compiler: Compiler, node: s.Apply, env: Environment) -> ast.expr:
 
 
 def temporal(compiler: Compiler, node: s.Apply, env: Environment) -> ast.expr:
-    raise SpecError(f"{node.name} speaks of whole runs: name it in PROPERTY", node.place)
+    raise SpecError(f"{node.name} is a temporal operator: name the formula in PROPERTY", node.place)
 
 
 def _arity(meaning: Meaning) -> int:
-    """Return how many arguments an operator takes; 0 for one that is a Python function already."""
+    """Return the arity of an operator that must be wrapped in a LAMBDA when passed, or else 0."""
     match meaning:
         case Builtin():
             return meaning.arity
@@ -329,7 +334,7 @@ def _arity(meaning: Meaning) -> int:
 
 
 def as_lambda(node: s.Apply, arity: int) -> s.Lambda:
-    """Return an operator that is handed over by its name as `LAMBDA a, b : name(a, b)`."""
+    """Wrap an operator that is passed by its bare name as `LAMBDA a, b : name(a, b)`."""
     parameters = [s.Parameter(f"argument {at}", 0) for at in range(arity)]
     given: list[s.Node] = [s.Apply(node.place, parameter.name) for parameter in parameters]
     return s.Lambda(node.place, parameters, s.Apply(node.place, node.name, given, node.path))

@@ -1,4 +1,4 @@
-"""x"""
+"""The compile-time environment of an expression: its scope, and the states that it may read."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ from comitia.tla.syntax.scopes import BarredVariable, Scope, Variable
 
 @dataclass(slots=True)
 class StateAccess:
-    """Where the generated code finds the values of the variables."""
+    """Tells the generated code where to read the variables of one state."""
 
     whole: ast.expr
-    """The state, as a tuple."""
+    """Code for the whole state, as a tuple."""
     parts: dict[int, ast.expr] | None = None
-    """Variables that are found elsewhere: a successor that is not complete yet."""
+    """Code for each variable by its index, if the state is a successor still under construction."""
     barred: dict[BarredVariable, ast.expr] = field(default_factory=dict)
-    """The variables of an instance, in an ENABLED of that instance."""
+    """Code for the barred variables of an instance, inside an ENABLED of that instance."""
 
     def variable(self, variable: Variable) -> ast.expr:
         if self.parts is not None:
@@ -29,12 +29,12 @@ class StateAccess:
 
 
 CURRENT, NEXT = StateAccess(name("s")), StateAccess(name("t"))
-"""x"""
+"""Generated functions take the current state as the parameter `s`, and the next state as `t`."""
 
 
 @dataclass(slots=True)
 class Environment:
-    """The surroundings of an expression: the names, this state, and the next one if it has one."""
+    """The scope of an expression, the current state, and the next state if primes are allowed."""
 
     scope: Scope
     current: StateAccess
@@ -44,6 +44,7 @@ class Environment:
         return Environment(scope, self.current, self.next)
 
     def next_state(self, node: s.Node) -> StateAccess:
+        """Return the next state for the primed `node`; raise SpecError if there is none."""
         if self.next is None:
             raise SpecError("there is no next state here for a primed variable", node.place)
         return self.next

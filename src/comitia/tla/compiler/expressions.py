@@ -1,4 +1,4 @@
-"""x"""
+"""Compiles TLA+ expressions to Python syntax trees, which run as fast as hand-written Python."""
 
 from __future__ import annotations
 
@@ -20,12 +20,17 @@ from comitia.tla.syntax import tree as s
 from comitia.tla.syntax.scopes import Local, Meaning
 
 UNBOUNDED_QUANTIFIER = "a checker needs a set here: write \\in"
-"""x"""
+"""The error is raised only on evaluation, because configurations replace most such definitions."""
 FOLDING_ERRORS = (*v.EVALUATION_ERRORS, NameError)  # the last: a recursive operator being compiled
-"""Errors by which a constant expression is found to have no value, or none yet."""
+"""The errors that stop constant folding: the expression has no value, or none yet."""
 
 
 class Compiler:
+    """Compiles the expressions of one specification.
+
+    Its methods differ in the form of value that the resulting code returns.
+    """
+
     def __init__(self, analysis: Analysis) -> None:
         self.analysis, self.code = analysis, GeneratedCode()
         self.operators = OperatorCalls(self)
@@ -35,8 +40,10 @@ class Compiler:
         """Compiles the list of intermediate states of `A \\cdot B`; `Actions` sets it too."""
 
     def expression(self, node: s.Node, env: Environment) -> ast.expr:
-        """Return Python for `node`.  Constants are computed at once; those that read files, when
-        they are first needed."""
+        """Return Python code for `node`.
+
+        A constant expression is evaluated now, or on first use if it reads a file.
+        """
         is_literal = isinstance(node, s.Literal)  # it needs no folding
         depends = LOCAL if is_literal else self.analysis.dependencies(node, env.scope)
         if not depends and (folded := self._folded(node, env)) is not None:
@@ -47,8 +54,10 @@ class Compiler:
         return found
 
     def _folded(self, node: s.Node, env: Environment) -> ast.expr | None:
-        """Return the value of a constant expression; None where it has none, which is an error only
-        if it is asked for."""
+        """Evaluate a constant expression and return code for its value.
+
+        Returns None if the evaluation fails: that is an error only if a search needs the value.
+        """
         try:
             body = self.code.mark(self._expression(node, env), node.place)
             if isinstance(body, ast.Lambda):
@@ -63,14 +72,15 @@ class Compiler:
         return constructs.BY_NODE_TYPE[type(node)](self, node, env)
 
     def truth(self, node: s.Node, env: Environment) -> ast.expr:
-        """As `expression`; whatever is neither TRUE nor FALSE raises EvalError."""
+        """Like `expression`, but the code raises EvalError unless the value is TRUE or FALSE."""
         found = self.expression(node, env)
         if self.code.is_truth(found):
             return found
         return self.code.mark(call("true", found), node.place)
 
     def plain(self, node: s.Node, env: Environment) -> ast.expr:
-        """As `expression`, for a part of a value: a set that is only described is written out."""
+        """Like `expression`, but the code enumerates a symbolic set, so another value can hold
+        it."""
         found = self.code.enumerated(self.expression(node, env))
         if self.code.is_truth(found):
             if isinstance(found, ast.Constant):
@@ -86,7 +96,10 @@ class Compiler:
         return self.code.mark(call("plain", found), node.place)
 
     def held(self, node: s.Node, env: Environment) -> tuple[ast.expr, bool]:
-        """Return the value that a name is to hold, and whether it is certain to be plain."""
+        """Return code for the value to bind to a name, and whether that value is always plain.
+
+        Small sets are enumerated; large ones stay symbolic.
+        """
         found = self.expression(node, env)
         if (known := self.code.known(found)) is not None:
             with suppress(*v.EVALUATION_ERRORS):
@@ -100,10 +113,11 @@ class Compiler:
         return self.code.mark(call("held", found), node.place), False
 
     def lazy(self, node: s.Node, env: Environment) -> ast.expr:
-        """Return a function that computes such a value when it is first called."""
+        """Return code for a thunk that computes the value of `held` on its first call."""
         return delayed(self.held(node, env)[0])
 
     def unchanged(self, node: s.Node, env: Environment) -> ast.expr:
+        """Return code that tests whether `node` has the same value in both states."""
         after = Environment(env.scope, env.next_state(node), None)
         return ast.Compare(self.plain(node, env), [ast.Eq()], [self.plain(node, after)])
 
@@ -117,7 +131,8 @@ class Compiler:
     def loops(
         self, bounds: list[s.Bound], env: Environment, place: Place
     ) -> tuple[list[ast.comprehension], Environment]:
-        """Return the loops over `bounds`, and what is compiled inside of them."""
+        """Return Python loops over `bounds`, and the environment in which their variables are
+        bound."""
         found, names = [], dict[str, Meaning]()
         for bound in bounds:
             for pattern in bound.patterns:
@@ -132,7 +147,10 @@ class Compiler:
     def rule(
         self, bounds: list[s.Bound], body: s.Node, env: Environment, inner: Environment
     ) -> tuple[ast.expr, ast.expr]:
-        """Return the domain of a function, and a Python function of one argument for its values."""
+        """Return code for a function's domain, and for a lambda that maps an argument to `body`.
+
+        The bounds are compiled in `env`, and the body in `inner`.
+        """
         overs: list[ast.expr] = []
         parameters: list[str | tuple[str, ...]] = []
         names: dict[str, Meaning] = {}
@@ -155,7 +173,7 @@ class Compiler:
         return call("Tuples", *overs), function([key], call(function(flat, value), given))
 
     def _local(self, pattern: s.Pattern, names: dict[str, Meaning]) -> str | tuple[str, ...]:
-        """Return Python's names for the variables of `pattern`, and note them in `names`."""
+        """Create Python variables for `pattern`, add them to `names`, and return their names."""
         if isinstance(pattern, str):
             local = self.code.fresh()
             names[pattern] = Local(local)

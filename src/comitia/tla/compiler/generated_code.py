@@ -1,4 +1,8 @@
-"""x"""
+"""The Python code generated for one specification: its functions, constants and line numbers.
+
+Each place in the specification gets its own line number in the generated code, so an error during a
+search can name the place in the file.
+"""
 
 from __future__ import annotations
 
@@ -15,15 +19,18 @@ from comitia.tla.errors import Place
 from comitia.tla.syntax import tree as s
 
 FILE = "<TLA+>"
+"""The file name under which the generated code appears in tracebacks."""
 SMALL_SET = 64
-"""Parts of smaller sets are written out at once."""
+"""The compiler enumerates a constant set with fewer elements, and its filtered subsets, eagerly."""
 ENUMERATED_SETS = ("frozenset", "distinct")
-"""Functions of the generated code that return a set that is written out."""
+"""The run-time functions that return an enumerated set."""
 PREDICATES = frozenset(["all", "any", "same", "true", "becomes", "member", "subset"])
-"""Functions of the generated code that say TRUE or FALSE."""
+"""The run-time functions that always return TRUE or FALSE."""
 
 
 class GeneratedCode:
+    """The namespace of the generated functions, and what is known about the types in them."""
+
     def __init__(self) -> None:
         self.globals: dict[str, Any] = dict(RUNTIME)
         self.globals |= {"record": caches.records(), "ordered": caches.orders()}
@@ -40,11 +47,12 @@ class GeneratedCode:
     # Names, functions and line numbers.
 
     def fresh(self, stem: str = "v") -> str:
+        """Return an unused Python name that begins with `stem`."""
         self._fresh += 1
         return f"{stem}_{self._fresh}"
 
     def constant(self, value: Any) -> ast.expr:
-        """Return an expression for a value that is known already."""
+        """Return code for a compile-time value: a literal, or a new global that holds the value."""
         if type(value) in (bool, int, str):
             return const(value)
         if type(value) is v.Truth:
@@ -54,7 +62,7 @@ class GeneratedCode:
         return name(key)
 
     def known(self, found: ast.expr) -> Any:
-        """Return the value of a constant that is no literal; None for other code."""
+        """Return the value of `found` if it names a global made by `constant`, or else None."""
         is_known = isinstance(found, ast.Name) and found.id.startswith("K_")
         return self.globals[found.id] if is_known else None  # type: ignore[attr-defined]
 
@@ -76,7 +84,7 @@ class GeneratedCode:
         return found
 
     def mark(self, node: ast.expr, place: Place) -> ast.expr:
-        """Give `node` the line number that stands for `place`."""
+        """Give `node` a line number that `place_of` maps back to `place`, and return `node`."""
         self._places.append(place)
         node.lineno = node.end_lineno = len(self._places)
         node.col_offset = node.end_col_offset = 0
@@ -94,7 +102,7 @@ class GeneratedCode:
     # Code that enumerates a set.
 
     def enumerated(self, found: ast.expr) -> ast.expr:
-        """Return the quickest code for a value that is written out at once."""
+        """Return faster code for `found` when its value is going to be enumerated anyway."""
         match found:
             case ast.Call(func=ast.Name(id="Filtered"), args=[over, _, ast.Lambda(body=made)]):
                 if self.is_plain(over):
@@ -102,7 +110,10 @@ class GeneratedCode:
         return found
 
     def elements(self, over: ast.expr, pattern: s.Pattern) -> ast.expr:
-        """Return what a loop runs through; Python would also run through a function."""
+        """Return code that yields the elements of the set `over`, for a loop that binds `pattern`.
+
+        The code checks that `over` is a set, because Python would also iterate over a function.
+        """
         if not isinstance(pattern, str):
             return call("tuples", over, const(len(pattern)))
         known, over = self.known(over), self.enumerated(over)
@@ -110,7 +121,7 @@ class GeneratedCode:
         return over if is_small or callee(over) in ENUMERATED_SETS else call("elements", over)
 
     def ordered(self, over: ast.expr) -> ast.expr:
-        """Return the elements of a set in their order, once and for all if they are known."""
+        """Return code for the sorted elements of the set `over`; a small constant is sorted now."""
         known = self.known(over)
         if isinstance(known, frozenset | range) and v.size(known) < SMALL_SET:
             return self.constant(tuple(v.ordered(known)))
@@ -121,7 +132,7 @@ class GeneratedCode:
     # Type inference, which lets the compiler omit checks at run time.
 
     def is_truth(self, found: ast.expr) -> bool:
-        """Is it certain that this is TRUE or FALSE?"""
+        """Return whether the code `found` always evaluates to TRUE or FALSE."""
         match found:
             case ast.Constant():
                 return isinstance(found.value, bool)
@@ -136,13 +147,13 @@ class GeneratedCode:
         return False
 
     def is_number(self, found: ast.expr) -> bool:
-        """Is it certain that this is a number?  Else the operator looks."""
+        """Return whether the code `found` always evaluates to a number."""
         if isinstance(found, ast.Constant):
             return type(found.value) is int
         return isinstance(found, ast.BinOp) or callee(found) in self.numeric
 
     def is_plain(self, found: ast.expr) -> bool:
-        """Is it certain that this code gives a plain value?"""
+        """Return whether the code `found` always evaluates to a plain (fully enumerated) value."""
         match found:
             case ast.Name(id=python) if python.startswith(("v_", "p_")):
                 return python not in self.held_names

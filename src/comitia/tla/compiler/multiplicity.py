@@ -1,4 +1,4 @@
-"""x"""
+"""Counts the ways in which a condition is true, so that "states generated" matches TLC's count."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from comitia.tla.syntax.scopes import Local
 
 
 def is_application_of(node: s.Node, definition: s.Definition) -> bool:
-    """Is `node` f[x], and `definition` f[y \\in S] == ...?"""
+    """Return whether `node` is `f[x]` and `definition` is `f[y \\in S] == ...`."""
     return (
         isinstance(node, s.FunctionApplication)
         and isinstance(node.function, s.Apply)
@@ -34,8 +34,11 @@ def repeated(
     steps: list[ast.stmt],
     then: Continuation,
 ) -> Continuation:
-    """A condition `f[x]`, where LET defines f: TLC generates a successor for every way in which
-    the body of f is true, so the code that follows runs as often."""
+    """Return a continuation that runs `then` once for each way in which `node`, `f[x]`, is true.
+
+    If a LET defines f, TLC generates one successor for each way in which the body of f is true.
+    The code that defines the counting function is appended to `steps`.
+    """
     assert isinstance(node, s.FunctionApplication) and isinstance(definition.body, s.Node)
     assert definition.function is not None
     count, parameter = compiler.code.fresh(), compiler.code.fresh()
@@ -49,7 +52,10 @@ def repeated(
 
 
 def _ways(compiler: Compiler, node: s.Node, env: Environment, named: str, count: str) -> ast.expr:
-    """Return in how many ways `node` is true; `count` says it for the function `named`."""
+    """Return code that counts the ways in which `node` is true.
+
+    `count` is the generated function that counts them for an application of the function `named`.
+    """
 
     def ways(part: s.Node, inside: Environment = env) -> ast.expr:
         return _ways(compiler, part, inside, named, count)

@@ -1,4 +1,8 @@
-"""x"""
+"""Compiles the uses of names: variables, constants, and calls of operators.
+
+TLA+ passes arguments by name.  Where that makes no difference, an operator becomes a Python
+function whose arguments are computed at most once.  Otherwise its body is inlined.
+"""
 
 from __future__ import annotations
 
@@ -38,10 +42,12 @@ COMPARISONS: dict[str, ast.cmpop] = {
     "<": ast.Lt(), ">": ast.Gt(), "<=": ast.LtE(), ">=": ast.GtE(),
 }  # fmt: skip
 SYMBOLIC_SETS = ("Subsets", "Functions", "Records", "Tuples")
-"""Those that return a set that is not."""
+"""The run-time functions that return a symbolic set."""
 
 
 class OperatorCalls:
+    """Compiles operator calls, and generates the Python function of each operator on first use."""
+
     def __init__(self, compiler: Compiler) -> None:
         self.compiler, self.code, self.analysis = compiler, compiler.code, compiler.analysis
         self._strictness = Strictness(self.analysis.meaning)
@@ -51,7 +57,8 @@ class OperatorCalls:
     def applied(
         self, meaning: Meaning, arguments: list[s.Node], env: Environment, node: s.Apply
     ) -> ast.expr:
-        """Return Python for `meaning` with these arguments."""
+        """Return code that applies `meaning` to `arguments`; `node` is the call, for error
+        messages."""
         match meaning:
             case Variable():
                 return env.current.variable(meaning)
@@ -82,7 +89,7 @@ class OperatorCalls:
         raise SpecError(f"{node.name} is an instance of a module, and no value", node.place)
 
     def _local_call(self, meaning: Local, arguments: list[s.Node], env: Environment) -> ast.expr:
-        """Apply an operator of LET, or a parameter."""
+        """Compile a call of a LET operator, or of a parameter that is an operator."""
         given = []
         for argument, passing in zip_longest(arguments, meaning.passing or ()):
             if passing is LAZY:
@@ -96,7 +103,7 @@ class OperatorCalls:
     def _by_name(
         self, meaning: Closure, arguments: list[s.Node], env: Environment, node: s.Apply
     ) -> ast.expr:
-        """Apply an operator that was handed over by its name or as a LAMBDA."""
+        """Compile a call of an operator that was passed by its name or as a LAMBDA."""
         passed = meaning.node
         if isinstance(passed, s.Lambda):
             given = {
@@ -181,7 +188,8 @@ class OperatorCalls:
     def _has_lazy_operator_argument(
         self, meaning: Operator, arguments: list[s.Node], scope: Scope
     ) -> bool:
-        """Is one of the arguments an operator that may leave an argument of its own unused?"""
+        """Return whether an argument is an operator that may leave one of its own arguments
+        unevaluated, and inlining the call can preserve that."""
         analysis = self.analysis
         for parameter, argument in zip(meaning.definition.parameters, arguments, strict=True):
             passed = analysis.operator_of(Closure(argument, scope)) if parameter.arity else None
@@ -195,7 +203,7 @@ class OperatorCalls:
     def _with_operators_by_name(
         self, meaning: Operator, arguments: list[s.Node], env: Environment
     ) -> ast.expr:
-        """Return the body of an operator, whose other arguments are computed at most once."""
+        """Inline a call: operator arguments are substituted, and other arguments become thunks."""
         body, scope = self.analysis.inlined(meaning, arguments, env.scope)
         given = {}
         for parameter, argument in zip(meaning.definition.parameters, arguments, strict=True):
@@ -214,7 +222,10 @@ class OperatorCalls:
     def _function_of(
         self, meaning: Operator, depends: int, passing: tuple[PassingMode, ...]
     ) -> str:
-        """Return the name of the Python function for an operator that gets its arguments so."""
+        """Return the name of the operator's Python function for these passing modes.
+
+        The function is generated on first use.
+        """
         if (meaning, passing) not in self._functions:
             definition = meaning.definition
             key = self._functions[meaning, passing] = self.code.fresh("O")
@@ -243,7 +254,7 @@ class OperatorCalls:
         return self._functions[meaning, passing]
 
     def _recursive_function(self, definition: s.Definition, env: Environment) -> ast.expr:
-        """`f[x \\in S] == e`, where e may use f."""
+        """Compile `f[x \\in S] == e`, where e may use f."""
         assert definition.function is not None and isinstance(definition.body, s.Node)
         own = self.code.fresh()
         inner = env.inside(env.scope.within({definition.name: Local(own)}))
@@ -251,11 +262,11 @@ class OperatorCalls:
         return call("recursive", over, function([own], rule))
 
     def _operator_argument(self, meaning: Operator, env: Environment) -> ast.expr:
-        """Return an operator that is handed to another as a Python function."""
+        """Compile an operator that is passed to another operator, as a Python lambda."""
         definition = meaning.definition
         assert isinstance(definition.body, s.Node)
         whole = s.Lambda(definition.place, definition.parameters, definition.body)
-        if self.analysis.is_recursive(meaning):  # its body may hand it over again
+        if self.analysis.is_recursive(meaning):  # its body may pass it on again
             by_name = s.Apply(definition.place, definition.name)
             whole = constructs.as_lambda(by_name, len(whole.parameters))
         return self.compiler.lambda_(whole, env.inside(meaning.scope))
@@ -263,9 +274,11 @@ class OperatorCalls:
     def local_definition(
         self, definition: s.Definition, rest: s.Node, env: Environment
     ) -> tuple[Local, ast.expr] | None:
-        """Return a definition of LET as a Python variable; None where it has to be put in by name:
-        one that speaks of the next state, has a prime in the `rest` of the LET, or does not depend
-        on what is around it."""
+        """Compile a LET definition to a Python variable, and return the variable and its value.
+
+        Returns None if the definition must be substituted by name instead: it refers to the next
+        state, it is used primed in the `rest` of the LET, or it is constant.
+        """
         inner = env.scope.within({})
         operator = Operator(definition, inner)
         inner.names[definition.name] = operator
@@ -307,13 +320,14 @@ class OperatorCalls:
 
 
 def _reads_barred(env: Environment, depends: int) -> bool:
-    """Has the code to read variables that no state has?"""
+    """Return whether the code may read barred variables, which no state tuple contains."""
     barred = env.current.barred or (env.next is not None and env.next.barred)
     return bool(depends & (STATE | ACTION) and barred)
 
 
 def _is_costly(found: ast.expr) -> bool:
-    """Does this code loop, hand a function to an operator that may, or describe a set?"""
+    """Return whether `found` is worth caching: it loops, contains a lambda or builds a symbolic
+    set."""
     return callee(found) in SYMBOLIC_SETS or any(
         isinstance(part, ast.comprehension | ast.Lambda) for part in ast.walk(found)
     )

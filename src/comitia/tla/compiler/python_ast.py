@@ -1,4 +1,4 @@
-"""x"""
+"""Builders and small transformations for Python syntax trees."""
 
 from __future__ import annotations
 
@@ -38,6 +38,7 @@ def target(pattern: str | tuple[str, ...]) -> ast.expr:
 
 
 def loaded(node: ast.expr) -> ast.expr:
+    """Return an expression that reads the variables of the assignment target `node`."""
     if isinstance(node, ast.Tuple):
         return tuple_([loaded(part) for part in node.elts])
     assert isinstance(node, ast.Name)
@@ -49,17 +50,17 @@ def assign(variable: str, value: ast.expr) -> ast.stmt:
 
 
 def callee(found: ast.expr) -> str:
-    """Return the name of the function that this code calls, if it is such a call."""
+    """Return the name of the function that `found` calls, or "" unless it is a call by name."""
     return found.func.id if isinstance(found, ast.Call) and isinstance(found.func, ast.Name) else ""
 
 
 def is_simple_read(found: ast.expr) -> bool:
-    """Does this code only read a value that is there already?"""
+    """Return whether `found` only reads an existing value, and computes nothing."""
     return isinstance(found, ast.Name | ast.Constant | ast.Subscript)
 
 
 def delayed(found: ast.expr) -> ast.expr:
-    """Return a function without arguments that computes `found` once."""
+    """Return code for a thunk: a function without arguments that computes `found` at most once."""
     match found:
         case ast.Call(func=ast.Name(id="held"), args=[ast.Call(func=ast.Name() as lazy, args=[])]):
             if lazy.id.startswith("v_"):  # it is one already
@@ -68,8 +69,10 @@ def delayed(found: ast.expr) -> ast.expr:
 
 
 def by_value(item: ast.expr, loops: list[ast.comprehension]) -> ast.expr:
-    """Return the item of a comprehension with its own copies of the variables, if it makes
-    functions: a set that is only described may call one when the loops have gone on."""
+    """Bind the loop variables by value if the comprehension's `item` contains a lambda.
+
+    A symbolic set may call that lambda after the loops have moved on to other values.
+    """
     if not any(isinstance(part, ast.Lambda) for part in ast.walk(item)):
         return item
     targets = [part for loop in loops for part in ast.walk(loop.target)]
@@ -78,6 +81,6 @@ def by_value(item: ast.expr, loops: list[ast.comprehension]) -> ast.expr:
 
 
 def spread(names: Sequence[str], body: ast.expr, whole: str) -> ast.expr:
-    """Return `body`, in which `names` are the parts of the tuple `whole`."""
+    """Return code that unpacks the tuple variable `whole` into `names` and evaluates `body`."""
     parts = call("unpacked", name(whole), const(len(names)))
     return call(function(names, body), ast.Starred(parts, ast.Load()))

@@ -1,4 +1,4 @@
-"""x"""
+"""The helpers that the generated code calls at run time."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from comitia.tla import values as v
 from comitia.tla.stdlib.standard import at_level
 
 MAX_EAGER_DOMAIN = 1 << 16
-"""A function on a larger set computes its values when they are asked for."""
+"""A function with a larger domain computes its values on demand."""
 
 
 class Unbound:
-    """The value of a primed variable that the action has not given yet."""
+    """The placeholder for a primed variable that the action has not assigned yet."""
 
     def __eq__(self, other: object) -> bool:
         raise v.EvalError("a primed variable is read before the action gives it a value")
@@ -31,7 +31,7 @@ UNBOUND = Unbound()
 
 
 class Lazy:
-    """An argument, or a value of LET, that is computed when it is first needed."""
+    """A thunk: computes an argument or a LET definition on the first call, and caches the value."""
 
     __slots__ = ("_make", "_value")
 
@@ -45,7 +45,7 @@ class Lazy:
 
 
 def choose(values: Any, test: Callable[[Any], Any]) -> Any:
-    """`CHOOSE x \\in values : test(x)`, the same for equal sets."""
+    """Evaluate `CHOOSE x \\in values : test(x)`.  Equal sets give the same element."""
     for item in v.ordered(values):
         if v.true(test(item)):
             return item
@@ -60,14 +60,14 @@ def mapping(over: Any, rule: Callable[[Any], Any]) -> Any:
 
 
 def recursive(over: Any, make: Callable[[Any], Callable[[Any], Any]]) -> v.LazyFunction:
-    """A function whose rule uses the function itself."""
+    """Build a recursively defined function: `make` gets the function and returns its rule."""
     found = v.LazyFunction(v.as_set(over), lambda argument: rule(argument))
     rule = make(found)
     return found
 
 
 def fixed(make: Callable[[Any], Callable[..., Any]]) -> Callable[..., Any]:
-    """An operator of LET that uses itself."""
+    """Build a recursive LET operator: `make` gets the operator and returns its implementation."""
 
     def call(*arguments: Any) -> Any:
         return rule(*arguments)
@@ -77,28 +77,28 @@ def fixed(make: Callable[[Any], Callable[..., Any]]) -> Callable[..., Any]:
 
 
 def unpacked(item: Any, count: int) -> Any:
-    """Return a value for the pattern `<<a, b>>`."""
+    """Return `item` for a pattern like `<<a, b>>`; raise EvalError unless it is a `count`-tuple."""
     if type(item) is not tuple or len(item) != count:
         raise v.EvalError(f"{v.show(item)} is no tuple of {count} values")
     return item
 
 
 def tuples(over: Any, count: int) -> Any:
-    """Return the elements of a set for such a pattern."""
+    """Return the elements of the set `over`; raise EvalError unless all are `count`-tuples."""
     for item in (found := v.elements(over)):
         unpacked(item, count)
     return found
 
 
 def given(value: Any, variable: str) -> Any:
-    """Return the value of a primed variable that may not have one yet."""
+    """Return the value of a primed variable; raise EvalError if it is still unassigned."""
     if value is UNBOUND:
         raise v.EvalError(f"{variable} is read before the action gives it a value")
     return value
 
 
 def complete(state: tuple[Any, ...], names: list[str]) -> tuple[Any, ...]:
-    """Return a successor; raise EvalError where an action says nothing of a variable."""
+    """Return the successor `state`; raise EvalError if the action left a variable unassigned."""
     missing = [n for value, n in zip(state, names, strict=True) if value is UNBOUND]
     if missing:
         raise v.EvalError(f"the action does not say what becomes of {', '.join(missing)}")
@@ -106,12 +106,12 @@ def complete(state: tuple[Any, ...], names: list[str]) -> tuple[Any, ...]:
 
 
 def combinations_of(*sets: Any) -> tuple[Any, ...]:
-    """Return every choice of one element of each set, which is in its order."""
+    """Return the Cartesian product of sets that are already in their enumeration order."""
     return tuple(product(*sets))
 
 
 def ways_of_each(ways: Iterable[int]) -> int:
-    """Return in how many ways all parts are true together; a false one is the last asked."""
+    """Multiply the numbers of ways in which conjuncts are true, and stop at a false conjunct."""
     total = 1
     for number in ways:
         total *= number
@@ -168,4 +168,4 @@ RUNTIME = {
     "ways_of_all": ways_of_all,
     "ways_of_each": ways_of_each,
 }
-"""x"""
+"""The initial globals of the generated code, under the names that it uses."""

@@ -1,7 +1,7 @@
-"""Which arguments an operator is certain to evaluate.
+"""Strictness analysis: which arguments an operator always evaluates.
 
-TLA+ puts arguments in by name, so one that is not used need not have a value.  It is quicker to
-compute an argument before the call, and the same wherever the operator would do it anyway.
+TLA+ passes arguments by name, so an unused argument need not have a value.  Computing an argument
+before the call is faster, and is safe if the operator would compute it anyway.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from comitia.tla.syntax.scopes import Meaning, Operator, Scope
 
 
 class Strictness:
-    """The analysis of the operators of one specification.  In doubt, an argument is not strict."""
+    """Analyses the operators of one specification.  When in doubt, an argument is not strict."""
 
     def __init__(self, meaning: Callable[[s.Apply, Scope], Meaning]) -> None:
         self._meaning = meaning
@@ -29,8 +29,11 @@ class Strictness:
         return [parameter.name in needed for parameter in operator.definition.parameters]
 
     def _of_body(self, operator: Operator) -> set[str]:
-        """Return the names that the body evaluates.  An operator that calls itself is first taken
-        to need all its arguments, and then fewer, until this is true."""
+        """Return the names that the body always evaluates.
+
+        For a recursive operator this is a fixed point: start with all parameters, and remove some
+        until the result is stable.
+        """
         definition = operator.definition
         if definition in self._open[:-1] or definition.function is not None:
             return set()

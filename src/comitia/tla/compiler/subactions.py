@@ -1,6 +1,6 @@
-"""Steps by the names of their actions, for people who follow a run.
+"""Splits `Next` into subactions, so that each step can be labelled with the name of its action.
 
-`Next` is taken apart at `\\/`, `\\E` and the names of its definitions, as TLC does it.
+As in TLC, `Next` is split at `\\/` and `\\E`, and through the definitions that it uses.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ class Step(NamedTuple):
     """One step of a specification."""
 
     action: str
-    """The definition that allows it."""
+    """The name of the action that allows the step."""
     arguments: tuple[Any, ...]
     chosen: Function
     """The variables of `\\E` within this definition, with their values."""
@@ -37,48 +37,50 @@ class Step(NamedTuple):
 
 
 def label_of(action: str, arguments: Iterable[Any], chosen: Mapping[str, Any]) -> str:
-    """Return an action as a person writes it: `Prepare("r1")`."""
+    """Format an action with its arguments, such as `Prepare("r1")`."""
     found = [*map(show, arguments), *(f"{name} = {show(value)}" for name, value in chosen.items())]
     return f"{action}({', '.join(found)})" if found else action
 
 
 Choice = tuple[Callable[..., Any], bool]
-"""The set that a variable of `\\E` comes from; is it a tuple of variables?"""
+"""A function that computes the set of an `\\E` variable, and whether the variable is a tuple
+pattern."""
 
 
 @dataclass(frozen=True)
 class Subaction:
-    """One of the actions of which `Next` is made."""
+    """One of the actions that make up `Next`, with the `\\E` quantifiers that enclose it."""
 
     name: str
     scope: Scope
     arguments: tuple[Closure, ...] = ()
     locals: tuple[str, ...] = ()
-    """Python's names for the variables of the `\\E` around it."""
+    """The Python names of the variables of the enclosing `\\E` quantifiers."""
     choices: tuple[Choice, ...] = ()
     chosen: tuple[tuple[str, str], ...] = ()
-    """The variables of `\\E` since the last definition: their names here and in Python."""
+    """The `\\E` variables inside the innermost definition, each as its TLA+ and Python name."""
     loops: tuple[tuple[ast.expr, ast.expr], ...] = ()
-    """The same as `choices`, as the targets and the sets of Python's loops."""
+    """The same quantifiers as `choices`, as the targets and iterables of Python loops."""
     touches: int = 0
-    """On which variables the sets of these loops depend."""
+    """The dependency mask of the sets of these loops."""
 
 
 class ActionSplitter:
-    """Takes an action apart."""
+    """Splits an action into its subactions."""
 
     def __init__(self, actions: Actions) -> None:
         self.actions, self.compiler = actions, actions.compiler
         self.analysis = actions.analysis
 
     def parts_of(self, action: Closure) -> Iterator[tuple[Subaction, s.Node]]:
-        """Yield the actions of which `action` is made, each with its formula."""
+        """Yield the subactions of `action`, each with its formula."""
         return self._split(action.node, Subaction("Next", action.scope))
 
     def _function(self, part: Subaction, body: Any) -> Callable[..., Any]:
         return self.compiler.code.build(["s", *part.locals], body)
 
     def _shown(self, part: Subaction) -> Callable[..., Any]:
+        """Return a function that computes the arguments and `\\E` values for a step's label."""
         compiler = self.compiler
         arguments = [
             compiler.plain(a.node, Environment(a.scope, CURRENT, None))
@@ -104,13 +106,15 @@ class ActionSplitter:
                 yield part, node
 
     def _guarded(self, node: s.Junction, part: Subaction) -> Subaction | None:
-        """In `Next`, `guard /\\ Action(a)` has the name of its only action."""
+        """Name a conjunction like `guard /\\ Action(a)` after its action, if it has exactly one."""
         calls = [item for item in node.items if isinstance(item, s.Apply)]
         actions = [each for each in calls if self.analysis.dependencies(each, part.scope) & ACTION]
         found = [inner for each in actions if (inner := self._expanded(each, part))]
         return found[0][1] if len(found) == 1 else None
 
     def _expanded(self, node: s.Apply, part: Subaction) -> tuple[s.Node, Subaction] | None:
+        """Return the body and subaction of the definition that `node` uses, if it can be
+        inlined."""
         if node.name in CONDITIONS:
             return None
         scope = part.scope
@@ -131,6 +135,7 @@ class ActionSplitter:
         return body, inner
 
     def _chosen(self, node: s.Quantifier, part: Subaction) -> Subaction:
+        """Return `part` extended by the variables that the quantifier `node` binds."""
         names: dict[str, Meaning] = {}
         locals_, choices, chosen = list(part.locals), list(part.choices), list(part.chosen)
         loops, touches = list(part.loops), part.touches
@@ -162,7 +167,7 @@ class ActionSplitter:
 
 
 class NamedActions(ActionSplitter):
-    """The successors of a state, each with the action that leads to it."""
+    """Lists the successors of a state, each with the subaction that leads to it."""
 
     def __init__(self, actions: Actions, action: Closure) -> None:
         super().__init__(actions)
@@ -172,7 +177,8 @@ class NamedActions(ActionSplitter):
         ]
 
     def steps(self, state: Any) -> Iterator[tuple[str, tuple[Any, ...], Function, Any]]:
-        """Yield action, arguments, choices and successor."""
+        """Yield the action's name, its arguments, its `\\E` values and the successor of each
+        step."""
         for part, successors, shown in self.parts:
             for chosen in choices_of(part.choices, state, ()):
                 found = successors(state, *chosen)
@@ -184,7 +190,7 @@ class NamedActions(ActionSplitter):
                         yield part.name, arguments, known, after
 
     def failing(self, state: Any) -> str:
-        """Return the first action in which an expression has no value in `state`, if any."""
+        """Return the label of the first action whose evaluation fails in `state`, or ""."""
         for part, successors, shown in self.parts:
             label = part.name
             try:
@@ -205,8 +211,11 @@ class NamedActions(ActionSplitter):
 
 
 def by_variables(actions: Actions, action: Closure) -> list[tuple[int, Callable[[Any], list[Any]]]]:
-    """Return functions that together list the successors of a state, each with what it touches: the
-    variables on whose values the steps depend, or that they change."""
+    """Group the subactions by the variables that they read or change.
+
+    Returns, for each group, its dependency mask and a function that lists its successors of a
+    state.
+    """
     groups: dict[int, list[ast.stmt]] = {}
     for part, node in ActionSplitter(actions).parts_of(action):
         touches = part.touches | actions.analysis.touched(node, part.scope)
@@ -219,14 +228,15 @@ def by_variables(actions: Actions, action: Closure) -> list[tuple[int, Callable[
 
 
 def _first(function: Callable[..., Any], count: int) -> Callable[..., Any]:
-    """Return `function` for callers that know more variables than it takes."""
+    """Wrap `function` so that it takes a state and ignores all but `count` further arguments."""
     return lambda state, *known: function(state, *known[:count])
 
 
 def choices_of(
     choices: tuple[Choice, ...], state: Any, known: tuple[Any, ...]
 ) -> Iterator[tuple[Any, ...]]:
-    """Yield every choice of values; `known` are those of the variables before."""
+    """Yield each combination of values for the `\\E` variables; `known` holds those chosen so
+    far."""
     if not choices:
         yield known
         return

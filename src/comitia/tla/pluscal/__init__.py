@@ -1,7 +1,8 @@
-"""PlusCal, the language of algorithms that stands in a comment of a TLA+ module.
+"""Translates PlusCal, the algorithm language that is written in a comment of a TLA+ module.
 
-`source` finds the algorithm, `parser` reads it, `macros`, `names` and `labels` prepare it, and
-`steps` and `translation` write its TLA+.  `stored` compares that with the translation in the file.
+`source` finds the algorithm, `parser` parses it, `macros`, `names` and `labels` prepare it, and
+`label_actions` and `translation` generate its TLA+.  `stale_translation` compares that with the
+translation in the file.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The action of each label: what happens from there to the next label."""
+"""Translates the statements from each label to the next into one TLA+ action."""
 
 from __future__ import annotations
 
@@ -10,10 +10,10 @@ from comitia.tla.pluscal.labels import is_tail
 from comitia.tla.pluscal.text_blocks import ABOVE_EQUALS, Block, Word, below, beside, commas, listed
 
 DEFAULT = "defaultInitValue"
-"""The value of a variable that is declared without one."""
+"""The initial value of a variable that is declared without one."""
 PC, STACK = "pc", "stack"
 WIDTH = 64
-"""A list of names is wrapped after so many characters."""
+"""A list of names is wrapped after this many characters."""
 
 
 class RoutineTranslator:
@@ -26,7 +26,7 @@ class RoutineTranslator:
     def __init__(
         self, algorithm: p.Algorithm, routine: p.Routine | None, variables: list[str]
     ) -> None:
-        """`variables`: all those of the translation."""
+        """`variables` lists all variables of the translation."""
         self.algorithm, self.routine, self.variables = algorithm, routine, variables
         self.identity = beside("self")
         self.single = isinstance(routine, p.Process) and not routine.several
@@ -43,7 +43,7 @@ class RoutineTranslator:
     # Expressions.
 
     def value(self, text: Block, changed: Iterable[str] = ()) -> Block:
-        """Return an expression of the algorithm as one of the translation."""
+        """Translate an expression: rename variables, prime `changed` ones, and add `[self]`."""
 
         def translated(word: Word) -> Block | None:
             if word.text == "self" and self.single and self.algorithm.concurrent:
@@ -63,12 +63,12 @@ class RoutineTranslator:
         return beside("[", self.identity, "]") if wanted else Block()
 
     def _own(self, name: str) -> Block:
-        """Return the index of this process in a variable, if the variable has one."""
+        """Return the subscript `[self]` if the variable `name` has one value per process."""
         control = name in (PC, STACK) and self.algorithm.variable(name, None) is None
         return self._index(name in self.indexed or (control and self.algorithm.concurrent))
 
     def read(self, name: str) -> Block:
-        """Return this process's value of a variable of the translation."""
+        """Return the expression for this process's value of the variable `name`."""
         return beside(name, self._own(name))
 
     def _set(self, name: str, value: Block | str, changed: set[str]) -> Block:
@@ -96,9 +96,10 @@ class RoutineTranslator:
         changed: set[str],
         begun: p.Label | None = None,
     ) -> list[Block]:
-        """Return the conjuncts for `body` up to its first label other than `begun`.
+        """Return the conjuncts for `body`, up to its first label other than `begun`.
 
-        `after` is the label at which the process goes on after `body`; None if the step goes on.
+        `after` is the label at which the process continues after `body`, or None if the step
+        continues.
         """
         found: list[Block] = []
         for at, statement in enumerate(body):
@@ -194,7 +195,8 @@ class RoutineTranslator:
     def _branches(
         self, branches: list[tuple[list[p.Statement], str | None]], changed: set[str]
     ) -> list[Block]:
-        """Return a formula for each body; all of them determine the same variables."""
+        """Return a formula for each branch, with UNCHANGED added so all assign the same
+        variables."""
         own = [set(changed) for _ in branches]
         found = [self._body(*branch, each) for branch, each in zip(branches, own, strict=True)]
         changed.update(*own)
@@ -239,7 +241,8 @@ class RoutineTranslator:
     def _call(
         self, call: p.ProcedureCall, then: str | p.Statement, changed: set[str]
     ) -> list[Block]:
-        """`then` is the label after the call, or the `goto` or `return` that stands there."""
+        """Translate a procedure call.  `then` is the next label, or a following `goto` or
+        `return`."""
         callee, stack = self.algorithm.procedure(call.procedure), self.read(STACK)
         arguments = [self.value(each, changed) for each in call.arguments]
         found = [
@@ -264,7 +267,7 @@ class RoutineTranslator:
         return [*found, *self._goto(callee.labels[0].translated, changed)]
 
     def _push(self, callee: p.Procedure, back: Block, rest: Block, changed: set[str]) -> Block:
-        """A frame holds where to go on, and the values that the callee's variables had."""
+        """Push a stack frame with the return label `back` and the callee's current variables."""
         fields = [beside(f'procedure |-> "{callee.translated}"'), beside("pc |-> ", back)]
         fields += [beside(f"{v.translated} |-> ", self.read(v.translated)) for v in callee.declared]
         frame = beside("<<[", commas(fields), "]>>")
@@ -314,7 +317,8 @@ def _labelled(
 
 
 def _following(body: list[p.Statement], at: int, after: str | None) -> str | None:
-    """Return the label of what follows a statement, if that has one."""
+    """Return the label of the statement after `body[at]`, None if it has none, or `after` at the
+    end."""
     if at + 1 == len(body):
         return after
     label = body[at + 1].label

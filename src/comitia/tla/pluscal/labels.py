@@ -1,4 +1,5 @@
-"""The rules for labels: a step runs from one label to the next, and must be one action of TLA+."""
+"""PlusCal's labelling rules.  A step runs from one label to the next, and must be one TLA+
+action."""
 
 from __future__ import annotations
 
@@ -13,7 +14,8 @@ JUMPS = {p.Goto: "goto", p.Return: "return", p.ProcedureCall: "call"}
 
 
 def place_labels(algorithm: p.Algorithm, root: str | None) -> None:
-    """Add the missing labels, named `root` and a number; without a root, raise SpecError."""
+    """Add the missing labels, named `root` plus a number; if `root` is None, raise SpecError
+    instead."""
     used = {label.name for routine in algorithm.routines for label in routine.labels}
     names = (name for number in count(1) if (name := f"{root}{number}") not in used)
     first = algorithm.processes if algorithm.concurrent else []  # TLC numbers them in this order
@@ -23,7 +25,7 @@ def place_labels(algorithm: p.Algorithm, root: str | None) -> None:
 
 
 class LabelPlacer:
-    """Goes through one process or procedure."""
+    """Finds the statements of one process or procedure that need a label, and labels them."""
 
     def __init__(
         self, algorithm: p.Algorithm, routine: p.Routine, names: Iterator[str] | None
@@ -33,10 +35,10 @@ class LabelPlacer:
     def body(
         self, body: list[p.Statement], assigned: set[str], why: str = "", bound: bool = False
     ) -> set[str]:
-        """Return the variables that the last step of `body` may have assigned.
+        """Label `body`, and return the variables that its last step may have assigned.
 
-        `assigned` has those of the step so far; `why` says why the first statement needs a label;
-        `bound`: is this within a `with`?
+        `assigned` holds the variables that the current step has assigned so far.  `why` is the
+        reason why the first statement needs a label, if it does.  `bound` is true inside a `with`.
         """
         for at, statement in enumerate(body):
             own = self._assigned(body, at)
@@ -78,7 +80,7 @@ class LabelPlacer:
         statement.label = p.Label(place, next(self.names))
 
     def _assigned(self, body: list[p.Statement], at: int) -> set[str]:
-        """Return what a statement assigns before a label can interrupt it."""
+        """Return the variables that statement `at` assigns before a label can interrupt it."""
         statement = body[at]
         match statement:
             case p.Assign():
@@ -106,7 +108,7 @@ class LabelPlacer:
 
 
 def is_tail(body: list[p.Statement], at: int) -> bool:
-    """Is this a `return` or `goto` that belongs to the step of the `call` before it?"""
+    """Return whether `body[at]` is a `return` or `goto` in the same step as a preceding `call`."""
     return (
         0 < at < len(body)
         and isinstance(body[at], p.Return | p.Goto)

@@ -1,4 +1,4 @@
-"""Puts the body of each macro in the place of its calls."""
+"""Macro expansion: replaces each call of a macro with the macro's body."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from comitia.tla.pluscal.text_blocks import Block, beside
 
 
 def expand(algorithm: p.Algorithm) -> None:
-    """Remove all calls of macros from `algorithm`.  Raises SpecError."""
+    """Expand all macro calls in `algorithm`, in place.  Raises SpecError."""
     for macro in algorithm.macros:
         for statement in p.within(macro.body):
             if statement.label is not None:
@@ -28,12 +28,12 @@ def expand(algorithm: p.Algorithm) -> None:
 
 
 class MacroExpander:
-    """Copies statements, with arguments in the place of parameters."""
+    """Copies statements, substituting arguments for parameters and expanding macro calls."""
 
     def __init__(
         self, algorithm: p.Algorithm, arguments: Mapping[str, Block], around: tuple[str, ...]
     ) -> None:
-        """`around`: the macros within which this happens."""
+        """`around` names the macros that are being expanded, outermost first."""
         self.algorithm, self.arguments, self.around = algorithm, arguments, around
         self._bracketed = {name: value.bracketed() for name, value in arguments.items()}
 
@@ -104,7 +104,7 @@ class MacroExpander:
 
 
 def check_argument_count(name: str, wanted: int, call: p.ProcedureCall | p.MacroCall) -> None:
-    """Raise SpecError unless `call` has so many arguments."""
+    """Raise SpecError unless `call` has `wanted` arguments."""
     if len(call.arguments) != wanted:
         raise SpecError(
             f"{name} takes {wanted} argument{'s' * (wanted != 1)}, not {len(call.arguments)}",

@@ -1,4 +1,5 @@
-"""Modules with an algorithm: translated in memory, or into their file."""
+"""Loads a module that may contain a PlusCal algorithm, and translates it in memory or for its
+file."""
 
 from __future__ import annotations
 
@@ -16,13 +17,13 @@ from comitia.tla.syntax.parser import parse
 from comitia.tla.syntax.tokens import TAB
 
 MAX_NAMES_SHOWN = 4
-"""A note names so many definitions."""
+"""The note about a stale translation names at most this many definitions."""
 
 
 def read_module(text: str, file: str) -> s.Module:
-    """Return the module in `text`, with a fresh translation of its algorithm if it has one.
+    """Parse the module in `text`, with a fresh translation of its algorithm if it has one.
 
-    All places are those in `text`.  Raises SpecError.
+    All positions in the result refer to `text`.  Raises SpecError.
     """
     source = find(text, file)
     if source is None:
@@ -65,7 +66,7 @@ def translate(text: str, file: str) -> str:
 
 
 def _written_by_hand(source: AlgorithmSource) -> s.Module | None:
-    """Return the module if the algorithm only illustrates a specification in TLA+."""
+    """Return the parsed module if it defines its own `Next`, so the algorithm is only a comment."""
     if source.stored:
         return None
     module = parse(source.text, source.file)
@@ -85,7 +86,8 @@ def _stale_note(file: str, names: list[str]) -> str:
 
 
 class TranslatedModule:
-    """The text of a module with a fresh translation in it."""
+    """The text of a module with a fresh translation inserted, and the mapping back to its
+    source."""
 
     def __init__(self, source: AlgorithmSource) -> None:
         self.source, self.options = source, source.options()
@@ -100,7 +102,7 @@ class TranslatedModule:
             if blank := re.match(r"[ \t\r]*\n", after):
                 after, end = after[blank.end() :], end + blank.end()
         self._end = source.place(end)
-        """Where the rest of the file begins."""
+        """The position in the original file at which the text after the translation begins."""
         made = f"\\* BEGIN TRANSLATION\n{self.translation.text}\n\\* END TRANSLATION\n"
         self.text = before + made.replace("\n", newline) + after
         self._first = before.count("\n") + 2
@@ -119,14 +121,14 @@ class TranslatedModule:
         except SpecError as error:
             raise SpecError(error.text, error.place and self._original(error.place)) from error
         self._moved(module, set())
-        for name, text in module.appended.items():  # empty lines give such a module its place
+        for name, text in module.appended.items():  # leading newlines keep its line numbers
             rest = text.lstrip("\n")
             line = self._original(module.place._replace(line=len(text) - len(rest) + 1)).line
             module.appended[name] = "\n" * (line - 1) + rest
         return module
 
     def _original(self, place: Place) -> Place:
-        """Return the place in the file for one in `text`."""
+        """Map a position in `self.text` to the corresponding position in the original file."""
         rows, at = self.translation.text.rows, place.line - self._first
         if at < 0:
             return place
@@ -138,7 +140,7 @@ class TranslatedModule:
         return (words[0].place if words else None) or self.translation.algorithm.place
 
     def _moved(self, node: Any, seen: set[int]) -> Any:
-        """Return a part of the syntax tree with the places in the file."""
+        """Return the syntax tree `node` with its positions mapped to the original file."""
         match node:
             case Place():
                 return self._original(node)

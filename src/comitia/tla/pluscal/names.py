@@ -1,4 +1,4 @@
-"""The names of an algorithm: each must be declared, and needs one of its own in the translation."""
+"""Checks the declarations of an algorithm, and gives each a unique name in the translation."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ GENERATED = frozenset(["pc", "self", "vars", "ProcSet", "Init", "Next", "Spec"])
 
 
 def check_declarations(algorithm: p.Algorithm) -> None:
-    """Raise SpecError for a second declaration, and for a call or return that has no meaning."""
+    """Raise SpecError for a duplicate or reserved name, or for an invalid call or return."""
     _once(algorithm.variables)
     _once(algorithm.macros)
     _once(algorithm.routines)
@@ -60,8 +60,10 @@ def _check_call(algorithm: p.Algorithm, call: p.ProcedureCall) -> None:
 
 
 def _all(algorithm: p.Algorithm) -> list[tuple[p.Declaration, str]]:
-    """Return all that is declared, each with the name of its routine.  Of two with the same name,
-    the earlier one gives way; a global variable never does."""
+    """Return every declaration with the name of its routine, in the order of renaming.
+
+    Of two with the same name, the earlier one is renamed; a global variable never is.
+    """
     routines, procedures = algorithm.routines, algorithm.procedures
     return [
         *((label, each.name) for each in routines for label in each.labels),
@@ -74,10 +76,11 @@ def _all(algorithm: p.Algorithm) -> list[tuple[p.Declaration, str]]:
 
 
 def rename(algorithm: p.Algorithm) -> list[p.Declaration]:
-    """Make all names differ, and return what has got a new one.
+    """Make all translated names unique, and return the declarations that were renamed.
 
-    Invariants speak of the new names, so these are the same as in TLC's translation: an underscore,
-    then as many letters of the routine's name as it takes, then a digit for the kind of name.
+    Invariants refer to the new names, so these match those of TLC's translator.  It appends an
+    underscore, then as many letters of the routine's name as needed, then a digit for the kind of
+    name.
     """
     declared = _all(algorithm)
     uses = Counter(named.name for named, _ in declared)

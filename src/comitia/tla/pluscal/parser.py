@@ -1,6 +1,6 @@
-"""From the text of an algorithm to its syntax tree, in both syntaxes.
+"""Parses a PlusCal algorithm, in the P syntax or the C syntax.
 
-The parser of TLA+ reads the expressions, and so finds where each ends.
+The TLA+ parser reads each expression, and so finds where it ends.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ def parse(text: str, begin: int, end: int, file: str) -> p.Algorithm:
     unreadable = None
     try:
         found = tokens(text, file)
-    except SpecError as error:  # it counts only if it stands within the algorithm
+    except SpecError as error:  # it matters only if it lies inside the algorithm
         assert error.place is not None
         unreadable, (_, line, column) = error, error.place
         found = tokens("\n".join([*lines[: line - 1], lines[line - 1][: column - 1]]), file)
@@ -49,26 +49,26 @@ def parse(text: str, begin: int, end: int, file: str) -> p.Algorithm:
 
 
 def _reserved(token: Token) -> Token:
-    """An expression ends before a keyword."""
+    """Turn a reserved word of PlusCal into a keyword token, so that it ends an expression."""
     if token.kind in ("name", "symbol") and token.text in RESERVED:
         return token._replace(kind="keyword")
     return token
 
 
 class AlgorithmParser(Parser):
-    """Reads `--algorithm Name ...`."""
+    """Parses `--algorithm Name ...` into a syntax tree."""
 
     def __init__(self, found: list[Token], lines: list[str]) -> None:
         super().__init__(found)
         self.lines = lines
         self.curly = False
-        """Is this the C syntax, with braces, and not the P syntax with `begin` and `end`?"""
+        """True for the C syntax, with braces; false for the P syntax, with `begin` and `end`."""
 
     def refuse(self, text: str) -> NoReturn:
         self.fail(text)
         raise AssertionError
 
-    # Text of TLA+.
+    # TLA+ expressions.
 
     def formula(self) -> Block:
         begin = self.at
@@ -76,7 +76,7 @@ class AlgorithmParser(Parser):
         return self.since(begin)
 
     def since(self, begin: int) -> Block:
-        """Return the tokens from `begin` to here, as they are written."""
+        """Return the tokens from index `begin` up to the current one, in their original layout."""
         if begin == self.at:
             return Block()
         left = min(token.column for token in self.tokens[begin : self.at])
@@ -95,7 +95,7 @@ class AlgorithmParser(Parser):
         return Word(token.column - left, written.group(), token.place, kind)
 
     def condition(self, then: str) -> Block:
-        """`(test)` in the C syntax; in the P syntax, a test and the keyword after it."""
+        """Parse `(test)` in the C syntax, or a test and the keyword `then` in the P syntax."""
         self.opening()
         test = self.formula()
         self.expect(")" if self.curly else then)
@@ -106,7 +106,7 @@ class AlgorithmParser(Parser):
             self.expect("(")
 
     def actual(self) -> list[Block]:
-        """The arguments of a call."""
+        """Parse the arguments of a call."""
 
         def one() -> Block:
             begin = self.at
@@ -153,7 +153,7 @@ class AlgorithmParser(Parser):
         return "process" in (self.peek(1).text, self.peek(2).text)
 
     def closing(self, what: str) -> None:
-        """`end if`, `end process` and so on."""
+        """Parse `end` followed by the word `what`, as in `end if`."""
         if not self.skip("end") or self.peek().text != what:
             self.refuse(f"expected end {what}")
         self.take()
@@ -197,7 +197,7 @@ class AlgorithmParser(Parser):
         return found
 
     def formal(self) -> list[p.Variable]:
-        """The parameters of a macro or a procedure."""
+        """Parse the parameters of a macro or a procedure."""
         self.expect("(")
         found = [] if self.sees(")") else self.several(self.variable)
         self.expect(")")
@@ -266,7 +266,7 @@ class AlgorithmParser(Parser):
             found += self.statement()
 
     def inner(self) -> list[p.Statement]:
-        """The body of `if`, `while`, `either` or `with`."""
+        """Parse the body of an `if`, `while`, `either` or `with`."""
         if not self.curly:
             return self.statements()
         found = self.statement()
@@ -279,7 +279,7 @@ class AlgorithmParser(Parser):
             self.closing(what)
 
     def statement(self) -> list[p.Statement]:
-        """One statement with its label, or in the C syntax several in braces."""
+        """Parse one statement with its label, or in the C syntax several statements in braces."""
         label = None
         if self.peek().kind == "name" and self.peek(1).text == ":":
             token = self.take()

@@ -1,4 +1,4 @@
-"""The PlusCal in a file: the algorithm, its options, and the place of its translation."""
+"""Locates the PlusCal algorithm in a file, with its options and its stored translation."""
 
 from __future__ import annotations
 
@@ -22,26 +22,27 @@ IGNORED_WITH_VALUE = ("lineWidth", "version")
 
 @dataclass
 class Options:
-    """`PlusCal options (...)`"""
+    """The translator's settings, from `PlusCal options (...)` in the file."""
 
     fairness: str = ""
     termination: bool = False
     label: bool = False
-    """Are missing labels added?"""
+    """True if the translator adds missing labels."""
     label_root: str = "Lbl_"
     done_disjunct: bool = True
-    """May an algorithm that has ended stay as it is?  If not, its end is a deadlock."""
+    """True if a terminated algorithm may stutter; otherwise its termination is a deadlock."""
 
 
 @dataclass(frozen=True)
 class AlgorithmSource:
-    """A module with an algorithm.  The numbers are positions in `text`."""
+    """The text of a module with an algorithm.  The ranges are offsets into `text`."""
 
     text: str
     file: str
     algorithm: tuple[int, int]
     translation: tuple[int, int]
-    """From BEGIN TRANSLATION to END TRANSLATION; without these, the end of the comment twice."""
+    """The range from BEGIN TRANSLATION to END TRANSLATION.  Without these markers, it is the empty
+    range at the end of the algorithm's comment."""
 
     @property
     def stored(self) -> str:
@@ -51,7 +52,7 @@ class AlgorithmSource:
         return _place(self.text, self.file, at)
 
     def options(self) -> Options:
-        """Raises SpecError."""
+        """Parse the PlusCal options in the file.  Raises SpecError."""
         found = Options()
         written = OPTIONS.search(self.text)
         words = iter(re.findall(r"\w[\w.]*", written[1]) if written else ())
@@ -89,7 +90,7 @@ class AlgorithmSource:
 
 
 def find(text: str, file: str) -> AlgorithmSource | None:
-    """Return where the algorithm of a file's first module is, if it has one.  Raises SpecError."""
+    """Locate the algorithm of the file's first module, or return None.  Raises SpecError."""
     if not (first := ALGORITHM.search(text)):
         return None
     module = module_start(text)
@@ -99,7 +100,7 @@ def find(text: str, file: str) -> AlgorithmSource | None:
         if found := ALGORITHM.search(text, opened, closed):
             algorithm, after = (found.start(), closed - 2), closed
             break
-    else:  # with a marked place for its translation, it may stand before or after the module
+    else:  # if the translation has markers, the algorithm may be before or after the module
         start = first.start()
         if begin is None or module <= start < module_end:
             return None
@@ -112,7 +113,8 @@ def find(text: str, file: str) -> AlgorithmSource | None:
 
 
 def _comments(text: str, at: int) -> tuple[list[tuple[int, int]], int]:
-    """Return where the comments in `(*` and `*)` of a module begin and end, and where it ends."""
+    """Return the ranges of the `(* *)` comments in the module at `at`, and the module's end
+    offset."""
     comments, modules = list[tuple[int, int]](), 0
     while found := OUTSIDE.search(text, at):
         at = found.end()

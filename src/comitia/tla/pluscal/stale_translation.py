@@ -1,7 +1,8 @@
-"""Is the translation in a file still that of its algorithm?
+"""Detects whether the translation stored in a file still matches its algorithm.
 
-The checksum that TLC's translator writes is one of its own data structures.  So the two
-translations are compared as formulas, without what two translators may write differently.
+The checksum that TLC's translator writes covers its own data structures, so it cannot be
+reproduced.  Instead the two translations are compared as formulas, ignoring the details in which
+translators differ.
 """
 
 from __future__ import annotations

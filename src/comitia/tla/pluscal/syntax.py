@@ -1,4 +1,4 @@
-"""The syntax tree of an algorithm.  Its expressions are TLA+, and stay text."""
+"""The syntax tree of a PlusCal algorithm.  Its TLA+ expressions are kept as text."""
 
 from __future__ import annotations
 
@@ -15,13 +15,13 @@ DONE, ERROR = "Done", "Error"
 
 @dataclass(eq=False)
 class Declaration:
-    """Whatever the algorithm declares."""
+    """The base class of everything that has a name in an algorithm."""
 
     place: Place
     name: str
-    """As the algorithm writes it."""
+    """The name in the algorithm."""
     translated: str = field(init=False)
-    """As the translation writes it: there, all names must differ."""
+    """The name in the translation, where all names must be unique."""
 
     def __post_init__(self) -> None:
         self.translated = self.name
@@ -30,7 +30,7 @@ class Declaration:
 @dataclass(eq=False)
 class Label(Declaration):
     fairness: str = ""
-    """+, - or nothing"""
+    """The fairness modifier after the label: "+", "-" or empty."""
 
 
 @dataclass(eq=False)
@@ -39,7 +39,7 @@ class Variable(Declaration):
 
     value: Block | None = None
     chosen: bool = False
-    """Is `value` a set to choose from?"""
+    """True for `x \\in S`, where `value` is the set to choose from."""
 
 
 @dataclass(eq=False)
@@ -49,7 +49,8 @@ class Statement:
     bodies: list[list[Statement]] = field(default_factory=list, kw_only=True)
     """The statements within this one."""
     call: Place | None = field(default=None, kw_only=True)
-    """For a statement of a macro: where a process or a procedure calls the macro."""
+    """For a statement from a macro: the position at which a process or procedure calls the
+    macro."""
 
 
 @dataclass(eq=False)
@@ -64,14 +65,14 @@ class Target:
 
 @dataclass(eq=False)
 class Assign(Statement):
-    """Assignments that `||` joins."""
+    """One assignment, or several simultaneous ones joined by `||`."""
 
     targets: list[Target]
 
 
 @dataclass(eq=False)
 class SimpleStatement(Statement):
-    """`await`, `assert` or `print`; `skip` awaits TRUE."""
+    """An `await`, `assert` or `print` statement.  `skip` is represented as `await TRUE`."""
 
     keyword: str
     value: Block
@@ -79,7 +80,7 @@ class SimpleStatement(Statement):
 
 @dataclass(eq=False)
 class If(Statement):
-    """It has two bodies, of which the second may be empty."""
+    """An `if` statement.  It has two bodies, of which the second may be empty."""
 
     test: Block
 
@@ -162,9 +163,9 @@ class Process(Routine):
 
     identity: Block | None = None
     several: bool = False
-    """Is `identity` a set?"""
+    """True for a process set, whose `identity` is the set of identifiers."""
     fairness: str = ""
-    """WF, SF or nothing"""
+    """The fairness of the process: "WF", "SF" or empty."""
 
 
 @dataclass(eq=False)
@@ -182,17 +183,17 @@ class Algorithm(Declaration):
 
     @property
     def concurrent(self) -> bool:
-        """Does it declare processes?"""
+        """True if the algorithm declares processes."""
         return self.processes[0].identity is not None
 
     def procedure(self, name: str) -> Procedure:
         return next(each for each in self.procedures if each.name == name)
 
     def entered(self, statements: Iterable[Statement]) -> list[Procedure]:
-        """Return the procedures into which the calls among `statements` may lead."""
+        """Return the procedures that the calls among `statements` reach, directly or indirectly."""
         found: list[Procedure] = []
         pending = list(statements)
-        for each in pending:  # grows while it is read
+        for each in pending:  # the list grows during the loop
             if (
                 isinstance(each, ProcedureCall)
                 and (callee := self.procedure(each.procedure)) not in found
@@ -202,7 +203,7 @@ class Algorithm(Declaration):
         return found
 
     def is_reentered(self, routine: Routine) -> bool:
-        """May it be called again while it waits for a call, after which it has more to do?"""
+        """Return whether `routine` can be called again during one of its own non-tail calls."""
         bodies = [routine.body, *(body for each in within(routine.body) for body in each.bodies)]
         pairs = (pair for body in bodies for pair in zip_longest(body, body[1:]))
         return routine in self.entered(each for each, then in pairs if not isinstance(then, Return))
@@ -228,7 +229,8 @@ def within(body: list[Statement]) -> Iterator[Statement]:
 
 
 def jumps(statement: Statement) -> bool:
-    """Can a step end within this statement?"""
+    """Return whether a step can end inside `statement`: it has a goto, return, call or inner
+    label."""
     return any(
         isinstance(each, Goto | Return | ProcedureCall) or (each.label and each is not statement)
         for each in within([statement])

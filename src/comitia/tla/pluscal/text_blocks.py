@@ -1,7 +1,7 @@
-"""Blocks of TLA+ text in which every word remembers its place in the algorithm.
+"""Blocks of TLA+ text in which every word keeps its position in the PlusCal source.
 
-Columns decide what belongs to a list of `/\\`, so a block moves as a whole, and its bullets stay
-below each other when a word is replaced by a longer one.
+Columns delimit the items of a `/\\` list, so a block moves as a whole, and its bullets stay aligned
+when a word is replaced by a longer one.
 """
 
 from __future__ import annotations
@@ -24,11 +24,11 @@ class Word(NamedTuple):
     """A token of the algorithm, or a piece of generated text."""
 
     column: int
-    """Counted from 0, within its block."""
+    """The column within the word's block, counted from 0."""
     text: str
     place: Place | None = None
     kind: str = ""
-    """As for a token; "field" for the name of a record's field, and empty for generated text."""
+    """The kind of the token, "field" for a record's field name, or empty for generated text."""
 
     @property
     def end(self) -> int:
@@ -40,7 +40,7 @@ Row = tuple[Word, ...]
 
 @dataclass(frozen=True)
 class Block:
-    """Rows of words."""
+    """An immutable piece of multi-line text, as rows of words."""
 
     rows: tuple[Row, ...] = ((),)
 
@@ -51,7 +51,7 @@ class Block:
         return (word for row in self.rows for word in row)
 
     def at(self, place: Place) -> Block:
-        """Return the block with `place` for the words that have none."""
+        """Return a copy in which words without a source position get `place`."""
         return Block(
             tuple(
                 tuple(word if word.place else word._replace(place=place) for word in row)
@@ -60,7 +60,8 @@ class Block:
         )
 
     def bracketed(self, harmless: frozenset[str] = SUFFIXES) -> Block:
-        """Return the expression in brackets, unless all its outer operators are `harmless`."""
+        """Return the expression in parentheses, unless all its outer operators are in
+        `harmless`."""
         depth = 0
         for word in self:
             if word.text in OPENING:
@@ -72,7 +73,7 @@ class Block:
         return self
 
     def replacing(self, other: Callable[[Word], Block | None]) -> Block:
-        """Return the block with `other(name)` in the place of each name for which there is one."""
+        """Return a copy in which each name is replaced by `other(name)`, unless that is None."""
         rows: list[list[Word]] = []
         bullets: list[tuple[int, int]] = []  # of the open lists: their old and new columns
         for row in self.rows:
@@ -92,7 +93,7 @@ class Block:
 
 
 def _indented(column: int, bullets: list[tuple[int, int]]) -> int:
-    """Return the new column of a row, and forget the lists that it ends."""
+    """Return the new column of a row, and remove from `bullets` the lists that the row ends."""
     closed = []
     while bullets and bullets[-1][0] > column:
         closed.append(bullets.pop()[1])
@@ -118,7 +119,7 @@ def _written(row: Row) -> str:
 
 
 def beside(*parts: Block | str) -> Block:
-    """Return the parts from left to right: each begins where the last row so far ends."""
+    """Concatenate `parts` horizontally: each begins where the last row of the previous one ends."""
     rows: list[list[Word]] = [[]]
     for part in parts:
         column = rows[-1][-1].end if rows[-1] else 0
@@ -130,20 +131,20 @@ def beside(*parts: Block | str) -> Block:
 
 
 def below(parts: Iterable[Block | str]) -> Block:
-    """Return the parts from top to bottom."""
+    """Stack `parts` vertically."""
     return Block(tuple(row for part in parts for row in beside(part).rows))
 
 
 def joined(separator: str, parts: Iterable[Block | str]) -> Block:
-    """Return the parts from left to right, with `separator` between them."""
+    """Concatenate `parts` horizontally, with `separator` between them."""
     return beside(*[each for part in parts for each in (separator, part)][1:])
 
 
 def listed(bullet: str, items: Iterable[Block | str]) -> Block:
-    """Return a list of `/\\` or `\\/`."""
+    """Return `items` as a bulleted list; `bullet` is `/\\` or `\\/`."""
     return below(beside(f"{bullet} ", item) for item in items)
 
 
 def commas(parts: list[Block]) -> Block:
-    """Return the parts from top to bottom, with commas between them."""
+    """Stack `parts` vertically, with a comma after each but the last."""
     return below([*(beside(part, ",") for part in parts[:-1]), parts[-1]])

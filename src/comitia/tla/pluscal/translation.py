@@ -1,4 +1,5 @@
-"""An algorithm as a specification: variables, `Init`, an action for each label, `Next`, `Spec`."""
+"""Translates an algorithm to a specification: variables, `Init`, one action per label, `Next`,
+`Spec`."""
 
 from __future__ import annotations
 
@@ -17,10 +18,11 @@ FAIRNESS = {"wf": "WF", "sf": "SF"}
 
 
 class Translation:
-    """The TLA+ of one algorithm.  It has the names and the states of TLC's translation."""
+    """The TLA+ translation of one algorithm, with the same names and states as TLC's translator
+    gives."""
 
     def __init__(self, algorithm: p.Algorithm, options: Options) -> None:
-        """Raises SpecError."""
+        """Translate `algorithm`, which is modified in place.  Raises SpecError."""
         self.algorithm, self.options = algorithm, options
         expand(algorithm)
         check_declarations(algorithm)
@@ -40,12 +42,12 @@ class Translation:
             each not in endless or len(each.labels) > 1 or each.labels[0].fairness
             for each in algorithm.processes
         )
-        """If every process repeats a single step for ever, nothing needs to say where it is."""
+        """False if every process repeats a single step for ever, so that `pc` is not needed."""
         self.shared = [PC] * self.has_pc + [each.translated for each in algorithm.variables]
         self.shared += [STACK] * bool(algorithm.procedures)
         self.local = [v.translated for routine in algorithm.routines for v in routine.declared]
         self.places: dict[str, Place] = {}
-        """Where the step of each action begins."""
+        """For each action, the position of the label at which it begins."""
         self.text = below(each for unit in self._units() for each in (unit, "")).at(algorithm.place)
 
     def _steps(self, routine: p.Routine | None) -> RoutineTranslator:
@@ -112,7 +114,8 @@ class Translation:
             yield beside("pc = ", _for_each(everybody, below(arms)))
 
     def _begins(self, variable: p.Variable, routine: p.Routine | None, of: Block | None) -> Block:
-        """Return the initial condition of a variable that each member of a set `of` has."""
+        """Return the initial condition of `variable`, which has one value per member of `of` if
+        given."""
         steps, name = self._steps(routine), variable.translated
         value = steps.initially(variable)
         if not variable.chosen:
@@ -214,7 +217,7 @@ class Translation:
             yield found.at(process.place)
 
     def fairness_of(self, process: p.Process) -> str:
-        """Return WF, SF or nothing."""
+        """Return the fairness of `process` under the options: "WF", "SF" or empty."""
         if self.options.fairness == "nof" or not self.algorithm.concurrent:
             return ""
         return process.fairness or FAIRNESS.get(self.options.fairness, "")
@@ -231,11 +234,11 @@ class Translation:
                 yield beside("SF_vars(", self._applied(label, routine, who), ")")
 
     def _called(self, process: p.Process) -> list[p.Procedure]:
-        """Return the procedures that a process may get into."""
+        """Return the procedures that `process` calls, directly or indirectly."""
         return self.algorithm.entered(p.within(process.body))
 
     def idle_marks(self) -> list[p.Label]:
-        """Return the labels whose + or - has no effect, because no fair process gets there."""
+        """Return the labels whose + or - has no effect, because no fair process reaches them."""
         fair = [each for each in self.algorithm.processes if self.fairness_of(each)]
         reached = [routine for process in fair for routine in (process, *self._called(process))]
         others = [routine for routine in self.algorithm.routines if routine not in reached]
@@ -243,7 +246,7 @@ class Translation:
 
 
 def _is_endless(process: p.Process) -> bool:
-    """Is its body one `while TRUE`?"""
+    """Return whether the body of `process` is a single `while TRUE` loop."""
     first, *rest = process.body
     return isinstance(first, p.While) and first.endless and not rest
 

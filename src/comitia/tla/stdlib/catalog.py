@@ -1,4 +1,4 @@
-"""All modules that come with Comitia, by their names."""
+"""The catalogue of built-in TLA+ modules, by name."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ from comitia.tla.stdlib.standard import (
 )
 
 LIBRARY_DIRECTORY = Path(__file__).with_name("library")
-"""The folder of those that are written in TLA+."""
+"""The directory of the built-in modules that are written in TLA+."""
 FINITE = INTEGERS | FINITE_SETS | FUNCTIONS | FINITE_SETS_EXT
 MODULES = STANDARD | {
     "Folds": FOLDS,
@@ -59,7 +59,7 @@ RESERVED = {
     "TLC": TLC,
     "Bags": BAGS,
 }
-"""The names that a specification which extends one of these modules may not define again."""
+"""For each standard module, the names that a specification which extends it may not redefine."""
 PROOF_MODULES = frozenset(
     [
         "TLAPS",
@@ -76,6 +76,6 @@ PROOF_MODULES = frozenset(
         "Toolbox",
     ]
 )
-"""Modules for provers, of which nothing is needed to check a specification."""
+"""Modules for the proof system.  Model checking needs none of their definitions."""
 REAL_NUMBER_MODULES = frozenset(["RealTime", "DifferentialEquations"])
-"""Modules that no checker can evaluate."""
+"""Modules that quantify over the real numbers, which a model checker cannot enumerate."""

@@ -1,4 +1,4 @@
-"""The modules of the TLA+ community about functions, sets, sequences and bags."""
+"""The TLA+ Community Modules for functions, sets, sequences, bags and numbers."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ def fold_function(step: Rule, first: Any, what: Any, over: Any = None) -> Any:
 
 
 def map_then_fold(step: Rule, first: Any, value: Rule, choose: Rule, values: Any) -> Any:
-    """The element that `choose` takes first is the last that `step` adds."""
+    """Evaluate `MapThenFoldSet`.  The element that `choose` picks first is folded in last."""
     rest, chosen = plain(values), []
     while rest:
         chosen.append(choose(rest))
@@ -188,9 +188,9 @@ def common_prefixes(values: Any) -> frozenset[Any]:
 
 
 def select(items: Any, test: Rule, first: int = 1, back: bool = False) -> int:
-    """Return the first place, or the last, whose item passes the test; 0 if none does.
+    """Return the index of the first item that passes `test`, or with `back` the last; 0 if none.
 
-    `first` is the place of the first item: TLC counts in the whole of which a part is searched.
+    `first` is the index of the first item: in a subsequence, TLC counts as in the whole sequence.
     """
     found = list(enumerate(sequence(items), first))
     return next((at for at, item in (found[::-1] if back else found) if true(test(item))), 0)
@@ -210,7 +210,7 @@ def inserted(items: Any, at: Any, item: Any) -> Any:
 
 
 def find_subsequence(wanted: Any, items: Any) -> int:
-    """Return the place at which `wanted` stands first; 0 if it does not."""
+    """Return the 1-based index at which `wanted` first occurs in `items`, or 0 if it does not."""
     size_, wanted, items = length(wanted), sliceable(wanted), sliceable(items)
     ends_ = range(len(items) - size_ + 1)
     return next((at + 1 for at in ends_ if items[at : at + size_] == wanted), 0)
@@ -350,7 +350,7 @@ SEQUENCES_EXT = table(
 
 
 def copies(bag: Any) -> list[Any]:
-    """Return the elements of a bag, each as often as the bag has it."""
+    """Return the elements of a bag as a list, each repeated as often as it occurs."""
     counts = as_dict(bag)
     if any(number(count) < 1 for count in counts.values()):
         return no_value(f"{show(bag)} is no bag")
@@ -358,7 +358,7 @@ def copies(bag: Any) -> list[Any]:
 
 
 def map_then_fold_bag(step: Rule, first: Any, value: Rule, _: Rule, bag: Any) -> Any:
-    """As the module defines it: the copies of each element are folded first, then the results."""
+    """Evaluate `MapThenFoldBag`: fold the copies of each element first, and then the results."""
 
     def folded(item: Any) -> Any:
         return fold_left(step, first, (value(item),) * apply(bag, item))
@@ -370,7 +370,7 @@ BAGS_EXT = table(
     ("BagAdd", lambda bag, item: bag_sum(bag, Function({plain(item): 1})), 2),
     ("BagRemove", lambda bag, item: bag_sum(bag, Function({plain(item): 1}), -1), 2),
     ("BagRemoveAll", lambda bag, item: restricted(bag, lambda key, _: not same(key, item)), 2),
-    # TLC hands over the result so far first, unlike the module's text, and users write for TLC.
+    # TLC passes the accumulator first, unlike the module's definition, and users write for TLC.
     ("FoldBag", lambda step, first, bag: fold_left(step, first, tuple(copies(bag))), 3),
     ("MapThenFoldBag", map_then_fold_bag, 5),
     ("SumBag", lambda bag: sum(map(number, copies(bag))), 1),
@@ -404,7 +404,8 @@ def dyadic_text(value: Any) -> str:
 
 
 def fits_distribution(expected: Any, counted: Any, alpha: str) -> bool:
-    """Pearson's test: do the counts fit the expected proportions at the level `alpha`?"""
+    """Return whether Pearson's chi-squared test accepts the counts at significance level
+    `alpha`."""
     shares, counts = as_dict(expected), as_dict(counted)
     scale = sum(counts.values()) / sum(shares.values())
     half = sum((counts[key] - n * scale) ** 2 / (n * scale) for key, n in shares.items()) / 2
@@ -435,7 +436,7 @@ STATISTICS = table(("ChiSquare", fits_distribution, 3))
 
 
 def is_causal(log: Any, clock: Rule) -> bool:
-    """Is every entry ahead of each earlier one at some node?"""
+    """Return whether each entry's vector clock exceeds every earlier entry's at some node."""
     clocks = [as_dict(clock(entry)) for entry in sequence(log)]
     return all(
         any(time > earlier.get(node, 0) for node, time in later.items())
@@ -444,7 +445,7 @@ def is_causal(log: Any, clock: Rule) -> bool:
 
 
 def causal_order(log: Any, clock: Rule, *_: Rule) -> Any:
-    """A later event has a clock with a greater sum."""
+    """Sort `log` causally, by the sum of each vector clock: a later event has a greater sum."""
     return tuple(sorted(sequence(log), key=lambda entry: sum(as_dict(clock(entry)).values())))
 
 

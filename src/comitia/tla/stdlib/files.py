@@ -1,4 +1,4 @@
-"""The modules of the TLA+ community that read and write files."""
+"""The TLA+ Community Modules that read and write files: Json, CSV, IOUtils and SVG."""
 
 from __future__ import annotations
 
@@ -78,7 +78,7 @@ def lines_of(path: Any) -> list[str]:
 
 
 def formatted(template: str, texts: Sequence[str]) -> str:
-    """Return `template` with the first text for `%1$s` and the next one for `%s`, as in Java."""
+    """Fill in a Java format string: `%1$s` takes the first of `texts`, and `%s` the next one."""
     following = count(1)
 
     def filled(found: re.Match[str]) -> str:
@@ -105,7 +105,7 @@ def write_record(record: Any, delimiter: str, head: Any, path: Any) -> bool:
 
 
 def read_records(columns: Any, delimiter: str, path: Any) -> Any:
-    """As in TLC, quotes are part of a field."""
+    """Evaluate `CSVRead`.  As in TLC, quotes have no special meaning and stay in the field."""
     rows = [line.split(delimiter) for line in lines_of(path)] if Path(path).exists() else []
     return tuple(Function(zip(sequence(columns), row, strict=False)) for row in rows)
 
@@ -134,7 +134,7 @@ def no_program(*_: Any) -> Any:
 
 
 def svg(name: str, *places_: str) -> Rule:
-    """Return the operator that draws an element whose first arguments are these attributes."""
+    """Return the operator for the SVG element `name`; `places_` names its positional attributes."""
 
     def draw(*arguments: Any) -> Function:
         *values, more = arguments

@@ -1,4 +1,4 @@
-"""The modules of the TLA+ community about relations and graphs."""
+"""The TLA+ Community Modules for relations and graphs."""
 
 from __future__ import annotations
 
@@ -77,7 +77,10 @@ PROPERTIES: dict[str, tuple[Callable[[Rule, list[Any]], bool], ...]] = {
 
 
 def relation_property(tests: tuple[Callable[[Rule, list[Any]], bool], ...], named: bool) -> Rule:
-    """Return the operator for a property of relations; `named`: given by an operator."""
+    """Return an operator that checks whether a relation passes all `tests`.
+
+    With `named`, the relation is given as an operator; otherwise as a function on pairs.
+    """
 
     def judge(relation: Any, values: Any) -> bool:
         holds = (lambda a, b: true(relation(a, b))) if named else related(relation)
@@ -111,7 +114,7 @@ Adjacency = Mapping[Any, list[Any]]
 
 
 def adjacency(graph: Any, back: bool = False) -> Adjacency:
-    """Return the nodes to which edges lead from each node, or from which."""
+    """Return the successors of each node, or with `back` its predecessors."""
     found: dict[Any, list[Any]] = {node: [] for node in elements(graph["node"])}
     for edge in ordered(graph["edge"]):
         pairs = [edge]
@@ -125,10 +128,10 @@ def adjacency(graph: Any, back: bool = False) -> Adjacency:
 
 
 def reachable(after: Adjacency, begin: Iterable[Any]) -> set[Any]:
-    """Return the nodes to which a way of at least one edge leads."""
+    """Return the nodes that a path of at least one edge reaches from a node in `begin`."""
     found: dict[Any, None] = {}
     level = list(begin)
-    for node in level:  # grows while it is read
+    for node in level:  # the list grows during the loop
         for other in after[node]:
             if other not in found:
                 found[other] = None
@@ -163,7 +166,7 @@ def components_of(graph: Any) -> frozenset[Any]:
 
 
 def connected(graph: Any) -> bool:
-    """Does a way along the edges lead from every node to every other?"""
+    """Return whether the graph is strongly connected: every node has a path to every other."""
     return len(components_of(graph)) <= 1
 
 
@@ -237,7 +240,7 @@ def union_of(one: Any, other: Any) -> Function:
 
 
 def dot(graph: Any, node_label: Rule, edge_label: Rule) -> str:
-    """Return a directed graph in the language of Graphviz."""
+    """Format a directed graph in Graphviz's DOT language."""
     note(NoteTopic.TEXT, lambda: "DotDiGraph numbers the nodes, and TLC names them by fingerprints")
     numbers = {node: number for number, node in enumerate(ordered(graph["node"]))}
     parts = [f"{number}[label={show(node_label(node))}];" for node, number in numbers.items()]
@@ -253,7 +256,7 @@ BOTH = table(
     ("SimplePath", simple_paths, 1),
     ("AreConnectedIn", are_connected, 3),
     ("IsStronglyConnected", connected, 1),
-    ("Path", lambda _: beyond_limit("Path has no end: use SimplePath"), 1),
+    ("Path", lambda _: beyond_limit("Path is infinite: use SimplePath"), 1),
 )
 GRAPHS = BOTH | table(
     ("IsDirectedGraph", is_directed, 1),

@@ -1,4 +1,4 @@
-"""The operators of IOUtils that run programs.  They are refused unless the user allows them."""
+"""The IOUtils operators that run programs.  They are refused unless the user allows them."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from comitia.tla.values import EvalError, Function
 
 
 def run(variables: Any, command: Any) -> Function:
-    """`IOEnvExec(variables, command)`: the program gets its arguments without a shell."""
+    """Evaluate `IOEnvExec(variables, command)`: run the program directly, without a shell."""
     words = list(map(text_of, sequence(command)))
     if not words:
         raise EvalError("the command names no program")
@@ -52,4 +52,4 @@ ALLOWED = {
         ("IOEnvExecTemplate", run_template, 3, "", IMPURE),
     ).items()
 }
-"""The operators that take the place of those that refuse."""
+"""Maps each operator that refuses to run a program to its replacement, which does run it."""

@@ -1,4 +1,4 @@
-"""The modules that come with TLA+, as Python functions."""
+"""The standard modules of TLA+ and TLC, as Python functions."""
 
 from __future__ import annotations
 
@@ -47,10 +47,10 @@ from comitia.tla.values import (
 
 
 class Effect(Enum):
-    """Why an operator may have other values at other times."""
+    """The reason why an operator may return different results for the same arguments."""
 
     READS = auto()
-    """It reads a file, which the specification may write first."""
+    """The operator reads a file, which the specification may write first."""
     RANDOM = auto()
     OTHER = auto()
 
@@ -60,18 +60,18 @@ READS, RANDOM, IMPURE = Effect
 
 @dataclass(eq=False, slots=True)
 class Builtin:
-    """An operator that is a Python function; `code` is an operator of Python that does the same."""
+    """An operator implemented in Python.  `code` names an equivalent Python operator, if any."""
 
     call: Callable[..., Any]
     arity: int
     code: str = ""
     effect: Effect | None = None
     lazy: bool = False
-    """Does it get its arguments as functions that compute them?"""
+    """True if the operator takes its arguments as thunks: functions that compute them."""
 
 
 def is_finite(values: Any) -> bool:
-    """`IsFiniteSet(values)`.  A set that is made from an infinite one may still be finite."""
+    """Evaluate `IsFiniteSet(values)`.  A set built from an infinite set may still be finite."""
     if isinstance(values, InfiniteSet):
         return False
     if isinstance(values, Sequences):
@@ -99,7 +99,7 @@ def sequence(value: Any) -> tuple[Any, ...]:
 
 
 def sliceable(value: Any) -> Any:
-    """Return a sequence or a string: TLC can cut a string, but has no value for one character."""
+    """Return `value` as a sequence or a string.  TLC can slice a string, but cannot index it."""
     return value if type(value) in (tuple, str) else sequence(value)
 
 
@@ -172,7 +172,7 @@ def assert_equal(one: Any, other: Any) -> bool:
 
 
 def assert_error(_: Callable[[], Any], value: Callable[[], Any]) -> bool:
-    """`AssertError(text, value)`; the text is one of TLC's, so any error counts."""
+    """Evaluate `AssertError(text, value)`.  The text is specific to TLC, so any error matches."""
     try:
         plain(value())
     except LimitError:
@@ -204,11 +204,12 @@ def sorted_by(items: Any, before: Callable[[Any, Any], bool]) -> tuple[Any, ...]
 
 
 class SearchNotStarted(Exception):
-    """An assumption asks for the settings of the search while the specification is loaded."""
+    """An assumption reads the settings of the search while the specification is still loading."""
 
 
 class SearchContext:
-    """The answers of TLCGet: counts of the present search, and the values that TLCSet stored."""
+    """The state behind TLCGet: the statistics of the current search, and the registers of
+    TLCSet."""
 
     now: ClassVar[SearchContext]
 
@@ -218,16 +219,16 @@ class SearchContext:
         self.settings: Function | None = None
         """The answer of `TLCGet("config")`."""
         self.level = 0
-        """The length of the run to the state in question; 0 for the initial predicate."""
+        """The length of the behaviour up to the current state; 0 in the initial predicate."""
         self.rng = random.Random(1)
         self.seed = 0
-        """In a simulation, it makes the random choices of each run and each step different."""
+        """In a simulation, makes the random choices differ between behaviours and between steps."""
         self.counts: Callable[[], Mapping[str, int]] = dict
         self.counterexample: tuple[tuple[str, Any], ...] = ()
-        """The run that breaks a property, for a postcondition: actions and states."""
+        """The actions and states of the counterexample, for a postcondition to read."""
 
     def __enter__(self) -> SearchContext:
-        """Let TLCGet speak of this search."""
+        """Make this the context that TLCGet reads."""
         SearchContext.now, Notes.now = self, self.notes
         return self
 
@@ -244,7 +245,7 @@ SearchContext.now = SearchContext()
 
 
 def at_level(ahead: int, compute: Callable[..., Any], *arguments: Any) -> Any:
-    """Call `compute` while `TLCGet("level")` speaks of a state so many steps ahead."""
+    """Call `compute` with `ahead` temporarily added to the value of `TLCGet("level")`."""
     now = SearchContext.now
     now.level += ahead
     try:
@@ -262,7 +263,7 @@ def _rng() -> random.Random:
 
 
 def random_element(values: Any) -> Any:
-    """`RandomElement(values)`, which writes out no large set of functions or of subsets."""
+    """Evaluate `RandomElement(values)`, without enumerating a large set of functions or subsets."""
     rng = _rng()
     match values if is_large(values) else None:
         case range():
@@ -333,8 +334,7 @@ def tlc_get_and_set(name: Any, rule: Callable[[Any, Any], Any], value: Any, othe
 
 
 def counterexample() -> Function:
-    """`CounterExample`: the states of the run that breaks a property, with their numbers, and the
-    steps between them."""
+    """Evaluate `CounterExample`: the numbered states of the counterexample, and its steps."""
     found = SearchContext.now.counterexample
     states = [(number, state) for number, (_, state) in enumerate(found, 1)]
     steps = [
@@ -388,6 +388,7 @@ def as_json(value: Any) -> Any:
 
 
 def table(*rows: tuple[Any, ...]) -> dict[str, Builtin]:
+    """Return operators by name, given rows of a name followed by the fields of `Builtin`."""
     return {row[0]: Builtin(row[1], row[2], *row[3:]) for row in rows}
 
 
@@ -413,7 +414,8 @@ PRELUDE = table(
     ("\\supseteq", lambda a, b: subset(b, a), 2),
     ("\\supset", lambda a, b: subset(b, a) and not same(a, b), 2),
 )
-"""TLA+ leaves these symbols to the author.  Until then they have their usual meaning."""
+"""TLA+ lets the author define these symbols.  If the author does not, they have their usual
+meaning."""
 ANY = InfiniteSet("Any", lambda _: True)
 
 NATURALS = table(

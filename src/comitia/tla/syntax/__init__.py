@@ -1,1 +1,1 @@
-"""From the text of a module to a checked syntax tree with resolved names."""
+"""The TLA+ front end: tokens, parser, semantic checks, name resolution and configuration files."""

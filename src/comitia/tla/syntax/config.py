@@ -1,4 +1,4 @@
-"""TLC's configuration files."""
+"""Reads and writes TLC's configuration (.cfg) files."""
 
 from __future__ import annotations
 
@@ -27,14 +27,14 @@ ONE = {
     "POSTCONDITION": "postconditions",
     "_POSSIBLE": "possible",
 }
-"""One keyword for each list."""
+"""The keyword under which `Config.text` writes each list."""
 SINGLE = {
     "SPECIFICATION": "specification", "INIT": "init", "NEXT": "next", "VIEW": "view",
     "ALIAS": "alias", "CHECK_DEADLOCK": "check_deadlock",
 }  # fmt: skip
 CONSTANTS = ("CONSTANT", "CONSTANTS")
 EXPERIMENTAL = ("_PERIODIC", "_RL_REWARD")
-"""Statements that steer the search of TLC."""
+"""Statements that tune TLC's own search.  Comitia refuses them."""
 KEYWORDS = frozenset([*LISTS, *SINGLE, *CONSTANTS, *EXPERIMENTAL])
 WORD = re.compile(
     r"""\s+|\\\*[^\n]*|(?P<comment>\(\*)
@@ -46,14 +46,15 @@ WORD = re.compile(
 
 @dataclass
 class Config:
-    """The contents of a model file."""
+    """The contents of a configuration file."""
 
     values: dict[str, Any] = field(default_factory=dict)
-    """CONSTANT x = v"""
+    """The values from statements `CONSTANT x = v`."""
     replaced: dict[str, str] = field(default_factory=dict)
-    """CONSTANT x <- y"""
+    """The replacements from statements `CONSTANT x <- y`."""
     overrides: dict[str, dict[str, Any]] = field(default_factory=dict)
-    """CONSTANT x <- [M] y, as text, and x = [M] v"""
+    """By module M and name x: the name y from `CONSTANT x <- [M] y`, or the value v from
+    `x = [M] v`."""
     specification: str = ""
     init: str = ""
     next: str = ""
@@ -66,7 +67,7 @@ class Config:
     alias: str = ""
     postconditions: list[str] = field(default_factory=list)
     possible: list[str] = field(default_factory=list)
-    """Formulas of which each must be true in some state, or of some step."""
+    """The formulas of _POSSIBLE: each must be true in some state or on some step."""
     check_deadlock: str = "TRUE"
 
     def text(self) -> str:

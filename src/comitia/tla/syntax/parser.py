@@ -1,4 +1,5 @@
-"""From tokens to a syntax tree.  Proofs and theorems are skipped: a checker does not read them."""
+"""Parses tokens into a syntax tree.  Proofs are skipped, since a model checker does not need
+them."""
 
 from __future__ import annotations
 
@@ -14,13 +15,13 @@ T = TypeVar("T")
 
 
 class Precedence(NamedTuple):
-    """How strongly an operator binds: a range, since some orders are left open (*Specifying
-    Systems*, table 6)."""
+    """An operator's precedence range (*Specifying Systems*, table 6).  Operators whose ranges
+    overlap need parentheses."""
 
     low: int
     high: int
     left: bool = False
-    """May it be repeated without brackets?"""
+    """True if the operator is left-associative, so it may repeat without parentheses."""
     prefix: bool = False
 
 
@@ -80,7 +81,7 @@ def parse(text: str, file: str) -> s.Module:
         module = parser.module()
     except RecursionError:
         raise SpecError("this expression is nested too deeply", parser.peek().place) from None
-    # Anything may follow a module, so another one is read only if somebody uses it.
+    # Any text may follow a module, so a further module is parsed only when it is used.
     for header in HEADER.finditer(text):
         before = text.count("\n", 0, header.start())
         if before >= parser.peek().place.line:
@@ -89,15 +90,15 @@ def parse(text: str, file: str) -> s.Module:
 
 
 class Parser:
-    """Reads tokens from left to right, with a step back where a bracket may open several things."""
+    """A recursive-descent parser, which backtracks where a bracket can open several constructs."""
 
     def __init__(self, found: list[Token]) -> None:
         self.tokens, self.at = found, 0
         self.columns = [0]
-        """The bullets of the lists around here: what stands at such a column or before it ends the
-        item."""
+        """The columns of the bullets of the enclosing junction lists.  A token at or left of the
+        last column ends the current item."""
         self.labels: dict[str, s.Definition] = {}
-        """Those that were read since the present definition or label began."""
+        """The labels parsed since the current definition or label began."""
 
     # Tokens.
 
@@ -118,7 +119,7 @@ class Parser:
         return token.kind in ("symbol", "keyword") and token.text in texts
 
     def skip(self, text: str) -> bool:
-        """Take the next token if it is `text`."""
+        """Consume the next token if it is `text`, and return whether it was."""
         if self.sees(text):
             self.at += 1
             return True
@@ -141,7 +142,7 @@ class Parser:
         raise SpecError(f"{text}, and found {found}", token.place)
 
     def maybe(self, read: Callable[[], T]) -> T | None:
-        """Return what `read` reads, or None and step back."""
+        """Return the result of `read`; if it raises SpecError, backtrack and return None."""
         at, depth = self.at, len(self.columns)
         try:
             return read()
@@ -209,18 +210,19 @@ class Parser:
         return self.several(declaration)
 
     def theorem_name(self) -> str:
-        """Read `Name ==`, if it is there."""
+        """Parse an optional `Name ==`, and return the name or ""."""
         if self.peek().kind != "name" or self.peek(1).text != "==":
             return ""
         self.at += 2
         return self.tokens[self.at - 2].text
 
     def note(self, module: s.Module, name: str, says: s.Node) -> None:
-        """A statement with a name can be referred to as a definition can."""
+        """Add a named theorem or assumption as a definition, so that formulas can refer to it."""
         module.units.append(s.Definition(says.place, name, [], says, theorem=True))
 
     def skip_theorem(self, begin: Token) -> None:
-        """Go to the next unit that begins at the column of this one or before it."""
+        """Skip a theorem and its proof, up to the next unit that starts at or left of its
+        column."""
         self.take()
         while (token := self.peek()).kind not in ("end", STOP):
             if token.column <= begin.column and (
@@ -238,14 +240,14 @@ class Parser:
         return found
 
     def several(self, read: Callable[[], T]) -> list[T]:
-        """Read one or more, with commas between."""
+        """Parse one or more comma-separated items with `read`."""
         found = [read()]
         while self.skip(","):
             found.append(read())
         return found
 
     def parameter(self) -> s.Parameter:
-        """`a`, `F(_, _)`, `_ + _` or `-. _`."""
+        """Parse a parameter: `a`, `F(_, _)`, `_ + _` or `-. _`."""
         if self.peek().text == "_":
             self.take()
             name = self.take().text
@@ -265,7 +267,7 @@ class Parser:
         return s.Parameter(name, arity)
 
     def head(self) -> tuple[str, list[s.Parameter], list[s.Bound] | None]:
-        """Read what stands before `==`: name, parameters, and the bounds of a function."""
+        """Parse the left side of `==`: the name, the parameters, and the bounds of a function."""
         token = self.take()
         if token.text == "-.":
             return "-.", [s.Parameter(self.name("a parameter"), 0)], None
@@ -298,7 +300,7 @@ class Parser:
         return s.Definition(place, name, parameters, body, local, function, labels)
 
     def labelled(self) -> tuple[s.Node, dict[str, s.Definition]]:
-        """Read an expression, and return it with the labels in it."""
+        """Parse an expression, and return it with the labels in it."""
         outer, self.labels = self.labels, {}
         try:
             return self.expression(), self.labels
@@ -386,12 +388,13 @@ class Parser:
         raise AssertionError
 
     def is_nonfix(self, token: Token) -> bool:
-        """Does an operator stand before its arguments that usually does not, as in `<(a, b)`?"""
+        """Return whether an infix or postfix operator is written like a call, as in `<(a, b)`."""
         usual = token.text in INFIX or token.text in (*POSTFIX, "-.")
         return usual and token.text not in PREFIX and self.peek(1).text == "("
 
     def junction(self) -> s.Node:
-        """A list whose bullets stand below each other; what is not to their right ends an item."""
+        """Parse a list of aligned `/\\` or `\\/` bullets; each item lies to the right of its
+        bullet."""
         bullet, items, spans = self.peek(), [], []
         while True:
             here = self.tokens[self.at]
@@ -408,7 +411,7 @@ class Parser:
         return s.Junction(bullet.place, bullet.text == "/\\", items, tuple(spans))
 
     def span(self, begin: int, end: int) -> s.Span:
-        """Return the text of the tokens from `begin` to the one before `end`."""
+        """Return the source span of the tokens from `begin` up to, but excluding, `end`."""
         last, after = self.tokens[end - 1].place, self.tokens[end].place
         before = after.column if after.line == last.line else None
         return s.Span(self.tokens[begin].place, last.line, before)
@@ -439,7 +442,7 @@ class Parser:
                 return node
 
     def named(self, token: Token) -> s.Node:
-        """`F`, `F(a)`, `M!F(a)`, `M(x)!F`, or a label before an expression."""
+        """Parse `F`, `F(a)`, `M!F(a)`, `M(x)!F`, or a label followed by an expression."""
         if token.text in ("TRUE", "FALSE"):
             return s.Literal(token.place, token.text == "TRUE")
         name, path = token.text, list[tuple[str, list[s.Node]]]()
@@ -450,7 +453,7 @@ class Parser:
             self.labels[name] = s.Definition(token.place, name, bound, body, labels=labels)
             return body
         if self.sees("!") and self.peek(1).text == ":":
-            self.at += 2  # what a theorem says
+            self.at += 2  # `Name!:` is the statement of a theorem
         while self.sees("!") and self.peek(1).kind in ("name", "symbol", "number"):
             self.take()
             path.append((name, arguments))
@@ -465,7 +468,7 @@ class Parser:
         return found
 
     def argument(self) -> s.Node:
-        """An expression, or an operator by itself."""
+        """Parse an argument: an expression, or a bare operator symbol."""
         token, after = self.peek(), self.peek(1)
         alone = after.kind == STOP or after.text in (",", ")") or after.kind in ("name", "keyword")
         is_infix = token.kind == "symbol" and token.text in INFIX and alone
@@ -568,7 +571,7 @@ class Parser:
         return name, self.expression()
 
     def change(self) -> tuple[list[s.Node], s.Node]:
-        """`![a].b = e`"""
+        """Parse one clause of an EXCEPT, such as `![a].b = e`."""
         self.expect("!")
         path: list[s.Node] = []
         while not self.sees("="):

@@ -1,4 +1,4 @@
-"""The meanings of names: modules put together by EXTENDS and INSTANCE."""
+"""Name resolution: what a name can refer to, and how EXTENDS and INSTANCE combine modules."""
 
 from __future__ import annotations
 
@@ -38,29 +38,30 @@ class Value:
 
 
 class PassingMode(Enum):
-    """How the generated code hands an argument to an operator."""
+    """How the generated code passes an argument to an operator."""
 
     PLAIN = auto()
     HELD = auto()
-    """Computed before the call, but a large set or function is not written out."""
+    """The argument is computed before the call, but a large set or function stays symbolic."""
     LAZY = auto()
 
 
 @dataclass(eq=False, slots=True)
 class Local:
-    """A variable of the generated Python code: a bound one, or a parameter."""
+    """A variable of the generated Python code, for a bound variable, parameter or LET
+    definition."""
 
     python: str
     arity: int = 0
     lazy: bool = False
-    """Is it a function without arguments that computes the value when it is first asked for?"""
+    """True if the variable holds a thunk, which computes the value on its first call."""
     passing: tuple[PassingMode, ...] | None = None
-    """For an operator of LET: how it gets each of its arguments."""
+    """For a LET operator: how each argument is passed."""
 
 
 @dataclass(eq=False, slots=True)
 class Closure:
-    """An expression that stands for the name wherever this is used, primed or not."""
+    """An expression with its scope.  It is substituted wherever its name is used, primed or not."""
 
     node: s.Node
     scope: Scope
@@ -68,10 +69,10 @@ class Closure:
 
 @dataclass(eq=False, slots=True)
 class BarredVariable(Closure):
-    """A variable of an instance for which an expression stands.
+    """A variable of an instantiated module that is replaced by an expression.
 
-    ENABLED asks for a next value of this variable, and not of those in the expression (*Specifying
-    Systems*, section 17.8); `index` is its place behind the variables of the specification.
+    ENABLED searches for a next value of this variable, and not of the variables in the expression
+    (*Specifying Systems*, section 17.8).  `index` numbers it among the barred variables.
     """
 
     index: int = 0
@@ -79,7 +80,7 @@ class BarredVariable(Closure):
 
 @dataclass(eq=False, slots=True)
 class Operator:
-    """A definition, and where the names in it are looked up."""
+    """A definition, with the scope in which the names in its body are resolved."""
 
     definition: s.Definition
     scope: Scope
@@ -87,14 +88,14 @@ class Operator:
 
 @dataclass(eq=False, slots=True)
 class UnsetConstant:
-    """A constant that the configuration does not give."""
+    """A declared constant to which the configuration gives no value."""
 
     name: str
 
 
 @dataclass(eq=False, slots=True)
 class Namespace:
-    """`M(a) == INSTANCE N WITH ...`"""
+    """A named instance: `M(a) == INSTANCE N WITH ...`."""
 
     definition: s.Definition
     scope: Scope
@@ -102,7 +103,8 @@ class Namespace:
     made: dict[s.Node | None, Scope] = field(default_factory=dict)
 
     def names(self, arguments: list[s.Node], scope: Scope, use: s.Node | None = None) -> Scope:
-        """Return what is defined in it, for these arguments.  Each `use` has its own variables."""
+        """Return the instance's scope for `arguments`.  Each `use` gets its own barred
+        variables."""
         assert isinstance(self.definition.body, s.Instance)
         if not self.definition.parameters:
             if use not in self.made:
@@ -122,12 +124,12 @@ Meaning: TypeAlias = (
 
 @dataclass(eq=False, slots=True)
 class Scope:
-    """Names, and where to look for others."""
+    """A table of names, with the enclosing scope in which other names are looked up."""
 
     names: dict[str, Meaning] = field(default_factory=dict)
     outer: Scope | None = None
     barred: tuple[BarredVariable, ...] = ()
-    """Those variables of the instances around it for which expressions stand."""
+    """The barred variables of the enclosing instances."""
 
     def get(self, name: str) -> Meaning | None:
         scope: Scope | None = self
@@ -142,7 +144,8 @@ class Scope:
 
 
 class ModuleLibrary:
-    """Modules by name: those of the file's directory first, then those that come with TLA+."""
+    """Loads modules by name: from the specification's directory first, then from the built-in
+    ones."""
 
     def __init__(self, directories: Iterable[Path]) -> None:
         self.directories = list(directories)
@@ -150,7 +153,7 @@ class ModuleLibrary:
         self._appended: dict[str, tuple[str, str]] = {}
 
     def add_appended(self, module: s.Module) -> None:
-        """Let others use the modules that follow `module` in its file."""
+        """Make the modules that follow `module` in its file available to `load`."""
         for name, text in module.appended.items():
             self._appended.setdefault(name, (text, module.place.file))
 
@@ -200,7 +203,7 @@ def source_in(path: Path) -> str:
 
 
 class ModuleLinker:
-    """A root module with everything that it extends."""
+    """Builds the scope of a root module from everything that it extends or instantiates."""
 
     def __init__(
         self,
@@ -209,15 +212,15 @@ class ModuleLinker:
         constants: Mapping[str, Value | str],
         overrides: Mapping[str, Mapping[str, Any]],
     ) -> None:
-        """`constants` has a value for each, or the name of the definition that takes its place;
-        `overrides[module][name]` is what the configuration puts there in one module alone."""
+        """`constants` maps each constant to its value, or to the name of the replacing definition.
+        `overrides[module][name]` is a replacement that applies to one module only."""
         self.library, self.constants, self.overrides = library, constants, overrides
         self.variables: list[str] = []
         self.assumptions: list[Closure] = []
         self.unknown: dict[str, int] = {}
-        """The constants that are declared, with how many arguments they take."""
+        """The arity of each declared constant."""
         self.barred = 0
-        """The number of variables of instances that are expressions."""
+        """The number of barred variables created so far."""
         self.scope = Scope()
         self._extend(root, self.scope, {}, None, {})
 
@@ -229,10 +232,10 @@ class ModuleLinker:
         given: Callable[[str], Meaning] | None,
         inner: Mapping[str, s.Module],
     ) -> None:
-        """Put the definitions of `module` into `shared`.
+        """Add the definitions of `module`, and of the modules that it extends, to `shared`.
 
-        `done` has the scopes of the modules that are there already.  `given` says what the
-        constants and variables of an instance stand for; None in the root.
+        `done` holds the scopes of the modules already added.  In an instance, `given` returns the
+        substitution for each constant and variable; for the root module it is None.
         """
         if module.name in done:
             return
@@ -243,11 +246,11 @@ class ModuleLinker:
                 self._extend(extended, shared, done, given, inner)
             else:
                 for operator, built_in in MODULES.get(name, {}).items():
-                    shared.names.setdefault(operator, built_in)  # a definition comes before it
+                    shared.names.setdefault(operator, built_in)  # a definition takes precedence
 
         def define(name: str, meaning: Meaning, into: Scope) -> None:
-            """The first of two equal imports stays.  An operator that is built in gives
-            way, except in the modules that use it already."""
+            """Define `name`, unless it is already defined.  A definition replaces a built-in
+            operator, except in the modules that were added earlier."""
             former = shared.names.get(name)
             if isinstance(former, Builtin) and not isinstance(meaning, Builtin):
                 for earlier in done.values():
@@ -282,7 +285,7 @@ class ModuleLinker:
         if given is None:
             self.assumptions += [Closure(node, own) for node in module.assumptions]
         for name, other in self.overrides.get(module.name, {}).items():
-            # Whoever uses the definition gets the other one; LOCAL definitions are used here alone.
+            # Every user of the definition gets the replacement; a LOCAL one has users only here.
             target = own if name in own.names else shared
             if isinstance(other, str):
                 target.names[name] = Closure(s.Apply(module.place, other), self.scope)
@@ -290,8 +293,10 @@ class ModuleLinker:
                 target.names[name] = Value(other)
 
     def _stands_for(self, found: Meaning, name: str, module: s.Module, others: Scope) -> Meaning:
-        """Return the meaning of a variable of an instance.  It remains a variable of its own if
-        the same one stands for it as for one of the `others`."""
+        """Return the meaning of an instance's variable `name`, given its substitution `found`.
+
+        The variable is barred unless `found` is a variable that replaces none of the `others`.
+        """
         while isinstance(found, Closure) and not isinstance(found, BarredVariable):
             node = found.node
             if not isinstance(node, s.Apply) or node.arguments or node.path:
@@ -316,7 +321,7 @@ class ModuleLinker:
         return found
 
     def inner(self, definition: s.Definition, scope: Scope) -> dict[str, Meaning]:
-        """Return what an INSTANCE within a LET defines."""
+        """Return the names that a definition or INSTANCE inside a LET introduces."""
         return dict(self._meanings(definition, scope, {}))
 
     def _meanings(
@@ -333,7 +338,8 @@ class ModuleLinker:
             yield from make(definition.body, scope).names.items()
 
     def instance(self, instance: s.Instance, scope: Scope, inner: Mapping[str, s.Module]) -> Scope:
-        """Return the names of a module in which others stand for its constants and variables."""
+        """Return the scope of an instantiated module, with its constants and variables
+        substituted."""
         module = inner.get(instance.module) or self.library.load(instance.module, instance.place)
         if module is None:
             return Scope(dict(MODULES.get(instance.module, {})))
@@ -343,7 +349,7 @@ class ModuleLinker:
                 return Closure(node, scope)
             return scope.get(name) or UnsetConstant(name)
 
-        # A module within another one also sees what surrounds it.
+        # A nested module also sees the names of the enclosing module.
         declared = Scope(outer=scope if instance.module in inner else None)
         names = Scope({}, declared, scope.barred)
         self._extend(module, names, {}, given, inner)

@@ -1,8 +1,8 @@
-"""Does a module make sense?  One pass over it, before anything is evaluated.
+"""Semantic analysis: checks the names, arities and levels in a module before anything is evaluated.
 
 Every name must be defined once, before it is used, and get as many arguments as it takes.  Every
 expression has a level, and each operator accepts only some levels (*Specifying Systems*, chapter
-17).  The level of a definition depends on those of its arguments, so the pass reads its body again
+17).  The level of a definition depends on the levels of its arguments, so its body is checked again
 for each combination that occurs.
 """
 
@@ -31,7 +31,7 @@ class Level(IntEnum):
     TEMPORAL = 3
 
     def __str__(self) -> str:
-        return ("a constant", "a formula about one state", "an action", "a temporal formula")[self]
+        return ("a constant", "a state function", "an action", "a temporal formula")[self]
 
 
 CONSTANT, STATE, ACTION, TEMPORAL = Level
@@ -42,32 +42,32 @@ LOGICAL = ("~", "=>", "<=>", "/\\", "\\/")
 
 @dataclass(frozen=True)
 class Symbol:
-    """The facts that the pass has about a name."""
+    """A symbol table entry: what the semantic analysis knows about a name."""
 
     origin: Any
-    """Its declaration or definition, which is the same if a name is imported twice."""
+    """The name's declaration or definition, which is the same if the name is imported twice."""
     place: Place | None
-    """None for what is built in."""
+    """The position of the definition; None for a built-in name."""
     level: Callable[[Levels], Level]
-    """Its level, given those of its arguments."""
+    """Computes the level of an application from the levels of its arguments."""
     arities: tuple[int | None, ...] = ()
-    """How many arguments each of its parameters takes; None where that is not known."""
+    """The arity of each parameter, or None where it is unknown."""
     members: Interface | None = None
-    """The definitions of an instance."""
+    """For a named instance: its definitions."""
     instances: tuple[s.Instance, ...] = ()
-    """The substitutions that have changed its meaning."""
+    """The INSTANCE statements whose substitutions have changed the name's meaning."""
     reserved: bool = True
-    """May nothing else have this name?  The community modules export other names in each version,
-    so a specification may define one of theirs."""
+    """True if the name cannot be redefined.  Names from the Community Modules can, because each
+    version of those modules exports different ones."""
 
 
 @dataclass
 class Interface:
-    """The names that a module gives to those that extend or instantiate it."""
+    """The names that a module exports to modules that extend or instantiate it."""
 
     symbols: dict[str, Symbol] = field(default_factory=dict)
     partial: bool = False
-    """Has it more names, from a module for provers whose definitions Comitia does not know?"""
+    """True if the module also exports unknown names, from a module of the proof system."""
 
 
 @dataclass(frozen=True)
@@ -76,7 +76,7 @@ class Context:
 
     names: ChainMap[str, Symbol]
     modules: dict[str, tuple[s.Module, Context]]
-    """The modules within this one, each with what was visible where it stands."""
+    """The nested modules, each with the context at its position."""
     interface: Interface
 
     def nested(self) -> Context:
@@ -84,23 +84,22 @@ class Context:
 
 
 class SemanticChecker:
-    """The pass over a module and all that it uses.  Raises SpecError."""
+    """Checks a module and all modules that it uses.  The constructor raises SpecError."""
 
     def __init__(self, root: s.Module, library: ModuleLibrary) -> None:
         self._library = library
         self._read: dict[tuple[s.Module, frozenset[tuple[str, Level]]], Context] = {}
         self._reading: list[s.Module] = []
         self._again = 0
-        """Above 0 while a body is read again, when its module may have more names than at first."""
+        """Positive while a body is rechecked; its module may by then define more names."""
         self._root = self._module(root, None, {})
 
     def level(self, node: s.Node) -> Level:
-        """Return the level of an expression at the end of the module.  Raises SpecError."""
+        """Return the level of `node`, as if it ended the root module.  Raises SpecError."""
         return self._level(node, self._root)
 
     def arity(self, name: str, module: str = "") -> int | None:
-        """Return how many arguments a name takes in a module, by default the root; None if it has
-        no meaning there."""
+        """Return the arity of `name` in `module`, by default the root; None if it is undefined."""
         read = (context for (each, _), context in self._read.items() if each.name == module)
         context = next(read, None) if module else self._root
         names = _built_in(MODULES.get(module, {}), ()) if context is None else context.names
@@ -116,7 +115,10 @@ class SemanticChecker:
     def _module(
         self, module: s.Module, outer: Context | None, constants: Mapping[str, Level]
     ) -> Context:
-        """`constants`: the levels of what an instance puts in their place, if they are higher."""
+        """Check `module` once and return its context.
+
+        `constants` has the level of each constant that an INSTANCE replaces by a non-constant.
+        """
         key = module, frozenset(constants.items())
         if key in self._read:
             return self._read[key]
@@ -188,7 +190,7 @@ class SemanticChecker:
                 context.interface.symbols[name] = context.names[name]
 
     def _instance(self, instance: s.Instance, context: Context) -> Interface:
-        """Return the definitions of a module with others in the place of its declarations."""
+        """Check the substitutions of `instance`, and return the definitions that it exports."""
         found = self._interface(instance.module, instance.place, context, {})
         declared = {
             name: symbol.origin
@@ -214,7 +216,7 @@ class SemanticChecker:
                 constants[name] = level
         found = self._interface(instance.module, instance.place, context, constants)
         symbols = {name: symbol for name, symbol in found.symbols.items() if name not in declared}
-        if instance.substitutions:  # the same words may mean something else now
+        if instance.substitutions:  # the same definitions may now have other meanings
             symbols |= {
                 name: replace(symbol, instances=(*symbol.instances, instance))
                 for name, symbol in symbols.items()
@@ -227,7 +229,7 @@ class SemanticChecker:
 
     def _define(self, name: str, symbol: Symbol, context: Context) -> None:
         former = context.names.get(name)
-        # A parameter may hide what is built in, since no part of the specification vanishes then.
+        # A parameter may shadow a built-in name, since that hides nothing of the specification.
         if former and former.reserved and (former.place or symbol.origin) and not self._again:
             raise SpecError(
                 f"{name} is defined already, {_where(former)}: choose another name", symbol.place
@@ -235,7 +237,7 @@ class SemanticChecker:
         context.names[name] = symbol
 
     def _bind(self, names: Iterable[str], place: Place, context: Context) -> Context:
-        """Return `context` with variables that a quantifier or a function binds."""
+        """Return `context` extended by the bound variables `names`."""
         inner = context.nested()
         for name in names:
             self._define(name, _symbol(None, place, CONSTANT), inner)
@@ -261,7 +263,7 @@ class SemanticChecker:
         known: dict[Levels, Level] = {}
 
         def read(levels: Levels) -> Level:
-            known[levels] = _highest(levels)  # where the body uses itself
+            known[levels] = _highest(levels)  # the level assumed for recursive calls
             inner = self._parameters(definition, levels, context)
             if definition.function is None:
                 known[levels] = self._level(body, inner)
@@ -289,7 +291,7 @@ class SemanticChecker:
             context.names[name], definition.recursive = symbol, True
             read(lowest)
             return
-        if not definition.theorem:  # it may speak of what only a prover knows
+        if not definition.theorem:  # a theorem may use names that only the proof system knows
             read(lowest)
         self._define(name, symbol, context)
 
@@ -355,7 +357,7 @@ class SemanticChecker:
         return self._level(node.body, inner)
 
     def _operator(self, node: s.Apply, context: Context) -> Level:
-        """An operator of the language itself."""
+        """Return the level of an application of one of the language's built-in operators."""
         name, place = node.name, node.place
         if len(node.arguments) != s.OPERATORS[name] and not (name == "\\X" and node.arguments[1:]):
             raise SpecError(f"{name} takes {_arguments(s.OPERATORS[name])}", place)
@@ -380,8 +382,10 @@ class SemanticChecker:
         return STATE if name == "ENABLED" else highest
 
     def _resolve(self, node: s.Apply, context: Context) -> tuple[Symbol | None, Level]:
-        """Return what `node` names, and the level of the arguments on the path to it.  None stands
-        for a name that only a prover knows."""
+        """Return the symbol that `node` names, and the highest level of the arguments in its path.
+
+        The symbol is None if the name may come from a module of the proof system.
+        """
         names: Mapping[str, Symbol] = context.names
         partial, before, within = context.interface.partial, CONSTANT, ""
         steps = [*node.path, (node.name, node.arguments)]
@@ -465,7 +469,8 @@ def _built_in(operators: Mapping[str, Builtin], reserved: Container[str]) -> dic
 def _part(
     whole: Symbol, name: str, steps: Sequence[tuple[str, list[s.Node]]], place: Place
 ) -> Symbol:
-    """Return the symbol of `Inv!2` or `Inv!label`.  The compiler judges the level of a part."""
+    """Return the symbol for `Inv!2` or `Inv!label`.  The compiler checks the level of such a
+    part."""
     if not isinstance(whole.origin, s.Definition):
         raise SpecError(f"{name} is no instance of a module", place)
     found = whole.origin
@@ -491,7 +496,7 @@ def _not_mixed(levels: Sequence[Level], place: Place) -> None:
 
 
 def _is_announced(symbol: Symbol) -> bool:
-    """Has RECURSIVE declared it, and is its definition still to come?"""
+    """Return whether `symbol` is declared RECURSIVE and not yet defined."""
     return isinstance(symbol.origin, s.Declaration) and symbol.origin.kind == "RECURSIVE"
 
 
@@ -509,7 +514,7 @@ def _where(symbol: Symbol) -> str:
 
 
 def _alike(one: Any, other: Any) -> bool:
-    """Are two parts of syntax trees written in the same way?"""
+    """Return whether two syntax trees are equal, apart from their positions and LOCAL."""
     if one is other or isinstance(one, Place | s.Span):
         return True
     if type(one) is not type(other):

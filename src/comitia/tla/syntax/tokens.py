@@ -1,4 +1,5 @@
-"""Text of a TLA+ module as tokens with their places: columns decide what belongs to a list."""
+"""The TLA+ lexer.  Tokens keep their positions, because columns delimit the items of junction
+lists."""
 
 from __future__ import annotations
 
@@ -70,11 +71,11 @@ TAB = 8
 
 
 class Token(NamedTuple):
-    """One word of the text."""
+    """One token of a module, with its position."""
 
     kind: str
-    """name, keyword, number, string, symbol, step (of a proof), rule (four dashes or more), end
-    (====), or stop."""
+    """One of name, keyword, number, string, symbol, step (of a proof), rule (four or more dashes),
+    end (====) and stop (the end of the input)."""
     text: str
     place: Place
 
@@ -91,7 +92,7 @@ def tokens(text: str, file: str) -> list[Token]:
 
 
 def module_start(text: str) -> int:
-    """Return where the first module of a file begins: anything may stand before it."""
+    """Return the offset at which the first module begins; any text may precede it."""
     found = HEADER.search(text)
     return found.start() if found else 0
 
@@ -145,7 +146,7 @@ def _tokens(text: str, file: str) -> Iterator[Token]:
 
 
 def _comment_end(text: str, at: int, place: Place) -> int:
-    """Return where the comment whose inside begins at `at` ends; comments may be nested."""
+    """Return the offset after the comment whose content begins at `at`.  Comments may be nested."""
     depth = 1
     for mark in re.compile(r"\(\*|\*\)").finditer(text, at):
         depth += 1 if mark.group() == "(*" else -1

@@ -1,4 +1,4 @@
-"""The syntax tree of a module.  Every node knows its place."""
+"""The syntax tree of a TLA+ module.  Every node has its position in the source."""
 
 from __future__ import annotations
 
@@ -15,12 +15,12 @@ OPERATORS = {
     **dict.fromkeys(["\\cup", "\\cap", "\\", "\\X", "\\cdot"], 2),
     **TEMPORAL,
 }
-"""The operators of the language itself, with how many arguments they take."""
+"""The built-in operators of the language, with their arities."""
 
 
 @dataclass(slots=True, eq=False)
 class Node:
-    """Part of an expression."""
+    """The base class of all expressions."""
 
     place: Place
 
@@ -45,16 +45,17 @@ class Apply(Node):
 
 
 class Span(NamedTuple):
-    """A piece of a file: from `first` to the column `before` of line `last`, or to its end."""
+    """A range of source text: from `first` to line `last`, up to column `before` or the line's
+    end."""
 
     first: Place
     last: int
     before: int | None
     translated: tuple[str, ...] = ()
-    """Its lines, if they are those of a translation from PlusCal and stand in no file."""
+    """The text itself, if it comes from a PlusCal translation that is in no file."""
 
     def within(self, file: list[str]) -> tuple[str, ...]:
-        """Return its lines, given those of the file."""
+        """Return the lines of the span, given all lines of its file."""
         lines = file[self.first.line - 1 : self.last]
         if self.translated or not lines:
             return self.translated
@@ -64,12 +65,12 @@ class Span(NamedTuple):
 
 @dataclass(slots=True, eq=False)
 class Junction(Node):
-    """A list of `/\\` or `\\/`, or a chain of them."""
+    """A conjunction or disjunction, written as a bulleted list or with infix operators."""
 
     conjunction: bool
     items: list[Node]
     spans: tuple[Span, ...] = ()
-    """The text of each item, if the list is written in a file."""
+    """The source span of each item; empty if the compiler created this node."""
 
 
 Pattern: TypeAlias = "str | tuple[str, ...]"
@@ -228,12 +229,12 @@ class Definition:
     function: list[Bound] | None = None
     """The bounds of a function's definition, whose body may use its own name."""
     labels: dict[str, Definition] = field(default_factory=dict)
-    """The parts of the body that have a label."""
+    """The labelled subexpressions of the body, by label."""
     outermost: bool = False
-    """Does it stand in a module, and in no LET?"""
+    """True if the definition is at the top level of a module, and not in a LET."""
     theorem: bool = False
     recursive: bool = False
-    """Is it declared as RECURSIVE?"""
+    """True if the definition is declared RECURSIVE."""
 
 
 @dataclass(slots=True, eq=False)
@@ -256,22 +257,22 @@ class Instance:
 
 
 class Algorithm(NamedTuple):
-    """The facts that the checker needs about a module's algorithm in PlusCal."""
+    """What the checker needs to know about a module's PlusCal algorithm."""
 
     actions: dict[str, Place]
-    """The label at which each action begins."""
+    """For each action, the position of the label at which it begins."""
     notes: list[str]
     properties: list[str]
-    """The properties that its options ask to be checked."""
+    """The properties that the algorithm's options ask to check."""
     current: bool
-    """Does the file hold the translation, so that other tools would check the same?"""
+    """True if the file holds an up-to-date translation, so other tools check the same formulas."""
     processes: tuple[str, ...] = ()
-    """The names of its processes, in the order in which ProcSet lists their identifiers."""
+    """The names of the processes, in the order in which ProcSet lists their identifiers."""
 
 
 @dataclass(slots=True, eq=False)
 class Module:
-    """A module as it is written."""
+    """A parsed module, before its names are resolved."""
 
     name: str
     place: Place
@@ -279,7 +280,7 @@ class Module:
     algorithm: Algorithm | None = None
     units: list[Unit] = field(default_factory=list)
     appended: dict[str, str] = field(default_factory=dict)
-    """The text of the modules that follow it in its file, by their names."""
+    """The text of each module that follows this one in its file, by name."""
 
     def declared(self, kind: str) -> list[Declaration]:
         return [unit for unit in self.units if isinstance(unit, Declaration) and unit.kind == kind]
@@ -298,7 +299,7 @@ class Module:
 
 
 Unit: TypeAlias = Declaration | Definition | Module | Node
-"""The parts of a module; an expression is an assumption."""
+"""A top-level part of a module.  An expression here is an assumption."""
 
 
 def parameter_names(definition: Definition) -> list[str]:
@@ -331,7 +332,10 @@ def bound(node: Node) -> list[tuple[list[str], Node | None]]:
 
 
 def parts(node: Node) -> list[Node]:
-    """The expressions directly in `node`, in which the names of `bound` are bound."""
+    """Return the direct subexpressions of `node` that are in the scope of the names it binds.
+
+    Operator applications, subscripted actions and LETs give none; see `all_parts`.
+    """
     match node:
         case Junction() | SetOf() | TupleOf():
             return node.items
@@ -359,7 +363,8 @@ def parts(node: Node) -> list[Node]:
 
 
 def all_parts(node: Node) -> list[Node]:
-    """Every expression directly in `node`, with those in its bounds and definitions."""
+    """Return all direct subexpressions of `node`, including bounds, arguments and LET
+    definitions."""
     found = parts(node) + [over for _, over in bound(node) if over is not None]
     match node:
         case Apply():
@@ -375,7 +380,7 @@ def all_parts(node: Node) -> list[Node]:
 
 
 def selected(whole: Definition, step: str, place: Place) -> Definition:
-    """Return a part of a definition, by its label or its number.  Raises SpecError."""
+    """Return the subexpression of `whole` with the label or number `step`.  Raises SpecError."""
     if step in whole.labels:
         return whole.labels[step]
     body = whole.body

@@ -1,7 +1,7 @@
-"""Is every step that the processes of a real cluster have recorded a step of the specification?
+"""Checks that the specification allows every step that the nodes of a real cluster have recorded.
 
-The steps of all nodes are put into the order of their clocks.  No other order is tried: a leader
-that commits too early would pass in an order that postpones this step.
+The steps of all nodes are merged by their timestamps.  No other order is tried: a leader that
+commits too early would pass in an order that postpones this step.
 """
 
 from __future__ import annotations
@@ -20,15 +20,13 @@ from comitia.tla.checking.refinement import ONLY_MODELS, refinement, sees_messag
 
 @dataclass(frozen=True)
 class ClusterTraceResult:
-    """The result of a comparison."""
+    """The result of checking a cluster's recorded steps against a specification."""
 
     nodes: int
     steps: int
-    """The steps that the specification allows; those that change none of its variables are not
-    counted.
-    """
+    """The number of allowed steps, not counting stuttering steps."""
     refusal: str | None = None
-    """The first step that it does not allow, with the reasons."""
+    """A description of the first step that the specification does not allow, with the reasons."""
 
     def __str__(self) -> str:
         if self.refusal is None:
@@ -36,7 +34,7 @@ class ClusterTraceResult:
         return f"after {self.steps:,} steps, {self.refusal}"
 
     def as_json(self) -> dict[str, Any]:
-        """Return the result for programs."""
+        """Return the result as JSON values."""
         return {"allowed": self.refusal is None, **asdict(self)}
 
 

@@ -1,7 +1,8 @@
-"""The events that a trace may name: every action that `Next` uses, also below a condition.
+"""Maps the events of a trace to actions.  An event may name any action that `Next` uses, however
+deep.
 
-An event has one route for each place at which `Next` uses it.  A recorded argument binds the
-variable of its `\\E` on this route, so that the set of this variable may be large or infinite.
+An event has one *route* for each place at which `Next` uses its action.  A recorded argument binds
+the matching `\\E` variable on that route, so the variable's set may be large or infinite.
 """
 
 from __future__ import annotations
@@ -25,18 +26,19 @@ from comitia.tla.values import EvalError, Function, is_infinite, ordered, show
 
 Conjuncts = tuple[Closure, ...]
 MAX_SET_WIDTH = 80
-"""A refusal shows so many characters of a set."""
+"""An error message shows at most this many characters of a set."""
 
 
 class Binder(NamedTuple):
-    """The `\\E` of a choice, and the conjuncts that precede it."""
+    """The position of an `\\E` quantifier, and the conjuncts that precede it."""
 
     place: Place
     guards: Conjuncts
 
 
 class DeadEnd(NamedTuple):
-    """A choice that has no value, given the `known` values of those before it."""
+    """An `\\E` variable with no possible value, given the `known` values of the earlier
+    variables."""
 
     binder: Binder
     known: tuple[Any, ...]
@@ -45,24 +47,25 @@ class DeadEnd(NamedTuple):
 
 @dataclass(frozen=True)
 class ActionPath:
-    """How `Next` leads to a formula: the choices on the path, and the conjuncts around it."""
+    """The path from `Next` to a subformula: its `\\E` choices, and the conjuncts before and after
+    it."""
 
     part: Subaction
     before: Conjuncts = ()
     after: Conjuncts = ()
     binders: tuple[Binder, ...] = ()
-    """One for each choice; none if no conjunct can precede a choice."""
+    """One binder for each choice; empty if no conjunct can precede a choice."""
 
 
 class EventIndex(StepExplainer):
-    """The routes of all events of a specification."""
+    """The routes of all events of a specification, by event name."""
 
     def __init__(self, spec: CompiledSpec) -> None:
         self.spec, self._lines = spec, {}
         self.actions, self.compiler, self.analysis = spec.actions, spec.compiler, spec.analysis
         action = spec.behaviour.steps[0][0]
         self.unnamed = [self._route(ActionPath(part), node) for part, node in self.parts_of(action)]
-        """Routes that together allow all steps, for a line without an event."""
+        """Routes that together cover all steps, for a trace line that names no event."""
         found: dict[str, list[EventRoute]] = {}
         for route in self._named(action.node, ActionPath(Subaction("Next", action.scope))):
             found.setdefault(route.name, []).append(route)
@@ -98,7 +101,8 @@ class EventIndex(StepExplainer):
                 yield from self._named(formula, inner_path)
 
     def _alternatives(self, node: s.Node, path: ActionPath) -> Iterator[tuple[ActionPath, s.Node]]:
-        """Take the body of an action apart at `\\/`, and at `\\E` also after conditions."""
+        """Split the body of an action at `\\/` and `\\E`, including an `\\E` that follows
+        guards."""
         inside = []
         if isinstance(node, s.Junction | s.Quantifier):
             inside = list(self._inside(node, path))
@@ -111,7 +115,7 @@ class EventIndex(StepExplainer):
             yield from self._alternatives(formula, inner)
 
     def _inside(self, node: s.Node, path: ActionPath) -> Iterator[tuple[ActionPath, s.Node]]:
-        """Yield the formulas directly in `node` that a step may fulfil."""
+        """Yield the direct subformulas of `node` that a step may satisfy, each with its path."""
         scope = path.part.scope
 
         def given(*tests: s.Node) -> ActionPath:
@@ -121,7 +125,7 @@ class EventIndex(StepExplainer):
             case s.Junction(conjunction=False):
                 yield from ((path, item) for item in node.items)
             case s.Junction():
-                # Each conjunct keeps its text, for the reasons of a refusal.
+                # Each conjunct keeps its source span, for error messages.
                 alone = [
                     s.Junction(item.place, True, [item], (span,) if span else ())
                     for item, span in zip_longest(node.items, node.spans)
@@ -163,15 +167,14 @@ class EventIndex(StepExplainer):
     def false_guards(
         self, part: Subaction, binder: Binder, state: State, known: tuple[Any, ...]
     ) -> ActionMismatch:
-        """Return the conditions before a choice that are false."""
+        """Return the false conjuncts among those that precede the quantifier `binder`."""
         part = replace(part, locals=part.locals[: len(known)], chosen=())
         return self._mismatch(part, tuple(self._asked(part, binder.guards, state, known)), (), ())
 
     def _asked(
         self, part: Subaction, conjuncts: Conjuncts, state: State, chosen: tuple[Any, ...]
     ) -> Iterator[tuple[Any, ...]]:
-        """Yield the questions, as `StepExplainer` asks them, that do not depend on the next
-        state."""
+        """Yield the entries of `StepExplainer._code` for those `conjuncts` that have no primes."""
         for each in conjuncts:
             key = each, len(part.locals)
             if key not in self._questions:
@@ -185,7 +188,7 @@ class EventIndex(StepExplainer):
     def refusals(
         self, routes: list[EventRoute], state: State, recorded: Mapping[str, Any]
     ) -> list[ActionMismatch]:
-        """Return the conditions that are false in `state`, for the nearest routes."""
+        """Return the guards that are false in `state`, for the routes closest to being enabled."""
         found, stuck = dict[str, ActionMismatch](), dict[str, ActionMismatch]()
         for route in routes:
             part = route.path.part
@@ -213,7 +216,7 @@ class EventIndex(StepExplainer):
 
 
 class EventRoute:
-    """The steps that `Next` allows through one use of an action."""
+    """One use of an action in `Next`; it lists the steps that this use allows."""
 
     def __init__(
         self, events: EventIndex, path: ActionPath, node: s.Node, parameters: tuple[str, ...]
@@ -223,10 +226,10 @@ class EventRoute:
         self.conjuncts = (*path.before, Closure(node, part.scope), *path.after)
         self.parameters, self._variables = parameters, [name for name, _ in part.chosen]
         self.fields = {*parameters, *self._variables}
-        """The names under which a line may record arguments."""
+        """The names under which a trace line may record arguments."""
         passed = zip(parameters, map(_local, part.arguments), strict=False)
         self._binding = {python: name for name, python in (*passed, *part.chosen) if python}
-        """For variables of `\\E`, by their names in Python: the field that records them."""
+        """Maps the Python name of each `\\E` variable to the trace field that records its value."""
 
     @cached_property
     def shown(self) -> Callable[..., Any]:
@@ -237,7 +240,8 @@ class EventRoute:
         return self.events.successors(self.path.part, self.conjuncts)
 
     def steps(self, state: State, recorded: Mapping[str, Any]) -> Iterator[tuple[Any, State]]:
-        """Yield the successors for the recorded arguments, each with what `label` needs."""
+        """Yield the steps that match the `recorded` arguments: the input for `label`, and the
+        state."""
         for chosen in self.choices(state, recorded, None):
             if found := self._successors(state, *chosen):
                 given = self.shown(state, *chosen)
@@ -260,9 +264,9 @@ class EventRoute:
         at: int = 0,
         known: tuple[Any, ...] = (),
     ) -> Iterator[tuple[Any, ...]]:
-        """Yield values for the variables of all `\\E`; `known` are those before choice `at`.
+        """Yield values for all `\\E` variables; `known` holds the values before choice `at`.
 
-        `ends` gets the choices that have no value.
+        Choices that have no possible value are appended to `ends`.
         """
         part, binders = self.path.part, self.path.binders
         if at == len(part.choices):
@@ -279,7 +283,7 @@ class EventRoute:
                 raise EvalError(f"{of!r} is infinite: record the argument {field} of {self.name}")
             else:
                 values = ordered(of)
-        except EvalError:  # as in TLC, it does not count below a false condition
+        except EvalError:  # as in TLC, an error behind a false guard is ignored
             if not binders or not self.events.false_guards(part, binders[at], state, known).false:
                 raise
             values = ()
@@ -302,12 +306,12 @@ def _parameters(meaning: object) -> tuple[str, ...]:
 
 
 def _is_parameter(node: s.Apply, part: Subaction, meaning: object) -> bool:
-    """Is `node` the name under which an operator has got an action as its argument?"""
+    """Return whether `node` is a parameter through which an operator received an action."""
     return isinstance(meaning, Closure) and meaning is part.scope.get(node.name)
 
 
 def _local(argument: Closure) -> str | None:
-    """Return Python's name for the variable of `\\E` that `argument` is, if it is one."""
+    """Return the Python name of `argument` if it is an `\\E` variable, or else None."""
     found: object = argument
     while isinstance(found, Closure):
         node = found.node

@@ -1,4 +1,4 @@
-"""Values of JSON, as a program has recorded them, and the values of TLA+ that they may mean."""
+"""Matches the JSON values in a program's trace with the TLA+ values that they may represent."""
 
 from __future__ import annotations
 
@@ -24,12 +24,12 @@ from comitia.tla.values import (
 )
 
 MAX_INTERPRETATIONS = 256
-"""A recorded value that can be read in more ways is searched for in its set."""
+"""If a recorded value has this many interpretations, its set is enumerated to find a match."""
 
 
 @dataclass(frozen=True)
 class ExactValue:
-    """A value of TLA+ in the place of a recorded one."""
+    """Wraps a TLA+ value that is given instead of a JSON value, and matches only itself."""
 
     value: Any
 
@@ -39,7 +39,8 @@ def as_written(recorded: Any) -> str:
 
 
 def members(of: Any, recorded: Any) -> list[Any]:
-    """Return the members of a set that `recorded` may mean, if possible without enumerating it."""
+    """Return the members of the set `of` that match `recorded`, if possible without enumerating
+    it."""
     readings = _interpretations(recorded)
     found = [each for each in readings if _is_member(each, of)]
     complete = len(readings) < MAX_INTERPRETATIONS
@@ -53,13 +54,13 @@ def members(of: Any, recorded: Any) -> list[Any]:
 def _is_member(value: Any, of: Any) -> bool:
     if isinstance(of, range) and type(value) is not int:
         return False
-    with suppress(EvalError):  # a reading of the wrong kind cannot be compared with the members
+    with suppress(EvalError):  # a value of the wrong type cannot be compared with the members
         return value in of
     return False
 
 
 def _interpretations(recorded: Any) -> list[Any]:
-    """Return values that `equals` takes for `recorded`; keys such as tuples are not among them."""
+    """Return TLA+ values that match `recorded`.  Functions with keys such as tuples are omitted."""
     found: Iterable[Any] = ()
     match recorded:
         case ExactValue():
@@ -86,10 +87,10 @@ def _keys(key: str) -> Iterator[Any]:
 
 
 def equals(value: Any, recorded: Any) -> bool:
-    """Is `recorded`, a value of JSON, the `value` of a variable?
+    """Return whether the JSON value `recorded` represents the TLA+ `value`.
 
-    JSON has no sets: a list may be one, in any order.  The names of model values are strings, and
-    so are all keys of objects.
+    JSON has no sets, so a list in any order may represent one.  Model values are recorded as their
+    names, and all keys of objects are strings.
     """
     if isinstance(recorded, ExactValue):
         return bool(value == recorded.value)

@@ -1,11 +1,11 @@
-"""Traces of programs in any language: does a specification allow what a program has recorded?
+"""Checks that a specification allows a trace recorded by a program in any language.
 
 Each line of a trace is one step, as JSON:
 
     {"event": "Send", "m": "a", "state": {"sending": ["a"]}}
 
-`event` names an action, and the other fields its arguments.  `state` holds variables after the
-step.  Everything may be missing; `TraceValidator` then keeps every state that is possible.
+`event` names an action, and the other fields are its arguments.  `state` holds variables after the
+step.  Any of these may be missing; `TraceValidator` then tracks every state that is possible.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from comitia.tla.values import Function, show, true
 
 EVENT, STATE = "event", "state"
 MAX_CANDIDATES = 10_000
-"""A trace that leaves more states possible at once says too little."""
+"""A trace is refused as too vague if it leaves more states than this possible at once."""
 
 
 @dataclass(frozen=True)
@@ -53,7 +53,7 @@ class InvariantViolation(NamedTuple):
     invariant: str
     state: State
     line: TraceLine | None
-    """The line that leads there; None for an initial state before the first line."""
+    """The line that leads to the state; None for an initial state before the first line."""
 
     def __str__(self) -> str:
         if self.line is None:
@@ -62,25 +62,26 @@ class InvariantViolation(NamedTuple):
 
 
 CandidateStates = dict[State, InvariantViolation | None]
-"""The states that the trace allows so far, each with the violation that every run to it has."""
+"""The states that fit the trace so far.  Each maps to a violation if every behaviour that reaches
+it violates an invariant, or else to None."""
 
 
 @dataclass
 class TraceResult:
-    """How far a specification allows a trace."""
+    """The result of checking a trace against a specification."""
 
     lines: int = 0
-    """The lines that are allowed."""
+    """The number of lines that the specification allows."""
     refused: TraceLine | None = None
-    """The first line that is not."""
+    """The first line that the specification does not allow."""
     state: Function | None = None
-    """A state before that line, or the one that breaks an invariant."""
+    """A state before the refused line, or the state that violates an invariant."""
     reasons: list[str] = field(default_factory=list)
     unknown: list[str] = field(default_factory=list)
     """Fields of lines that are neither arguments nor variables, and were not compared."""
     broken: InvariantViolation | None = None
     invariants: list[str] = field(default_factory=list)
-    """Those that were checked."""
+    """The names of the invariants that were checked."""
     notes: list[str] = field(default_factory=list)
 
     @property
@@ -101,7 +102,7 @@ class TraceResult:
         )
 
     def as_json(self) -> dict[str, Any]:
-        """Return the result for programs: sets are lists there."""
+        """Return the result as JSON values, with sets as lists."""
         broken = self.broken and {
             "invariant": self.broken.invariant,
             "line": self.broken.line.number if self.broken.line else 0,
@@ -158,20 +159,20 @@ def _line(found: Any, number: int, unit: str) -> TraceLine:
 
 
 def follow(spec: CompiledSpec, lines: Iterable[TraceLine]) -> TraceResult:
-    """Return how far `spec` allows the steps in `lines`, and whether they keep its invariants."""
+    """Check that `spec` allows the steps in `lines`, and that its invariants hold along them."""
     with spec.searching():
         return TraceValidator(spec).follow(lines)
 
 
 class ResolvedLine(NamedTuple):
-    """The content of a line, in the terms of the specification."""
+    """A trace line whose names are resolved to the actions and variables of the specification."""
 
     line: TraceLine
     routes: list[EventRoute]
     values: list[tuple[int, Any]]
     """The recorded variables, by their positions in a state."""
     is_step: bool
-    """Does it name an action, or hold nothing to compare but the arguments of one?"""
+    """True if the line names an action, or records arguments of an action and no variable."""
     unknown: list[str]
 
     def differences(self, state: State) -> list[tuple[int, Any]]:
@@ -179,7 +180,7 @@ class ResolvedLine(NamedTuple):
 
 
 class TraceValidator:
-    """Follows a trace through the states of a specification."""
+    """Tracks the states of a specification that fit a trace, line by line."""
 
     def __init__(self, spec: CompiledSpec) -> None:
         if not spec.variables or not spec.behaviour.steps:
@@ -190,7 +191,7 @@ class TraceValidator:
         self.spec, self.events = spec, EventIndex(spec)
 
     def follow(self, lines: Iterable[TraceLine]) -> TraceResult:
-        """Return how far the specification allows `lines`."""
+        """Check `lines` up to the first one that is refused or violates an invariant."""
         spec = self.spec
         possible: CandidateStates = {state: self._violation(state, None) for state in spec.first()}
         if not possible:
@@ -232,10 +233,10 @@ class TraceValidator:
         return found
 
     def _add_limits(self, found: TraceResult, possible: CandidateStates) -> None:
-        """Say what a success does not cover."""
+        """Add notes to a successful result about what was not checked."""
         for violation in {each.invariant: each for each in possible.values() if each}.values():
             found.invariants.remove(violation.invariant)
-            note = f"in one of the runs that fit the trace, {violation}; record more"
+            note = f"in one of the behaviours that fit the trace, {violation}; record more"
             found.notes.append(note)
         if not self.spec.invariants:
             found.notes.append("no invariant was given: only the steps were checked")
@@ -243,7 +244,7 @@ class TraceValidator:
             found.notes.append(f"a trace is not checked against PROPERTY {', '.join(properties)}")
 
     def _read(self, line: TraceLine) -> ResolvedLine:
-        """Raises SpecError for a name that the specification does not have."""
+        """Resolve the names in `line`.  Raises SpecError for an unknown action or variable."""
         module, variables = self.spec.module.name, self.spec.variables
         if line.event is not None and line.event not in self.events.routes:
             raise SpecError(
@@ -275,12 +276,12 @@ class TraceValidator:
     def _after(
         self, reading: ResolvedLine, possible: CandidateStates, begins: bool
     ) -> CandidateStates:
-        """Return the states in which a line may end; with `begins`, it is an initial state."""
+        """Return the possible states after a line; with `begins`, it describes an initial state."""
         found: CandidateStates = {}
-        # The runs without a violation come first, so a state keeps one only if all its runs have one.
+        # States without a violation go first, so a successor has one only if all paths to it do.
         for state, violation in sorted(possible.items(), key=lambda item: item[1] is not None):
             if not reading.is_step and not reading.differences(state):
-                found.setdefault(state, violation)  # a line may tell that nothing has changed
+                found.setdefault(state, violation)  # the line may be a stuttering step
             for route in () if begins else reading.routes:
                 for _, after in route.steps(state, reading.line.arguments):
                     if after not in found and not reading.differences(after):
@@ -288,8 +289,8 @@ class TraceValidator:
         return found
 
     def _why(self, reading: ResolvedLine, state: State, begins: bool) -> list[str]:
-        """Say why a line is not possible in `state`: each action is impossible there, or leads to
-        other values."""
+        """Explain why a line is impossible in `state`: each action is disabled or gives other
+        values."""
         if begins:
             return self._other_values(reading, "the specification begins with", state)
         line, nearest = reading.line, dict[str, list[str]]()
