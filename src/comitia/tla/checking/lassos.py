@@ -69,7 +69,7 @@ class Product:
         """The successors of the nodes that may lie on an accepting cycle."""
         self._numbers = {tableau.start: {state: node for node, state in enumerate(self.states)}}
         for node, state in enumerate(self.states):  # the list grows during the loop
-            if node % LOOK_EVERY == LOOK_EVERY - 1:
+            if node % POLL_EVERY == POLL_EVERY - 1:
                 look()
             obligations, found = self.obligations[node], list[int]()
             steps = graph[state]
