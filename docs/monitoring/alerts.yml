@@ -18,7 +18,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.job }} serves nobody"
-          action: "`comitia status` says why. Start members that are down. If their disks are lost: docs/operations.md, A disk is lost. If all of them run, Prometheus does not reach them: its page Targets says why."
+          action: "`comitia status` says why. Start members that are down. If their disks are lost: docs/recovery.md, A disk is lost. If all of them run, Prometheus does not reach them: its page Targets says why."
       - alert: ComitiaNoSpare
         expr: max by (job) (comitia_failures_tolerated) == 0 and on (job) count by (job) (up) > 2
         for: 2m

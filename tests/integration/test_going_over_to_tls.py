@@ -1,4 +1,4 @@
-"""A cluster that runs without encryption goes over to it as docs/operations.md says, and serves."""
+"""A cluster that runs without encryption goes over to it as docs/deployment.md says, and serves."""
 
 from __future__ import annotations
 

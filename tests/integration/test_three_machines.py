@@ -1,4 +1,4 @@
-"""docs/operations.md, typed word by word, makes a cluster that strangers can do nothing with."""
+"""The operators' pages, typed word by word, make a cluster that strangers can do nothing with."""
 
 from __future__ import annotations
 
@@ -21,14 +21,15 @@ from slowness import steady_variables
 
 from comitia.system.ports import free_ports
 
-PAGE = ROOT / "docs" / "operations.md"
+PAGES = [ROOT / "docs" / f"{name}.md" for name in ("deployment", "monitoring", "membership")]
 ALERTS = ROOT / "docs" / "monitoring" / "alerts.yml"
 HOSTS = ("127.0.0.1", "127.0.0.2", "127.0.0.3")
 
 
 def blocks(mark: str) -> list[str]:
-    """Return what the page shows under `mark`."""
-    return re.findall(rf"<!-- {mark} -->\n *```\w+\n(.*?)```", PAGE.read_text(), re.S)
+    """Return what the pages show under `mark`."""
+    text = "\n".join(page.read_text() for page in PAGES)
+    return re.findall(rf"<!-- {mark} -->\n *```\w+\n(.*?)```", text, re.S)
 
 
 class Shell:

@@ -147,7 +147,7 @@ def stored_identities(data: Path) -> dict[int, Identity]:
             if path.name[1:].isdecimal()
         }
     except (CorruptLog, OSError) as error:
-        raise SetupError(f"{error}; see docs/operations.md, After a crash") from error
+        raise SetupError(f"{error}; see docs/storage.md, After a crash") from error
     return {id: identity for id, identity in sorted(found.items()) if identity is not None}
 
 
@@ -160,7 +160,7 @@ def cluster_size(data: Path, nodes: int | None, stored: dict[int, Identity]) -> 
     try:
         known = [papers.read(data / f"n{id}") for id in stored]
     except (SnapshotError, OSError) as error:
-        raise SetupError(f"{error}; see docs/operations.md, After a crash") from error
+        raise SetupError(f"{error}; see docs/storage.md, After a crash") from error
     initial = {id for each in known if each is not None for id, _ in each.founders}
     size = len({*range(1, max(stored) + 1), *initial})
     lost = [f"n{id}" for id in range(1, size + 1) if id not in stored]

@@ -25,7 +25,7 @@ from comitia.node.transport.links import PeerLinks
 from comitia.system.addresses import Address
 
 DAY_S = 86400
-PAGE = Path(__file__).parents[3] / "docs" / "operations.md"
+PAGE = Path(__file__).parents[3] / "docs" / "deployment.md"
 USAGE = "keyUsage = critical, keyCertSign, cRLSign"
 HOSTS = "subjectAltName = IP:127.0.0.1"
 

@@ -69,7 +69,7 @@ def _told(
         f"{authority}: clients with Python 3.13 or later refuse it ({reason}): an authority needs "
         "basicConstraints = critical, CA:TRUE and keyUsage = critical, keyCertSign, cRLSign. Make "
         "it anew with the same key, and what it signed stays good; Certificates in "
-        "docs/operations.md has the commands"
+        "docs/deployment.md has the commands"
     )
 
 
