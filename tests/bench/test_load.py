@@ -3,17 +3,21 @@
 from __future__ import annotations
 
 import socket
+import ssl
 from collections.abc import Iterator
 from itertools import count, repeat
 from pathlib import Path
 
 import pytest
 import redis
+from click.testing import CliRunner
 
 from comitia.bench.drivers import etcd, zookeeper
 from comitia.bench.drivers.redis import RedisDriver
 from comitia.bench.launchers import LaunchError, RedisLauncher
 from comitia.bench.load import run_load
+from comitia.cli import main
+from comitia.clients.admin import credentials
 from comitia.ops.local_cluster import LocalCluster, Ports
 from comitia.system.addresses import Address
 from comitia.system.ports import free_ports
@@ -92,3 +96,23 @@ def test_a_server_that_exits_at_its_start_is_reported_with_its_log(tmp_path: Pat
     with pytest.raises(LaunchError, match=r"(?s)exited with code 1.*no-such-option"), launcher:
         pass
     assert not launcher.processes
+
+
+@pytest.mark.slow
+def test_large_batches_and_replies_pass_through_tls(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    made = CliRunner().invoke(main, ["tls", "init", str(tmp_path / "tls"), "1=127.0.0.1"])
+    assert made.exit_code == 0, made.output
+    trusted = ssl.create_default_context(cafile=tmp_path / "tls" / "n1" / "ca.crt")
+    monkeypatch.setattr(credentials, "tls", trusted)
+    cluster = LocalCluster(tmp_path, Ports.free(1), {"tls": str(tmp_path / "tls")})
+    batch = bulk_command([b"SET", b"key", b"x" * 500_000]) + bulk_command([b"GET", b"key"])
+    try:
+        cluster.start_all()
+        list(cluster.wait_until_served())
+        driver = RedisDriver(cluster.addresses([1])[0], repeat(batch), 2)
+        driver.socket.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 1 << 16)
+        assert run_load([driver], round_trips=3).without_errors().all_round_trips == 3
+    finally:
+        cluster.stop()

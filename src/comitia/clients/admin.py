@@ -114,7 +114,7 @@ def call(method: str, at: str, path: str, body: object = None, timeout_s: float 
         raise ConnectionError(_explain_tls_error(error)) from error
     except (http.client.HTTPException, ConnectionResetError) as error:
         if credentials.tls is None and _speaks_tls(at):
-            raise ConnectionError("it speaks TLS: name its authority, --tls FOLDER") from error
+            raise ConnectionError("it speaks TLS: name its authority, --tls DIRECTORY") from error
         if isinstance(error, ConnectionResetError):
             raise
         raise ConnectionError(f"{at} does not speak HTTP: {error!r}") from error
