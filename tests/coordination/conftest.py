@@ -12,7 +12,7 @@ from slowness import wait_for_port
 import comitia
 from comitia.bench.launchers import RedisLauncher
 from comitia.coordination import lease
-from comitia.coordination.session import Session
+from comitia.coordination.session import LockSession
 
 
 class Masters(RedisLauncher):
@@ -70,17 +70,17 @@ def attentive(monkeypatch: pytest.MonkeyPatch) -> None:
 
     So they learn of a loss soon, without a `ttl` so short that a busy machine ends them first.
     """
-    monkeypatch.setattr(lease, "ahead_s", lease.elapsed_s)
-    monkeypatch.setattr(lease, "LOOK_S", 0.2)
-    monkeypatch.setattr(lease, "JUMP_S", 0.2)
+    monkeypatch.setattr(lease, "wall_clock_offset_s", lease.elapsed_s)
+    monkeypatch.setattr(lease, "MAX_SLEEP_S", 0.2)
+    monkeypatch.setattr(lease, "CLOCK_JUMP_S", 0.2)
 
 
 @pytest.fixture
-def connect() -> Iterator[Callable[..., Session]]:
+def connect() -> Iterator[Callable[..., LockSession]]:
     """Makes sessions, which are closed in the end."""
-    made: list[Session] = []
+    made: list[LockSession] = []
 
-    def make(url: str, ttl: float = 10) -> Session:
+    def make(url: str, ttl: float = 10) -> LockSession:
         made.append(comitia.connect(url, ttl=ttl))
         return made[-1]
 

@@ -15,11 +15,11 @@ import pytest
 from test_locks import take_away
 
 import comitia
-from comitia.coordination.locks import Block
-from comitia.coordination.loop_thread import Home
-from comitia.coordination.session import Session
+from comitia.coordination.locks import DistributedLock
+from comitia.coordination.loop_thread import LoopThread
+from comitia.coordination.session import LockSession
 
-Connect = Callable[..., Session]
+Connect = Callable[..., LockSession]
 
 
 def test_what_one_function_acquires_another_releases(url: str, connect: Connect) -> None:
@@ -75,7 +75,7 @@ def test_a_release_says_that_the_lock_was_lost(url: str, connect: Connect) -> No
         lock.release()
 
 
-BLOCKS: dict[str, Callable[[Session], Block]] = {
+BLOCKS: dict[str, Callable[[LockSession], DistributedLock]] = {
     "lock": lambda session: session.lock("x"),
     "lead": lambda session: session.lead("x"),
     "semaphore": lambda session: session.semaphore("x", 2),
@@ -178,7 +178,7 @@ def test_calls_show_what_they_take(member: str, connect: Connect) -> None:
         _ = session.mutex
 
 
-def take(lock: Block, session: Session) -> tuple[int, int]:
+def take(lock: DistributedLock, session: LockSession) -> tuple[int, int]:
     """In another process."""
     with lock as held:
         return held.token, session.counter("c").next()
@@ -198,7 +198,7 @@ def test_a_lock_can_be_sent_to_a_pool_of_processes(member: str, connect: Connect
 @pytest.mark.filterwarnings("ignore:coroutine 'sleep' was never awaited")
 @pytest.mark.parametrize("way", ["thread", "coroutine"])
 def test_a_call_that_comes_just_as_another_thread_closes_the_session_ends(way: str) -> None:
-    home = Home()
+    home = LoopThread()
 
     def call_and_close() -> None:
         del home.loop.close

@@ -10,16 +10,16 @@ from typing import Any
 import pytest
 
 import comitia
-from comitia.coordination.backends.cluster import Cluster, Opened
+from comitia.coordination.backends.cluster import ClusterBackend, ClusterSession
 from comitia.coordination.backends.interface import Claim, Holder
-from comitia.coordination.backends.redis_client import NoAnswer, Refused
+from comitia.coordination.backends.redis_client import ErrorReply, NoAnswer
 from comitia.coordination.errors import CoordinationError
 from comitia.coordination.lease import Lease, elapsed_s
-from comitia.coordination.session import Session
+from comitia.coordination.session import LockSession
 from comitia.machines.locks import LockMachine
 from comitia.machines.reply import Failure, Reply
 
-Connect = Callable[..., Session]
+Connect = Callable[..., LockSession]
 
 
 def test_a_semaphore_has_as_many_holders_as_places(member: str, connect: Connect) -> None:
@@ -167,7 +167,7 @@ class Waking:
 
 def test_who_asks_while_a_cluster_wakes_up_gets_the_lock() -> None:
     async def main() -> tuple[bool, int, bool]:
-        cluster, claim = Cluster(lambda _: [Waking()], 0.5, ""), Claim("lock", "x", 1, "")
+        cluster, claim = ClusterBackend(lambda _: [Waking()], 0.5, ""), Claim("lock", "x", 1, "")
         held = await cluster.hold(claim, now=False)
         assert claim.lease is not None
         return held, claim.token, claim.lease.over
@@ -202,7 +202,7 @@ class Quick(Slow):
             return await asyncio.sleep(0.01)
         reply = self.cluster.apply([[str(arg).encode() for arg in args]])[0]
         if isinstance(reply, Failure):
-            raise Refused(reply.text)
+            raise ErrorReply(reply.text)
         return reply
 
 
@@ -215,7 +215,7 @@ def test_a_request_that_a_slow_member_makes_again_later_takes_no_lock(now: bool)
     async def main() -> None:
         kept = LockMachine()
         slow, quick = Slow(kept), Quick(kept)
-        cluster, claim = Cluster(lambda _: [slow, quick], 60, ""), Claim("lock", "x", 1, "")
+        cluster, claim = ClusterBackend(lambda _: [slow, quick], 60, ""), Claim("lock", "x", 1, "")
         await cluster._session()
         cluster._at = 0
         assert await cluster.hold(claim, now)
@@ -230,9 +230,9 @@ def test_a_lock_that_was_not_free_is_not_taken_later_by_a_slow_member() -> None:
     async def main() -> None:
         kept = LockMachine()
         slow, quick = Slow(kept), Quick(kept)
-        other, first = Cluster(lambda _: [quick], 60, ""), Claim("lock", "x", 1, "")
+        other, first = ClusterBackend(lambda _: [quick], 60, ""), Claim("lock", "x", 1, "")
         assert await other.hold(first, now=True)
-        cluster, claim = Cluster(lambda _: [slow, quick], 60, ""), Claim("lock", "x", 1, "")
+        cluster, claim = ClusterBackend(lambda _: [slow, quick], 60, ""), Claim("lock", "x", 1, "")
         await cluster._session()
         cluster._at = 0
         assert not await cluster.hold(claim, now=True)
@@ -247,7 +247,7 @@ def test_a_lock_that_was_not_free_is_not_taken_later_by_a_slow_member() -> None:
 def test_a_cluster_that_does_not_know_the_session_gets_another_at_once() -> None:
     async def main() -> None:
         kept = LockMachine()
-        cluster, claim = Cluster(lambda _: [Quick(kept)], 60, ""), Claim("lock", "x", 1, "")
+        cluster, claim = ClusterBackend(lambda _: [Quick(kept)], 60, ""), Claim("lock", "x", 1, "")
         assert await cluster.hold(claim, now=True)
         kept.restore(LockMachine().snapshot())  # of a backup from before
         with pytest.raises(comitia.Lost):
@@ -261,7 +261,7 @@ def test_a_cluster_that_does_not_know_the_session_gets_another_at_once() -> None
 def test_what_was_refused_leaves_nothing_to_be_remembered() -> None:
     async def main() -> None:
         kept = LockMachine()
-        cluster = Cluster(lambda _: [Quick(kept)], 60, "")
+        cluster = ClusterBackend(lambda _: [Quick(kept)], 60, "")
         assert await cluster.hold(Claim("lock", "x", 1, ""), now=True)
         before = list(kept.snapshot())
         busy, wrong = Claim("lock", "x", 1, ""), Claim("lock", "x", 2, "")
@@ -277,7 +277,7 @@ def test_what_was_refused_leaves_nothing_to_be_remembered() -> None:
 
 def test_who_waited_in_vain_leaves_nothing_to_be_remembered() -> None:
     kept = LockMachine()
-    with Session(lambda: Cluster(lambda _: [Quick(kept)], 60, "")) as session:
+    with LockSession(lambda: ClusterBackend(lambda _: [Quick(kept)], 60, "")) as session:
         kept.apply([[b"OPEN", b"other", b"1", b""], b"HOLD other 1 lock:x 1 -".split()])
         with pytest.raises(comitia.NotAcquired), session.lock("x", wait=0.01):
             pass
@@ -292,7 +292,7 @@ def test_a_cluster_that_was_taken_back_to_a_backup_ends_the_sessions_it_had_then
 
     async def main() -> None:
         kept = LockMachine()
-        cluster, claim = Cluster(lambda _: [Quick(kept)], 0.5, ""), Claim("lock", "x", 1, "")
+        cluster, claim = ClusterBackend(lambda _: [Quick(kept)], 0.5, ""), Claim("lock", "x", 1, "")
         opened = await cluster._session()
         backup = list(kept.snapshot())
         assert await cluster.hold(claim, now=True)
@@ -309,7 +309,7 @@ def test_a_cluster_that_was_taken_back_to_a_backup_ends_the_sessions_it_had_then
 
 def test_a_watcher_that_is_woken_for_nothing_just_as_its_session_ends_hears_of_the_end() -> None:
     async def scene() -> None:
-        opened = Opened(Lease(3600, elapsed_s()))
+        opened = ClusterSession(Lease(3600, elapsed_s()))
         opened.lease.on_end(opened, opened.fail)
 
         class Member:
@@ -318,7 +318,7 @@ def test_a_watcher_that_is_woken_for_nothing_just_as_its_session_ends_hears_of_t
                     opened.lease.end("it was not renewed")
                 return [(1, 7)]
 
-        cluster = Cluster(lambda patience_s: [Member()], 3600, "")
+        cluster = ClusterBackend(lambda patience_s: [Member()], 3600, "")
         with pytest.raises(comitia.Lost, match="it was not renewed"):
             await asyncio.wait_for(cluster._number(opened, 1, above=7), 20)
 

@@ -12,10 +12,10 @@ import redis
 from test_locks import end_sessions, take_away
 
 import comitia
-from comitia.coordination.locks import Held
-from comitia.coordination.session import Session
+from comitia.coordination.locks import HeldLock
+from comitia.coordination.session import LockSession
 
-Connect = Callable[..., Session]
+Connect = Callable[..., LockSession]
 
 
 def lose(member: str) -> None:
@@ -72,7 +72,7 @@ def test_a_leader_that_was_replaced_leads_again_once_its_work_has_ended(
     leads = threading.Lock()
     stop = threading.Event()
 
-    def work(held: Held) -> str:
+    def work(held: HeldLock) -> str:
         with leads:  # raises nothing: nobody else works
             tokens.append(held.token)
             if len(tokens) == 1:
@@ -97,7 +97,7 @@ def take_lead(url: str) -> None:
 def test_the_task_of_a_leader_is_cancelled_and_begins_anew(member: str, connect: Connect) -> None:
     tokens: list[int] = []
 
-    async def work(held: Held) -> int:
+    async def work(held: HeldLock) -> int:
         tokens.append(held.token)
         if len(tokens) == 1:
             await asyncio.to_thread(lose, member)

@@ -27,12 +27,12 @@ from lock_servers import KINDS, Relay, Servers
 import comitia
 from comitia.bench.launchers import ZOOKEEPER_JAR
 from comitia.cli import main
-from comitia.coordination.session import Session
+from comitia.coordination.session import LockSession
 from comitia.history.recorder import Recorder, appending
 
 pytestmark = pytest.mark.slow
 
-Connect = Callable[..., Session]
+Connect = Callable[..., LockSession]
 TTL_S = 6.0
 LONG_S = 60.0
 """Longer than anything takes on a busy machine."""

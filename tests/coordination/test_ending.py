@@ -12,9 +12,9 @@ from collections.abc import Callable
 
 import pytest
 
-from comitia.coordination.session import Session
+from comitia.coordination.session import LockSession
 
-Connect = Callable[..., Session]
+Connect = Callable[..., LockSession]
 
 HOLDER = """
 import comitia, os, signal, sys, threading, time

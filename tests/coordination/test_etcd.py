@@ -9,8 +9,8 @@ import pytest
 from etcd3gw.exceptions import ConnectionFailedError, Etcd3Exception
 from lock_servers import Etcd as Servers
 
-from comitia.coordination.backends.etcd import Etcd, _told
-from comitia.coordination.endpoints import Server
+from comitia.coordination.backends.etcd import EtcdSession, _parse_error
+from comitia.coordination.endpoints import Endpoint
 from comitia.coordination.errors import Unreachable
 
 REFUSED = (
@@ -36,7 +36,7 @@ REFUSED = (
 def test_an_error_of_etcd_says_what_the_server_or_the_system_said(
     error: Exception, says: str
 ) -> None:
-    assert _told(error)[0] == says
+    assert _parse_error(error)[0] == says
 
 
 @pytest.mark.slow
@@ -49,7 +49,7 @@ def test_an_entry_that_is_added_after_it_was_removed_takes_no_lock(
         servers.start_all()
         servers.leader()  # its port is open before the election, which takes up to 2 s
         monkeypatch.setenv("http_proxy", "http://127.0.0.1:1")  # a proxy for the web is not asked
-        line = Etcd([Server("127.0.0.1", servers.ports[0])], ttl_s=60)
+        line = EtcdSession([Endpoint("127.0.0.1", servers.ports[0])], ttl_s=60)
         (_, client), late = line._members[0], []
         post = client.post
 

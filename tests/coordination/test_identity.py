@@ -16,26 +16,26 @@ from lock_servers import Etcd, ZooKeeper
 import comitia
 from comitia.bench.launchers import ZOOKEEPER_JAR
 from comitia.cli import main
-from comitia.coordination.endpoints import Server, address_of, of_one_cluster, shown_of
-from comitia.coordination.session import Session
+from comitia.coordination.endpoints import Endpoint, parse_url, redact_url, share_credentials
+from comitia.coordination.session import LockSession
 
-Connect = Callable[..., Session]
+Connect = Callable[..., LockSession]
 
 
-def read(url: str) -> list[Server]:
-    return list(address_of(url, 7, "127.0.0.1", 10).servers)
+def read(url: str) -> list[Endpoint]:
+    return list(parse_url(url, 7, "127.0.0.1", 10).servers)
 
 
 def test_a_user_before_the_first_server_is_one_of_the_whole_cluster() -> None:
-    one, other = of_one_cluster(read("etcd://me:p%40ss@a,b"))
+    one, other = share_credentials(read("etcd://me:p%40ss@a,b"))
     assert (one.user, one.password) == (other.user, other.password) == ("me", "p@ss")
     apart = read("redis://:x@a,:y@b,c")
     assert [each.password for each in apart] == ["x", "y", None]
-    assert of_one_cluster(apart) == apart
+    assert share_credentials(apart) == apart
 
 
 def test_an_error_about_a_url_shows_no_password() -> None:
-    assert shown_of("etcd://me:secret@a:1,b?ttl=3") == "etcd://me@a:1,b?ttl=3"
+    assert redact_url("etcd://me:secret@a:1,b?ttl=3") == "etcd://me@a:1,b?ttl=3"
     for wrong in ("etcd://me:secret@a,,b", "etcd://me:secret@a?db=1", "http://me:secret@a"):
         with pytest.raises(ValueError, match="me@a") as refused:
             comitia.connect(wrong)

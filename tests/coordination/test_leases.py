@@ -8,11 +8,11 @@ from collections.abc import Callable
 
 import pytest
 
-from comitia.coordination.backends.interface import Backend, Claim
-from comitia.coordination.backends.queue_locks import Entry, Queues
+from comitia.coordination.backends.interface import Claim, LockBackend
+from comitia.coordination.backends.queue_locks import QueueBackend, QueueEntry
 from comitia.coordination.errors import CoordinationError, Lost, NotAcquired, Unreachable
-from comitia.coordination.lease import Lease, Shared, elapsed_s, limited
-from comitia.coordination.session import Session
+from comitia.coordination.lease import Lease, SingleFlight, elapsed_s, with_timeout
+from comitia.coordination.session import LockSession
 
 
 async def stubborn() -> None:
@@ -25,7 +25,7 @@ async def stubborn() -> None:
 
 def test_a_limit_holds_for_what_goes_on_when_it_is_cancelled() -> None:
     with pytest.raises(TimeoutError):
-        asyncio.run(limited(stubborn(), 0.01))
+        asyncio.run(with_timeout(stubborn(), 0.01))
 
 
 def test_who_renews_in_vain_is_told_when_its_time_is_over() -> None:
@@ -107,8 +107,8 @@ def test_servers_are_asked_at_once_when_the_clock_was_set_right(
         await keeping
         assert lease.over
 
-    monkeypatch.setattr("comitia.coordination.lease.ahead_s", lambda: shown_s[0])
-    monkeypatch.setattr("comitia.coordination.lease.LOOK_S", 0.01)
+    monkeypatch.setattr("comitia.coordination.lease.wall_clock_offset_s", lambda: shown_s[0])
+    monkeypatch.setattr("comitia.coordination.lease.MAX_SLEEP_S", 0.01)
     asyncio.run(main())
 
 
@@ -133,7 +133,7 @@ def test_a_renewal_that_fails_is_tried_again_until_the_time_is_over() -> None:
     asyncio.run(main())
 
 
-class Late(Backend):
+class Late(LockBackend):
     """Its servers give a lock whose time was over when the answer came."""
 
     async def hold(self, claim: Claim, now: bool) -> bool:
@@ -145,11 +145,11 @@ class Late(Backend):
 
 
 def test_a_lock_whose_time_is_over_when_it_comes_is_not_given() -> None:
-    with Session(Late) as session, pytest.raises(Lost), session.lock("x"):
+    with LockSession(Late) as session, pytest.raises(Lost), session.lock("x"):
         raise AssertionError("others may have it")
 
 
-class Ending(Backend):
+class Ending(LockBackend):
     """Its servers end the first two sessions while a program waits in them."""
 
     def __init__(self) -> None:
@@ -171,11 +171,11 @@ class Ending(Backend):
 @pytest.mark.parametrize("wait", [None, 0, 30])
 def test_a_program_whose_session_ends_while_it_waits_waits_in_another(wait: float | None) -> None:
     """It held nothing, so it has lost nothing."""
-    with Session(Ending) as session, session.lock("x", wait=wait) as held:
+    with LockSession(Ending) as session, session.lock("x", wait=wait) as held:
         assert held.token == 7 and not held.lost
 
 
-class Silent(Backend):
+class Silent(LockBackend):
     """Its servers do not answer, and have ended the session when the program gives up."""
 
     async def hold(self, claim: Claim, now: bool) -> bool:
@@ -187,7 +187,7 @@ class Silent(Backend):
 
 
 def test_a_program_that_gives_up_in_an_ended_session_has_not_lost_anything() -> None:
-    with Session(Silent) as session, pytest.raises(NotAcquired):
+    with LockSession(Silent) as session, pytest.raises(NotAcquired):
         session.lock("x").acquire(wait=0.05)
 
 
@@ -222,8 +222,8 @@ class Slow:
     def turn(self, place: str, name: str, size: int, tell: Callable[..., object]) -> int:
         return 7
 
-    def entries(self, place: str) -> list[Entry]:
-        return [Entry(name, 7, "") for name in self.names]
+    def entries(self, place: str) -> list[QueueEntry]:
+        return [QueueEntry(name, 7, "") for name in self.names]
 
     def remove(self, place: str, name: str) -> None:
         self.names.remove(name)
@@ -233,7 +233,7 @@ class Slow:
 
 def test_who_gives_up_while_it_connects_does_not_have_the_next_begin_anew() -> None:
     servers = Slow()
-    with Session(lambda: Queues("slow servers", servers.connect, 60)) as session:
+    with LockSession(lambda: QueueBackend("slow servers", servers.connect, 60)) as session:
         for _ in range(3):
             with pytest.raises(NotAcquired), session.lock("x", wait=0.01):
                 pass
@@ -251,7 +251,7 @@ def test_who_joins_a_call_that_fails_has_one_of_its_own() -> None:
             calls.append(asyncio.get_running_loop().create_future())
             return await calls[-1]
 
-        shared = Shared(call)
+        shared = SingleFlight(call)
         first, *joined = [asyncio.create_task(shared.result()) for _ in range(3)]
         await asyncio.sleep(0)
         await asyncio.sleep(0)
@@ -277,7 +277,7 @@ class Occupied(Slow):
     def renew(self) -> None:
         self.renewed.release()
 
-    def entries(self, place: str) -> list[Entry]:
+    def entries(self, place: str) -> list[QueueEntry]:
         self.answers.wait()
         return []
 
@@ -285,7 +285,7 @@ class Occupied(Slow):
 @pytest.mark.slow
 def test_a_session_is_renewed_however_many_calls_wait() -> None:
     servers = Occupied()
-    with Session(lambda: Queues("busy servers", servers.connect, 3)) as session:
+    with LockSession(lambda: QueueBackend("busy servers", servers.connect, 3)) as session:
         with session.lock("x"):
             calls = [session._run(session._runtime.backend.holders("lock:x")) for _ in range(50)]
             assert servers.renewed.acquire(timeout=60)  # when it began

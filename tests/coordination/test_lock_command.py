@@ -20,9 +20,9 @@ from test_locks import ATTENTIVE
 
 from comitia.cli import main
 from comitia.coordination.locked_process import LockedProcess
-from comitia.coordination.session import Session
+from comitia.coordination.session import LockSession
 
-Connect = Callable[..., Session]
+Connect = Callable[..., LockSession]
 
 
 @pytest.fixture
@@ -58,7 +58,7 @@ def test_a_command_is_not_run_without_the_lock(
     assert "lock 'x' is held by another; the command was not run" in done.output
 
 
-def take_away(session: Session) -> None:
+def take_away(session: LockSession) -> None:
     """End all other sessions."""
     ask = session._runtime.backend._ask  # type: ignore[attr-defined]
     ended = 0

@@ -20,10 +20,10 @@ import redis
 from time_limit import struck_everywhere
 
 import comitia
-from comitia.coordination.backends.interface import Backend, Holder
-from comitia.coordination.session import Session
+from comitia.coordination.backends.interface import Holder, LockBackend
+from comitia.coordination.session import LockSession
 
-Connect = Callable[..., Session]
+Connect = Callable[..., LockSession]
 USR1 = signal.SIGUSR1
 ATTENTIVE = """
 from comitia.coordination import lease
@@ -406,13 +406,13 @@ def test_a_child_process_does_not_wait_for_a_thread_of_its_parent() -> None:
     making, forked = threading.Event(), threading.Event()
     made = comitia.connect("comitia://")._runtime.make
 
-    def make() -> Backend:
+    def make() -> LockBackend:
         if not making.is_set():
             making.set()
             forked.wait()
         return made()
 
-    session = Session(make)
+    session = LockSession(make)
     first = threading.Thread(target=lambda: session._runtime.home)  # the first use, in whatever way
     first.start()
     making.wait()

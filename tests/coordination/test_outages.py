@@ -10,9 +10,9 @@ import pytest
 
 import comitia
 from comitia.coordination import lease
-from comitia.coordination.backends.cluster import Cluster
-from comitia.coordination.backends.redis_client import Refused
-from comitia.coordination.session import Session
+from comitia.coordination.backends.cluster import ClusterBackend
+from comitia.coordination.backends.redis_client import ErrorReply
+from comitia.coordination.session import LockSession
 from comitia.machines.locks import LockMachine
 from comitia.machines.reply import Failure
 
@@ -36,16 +36,16 @@ class Servers:
         self.now_s = lambda: time.monotonic() + self.ahead_s
         for module in "lease", "backends.cluster", "locks":
             monkeypatch.setattr(f"comitia.coordination.{module}.elapsed_s", self.now_s)
-        monkeypatch.setattr(lease, "LOOK_S", 0.01)
+        monkeypatch.setattr(lease, "MAX_SLEEP_S", 0.01)
 
     def connect(self):
-        self.sessions.append(Session(lambda: Cluster(lambda _: [self], TTL_S, "-")))
+        self.sessions.append(LockSession(lambda: ClusterBackend(lambda _: [self], TTL_S, "-")))
         return self.sessions[-1]
 
     async def call(self, name, *args):
         if self.down:
             self.refused += 1
-            raise Refused("TRYAGAIN not executed: this member knows of no leader")
+            raise ErrorReply("TRYAGAIN not executed: this member knows of no leader")
         if name.endswith("AWAIT"):
             await asyncio.sleep(0.01)
             args = "CLAIMS", args[0]
@@ -55,7 +55,7 @@ class Servers:
         with self._guard:
             (reply,) = self.machine.apply([[str(arg).encode() for arg in args]])
         if isinstance(reply, Failure):
-            raise Refused(reply.text)
+            raise ErrorReply(reply.text)
         return reply
 
     async def close(self):
@@ -131,7 +131,7 @@ def test_a_program_that_was_only_cut_off_learns_that_the_cluster_has_ended_its_s
 def test_a_holder_is_told_at_the_deadline_and_not_after_the_pause_between_renewals(
     monkeypatch, resumable
 ):
-    monkeypatch.setattr(lease, "AGAIN_S", TTL_S)
+    monkeypatch.setattr(lease, "RETRY_S", TTL_S)
 
     async def scene():
         kept, told = lease.Lease(0.05, lease.elapsed_s(), resumable), []

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 import comitia
-from comitia.coordination.session import Session
+from comitia.coordination.session import LockSession
 
 pytestmark = pytest.mark.peer("redis-server")
 
@@ -31,7 +31,7 @@ def evicting(masters: Any) -> Iterator[Callable[[int], None]]:
 
 
 def test_a_master_that_removes_keys_when_it_is_full_keeps_no_lock(
-    masters: Any, evicting: Callable[[int], None], connect: Callable[..., Session]
+    masters: Any, evicting: Callable[[int], None], connect: Callable[..., LockSession]
 ) -> None:
     evicting(1)
     with connect(masters.url).lock("x"):
@@ -39,7 +39,7 @@ def test_a_master_that_removes_keys_when_it_is_full_keeps_no_lock(
 
 
 def test_most_masters_must_not_remove_keys(
-    masters: Any, evicting: Callable[[int], None], connect: Callable[..., Session]
+    masters: Any, evicting: Callable[[int], None], connect: Callable[..., LockSession]
 ) -> None:
     evicting(2)
     session = connect(masters.url)

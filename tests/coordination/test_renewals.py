@@ -16,8 +16,8 @@ from lock_servers import ZooKeeper as ZooKeeperServers
 
 from comitia.bench.launchers import ZOOKEEPER_JAR
 from comitia.coordination.backends import etcd
-from comitia.coordination.backends.zookeeper import ZooKeeper
-from comitia.coordination.endpoints import Server
+from comitia.coordination.backends.zookeeper import ZooKeeperSession
+from comitia.coordination.endpoints import Endpoint
 from comitia.coordination.errors import Lost, Unreachable
 
 
@@ -44,13 +44,13 @@ class Member:
 
 
 @pytest.fixture
-def line(monkeypatch: pytest.MonkeyPatch) -> etcd.Etcd:
+def line(monkeypatch: pytest.MonkeyPatch) -> etcd.EtcdSession:
     monkeypatch.setattr(etcd, "Etcd3Client", Member)
-    return etcd.Etcd([Server("127.0.0.1", port) for port in (1, 2, 3)], ttl_s=3)
+    return etcd.EtcdSession([Endpoint("127.0.0.1", port) for port in (1, 2, 3)], ttl_s=3)
 
 
 def test_a_leader_that_was_replaced_renews_nothing_though_the_others_know_the_session(
-    line: etcd.Etcd,
+    line: etcd.EtcdSession,
 ) -> None:
     line.renew()
     members: list[Any] = [client for _, client in line._members]
@@ -62,7 +62,7 @@ def test_a_leader_that_was_replaced_renews_nothing_though_the_others_know_the_se
     line.renew()  # by a member that has answered
 
 
-def test_a_session_does_not_go_on_in_an_etcd_that_was_taken_back(line: etcd.Etcd) -> None:
+def test_a_session_does_not_go_on_in_an_etcd_that_was_taken_back(line: etcd.EtcdSession) -> None:
     line.renew()
     for _, client in line._members:
         client.revision = 6
@@ -84,7 +84,7 @@ def hanging_disk(process: int, file: Path) -> Iterator[None]:
         tracer.terminate()
 
 
-def term_of(line: etcd.Etcd) -> str:
+def term_of(line: etcd.EtcdSession) -> str:
     return str(line._ask("/kv/range", {"key": "AA=="})["header"]["raft_term"])
 
 
@@ -96,8 +96,8 @@ def test_an_etcd_leader_whose_disk_hangs_renews_nothing(tmp_path: Path) -> None:
     try:
         servers.start_all()
         leader = servers.leader()
-        at = [Server("127.0.0.1", port) for port in servers.ports[:3]]
-        line = etcd.Etcd([at[leader]], ttl_s=60)  # the lease must outlast a slow election
+        at = [Endpoint("127.0.0.1", port) for port in servers.ports[:3]]
+        line = etcd.EtcdSession([at[leader]], ttl_s=60)  # the lease must outlast a slow election
         line.renew()
         term, version = term_of(line), line._ask("/maintenance/status", {})["version"]
         (log,) = (tmp_path / f"etcd{leader}" / "member" / "wal").glob("0*.wal")
@@ -106,7 +106,7 @@ def test_an_etcd_leader_whose_disk_hangs_renews_nothing(tmp_path: Path) -> None:
             replaced = False
             while not replaced:
                 with suppress(Unreachable):  # until they have elected another
-                    other = etcd.Etcd(others, ttl_s=3)
+                    other = etcd.EtcdSession(others, ttl_s=3)
                     replaced = (
                         other._ask("/kv/range", {"key": "AA=="})["header"]["raft_term"] != term
                     )
@@ -128,7 +128,7 @@ def test_a_zookeeper_leader_without_followers_renews_nothing(tmp_path: Path) -> 
     try:
         servers.start_all()
         leader = servers.leader()
-        line = ZooKeeper([Server("127.0.0.1", servers.ports[leader])], ttl_s=6)
+        line = ZooKeeperSession([Endpoint("127.0.0.1", servers.ports[leader])], ttl_s=6)
         line.renew()
         for index, process in servers.processes.items():
             if index != leader:

@@ -18,7 +18,7 @@ from lock_servers import ZooKeeper as Servers
 import comitia
 from comitia.bench.launchers import ZOOKEEPER_JAR
 from comitia.coordination.backends import zookeeper
-from comitia.coordination.endpoints import Server
+from comitia.coordination.endpoints import Endpoint
 from comitia.coordination.errors import Unreachable
 
 
@@ -78,7 +78,7 @@ class Client:
 
 def line(monkeypatch: pytest.MonkeyPatch, ttl_s: float) -> Any:
     monkeypatch.setattr(zookeeper, "KazooClient", Client)
-    return zookeeper.ZooKeeper([Server("127.0.0.1", 1)], ttl_s)
+    return zookeeper.ZooKeeperSession([Endpoint("127.0.0.1", 1)], ttl_s)
 
 
 def test_a_member_without_the_others_renews_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -114,7 +114,7 @@ def test_a_member_that_never_answers_a_connection_is_asked_again() -> None:
 
     thread = threading.Thread(target=serve, daemon=True)
     thread.start()
-    made = zookeeper.ZooKeeper([Server(*listening.getsockname())], 6)
+    made = zookeeper.ZooKeeperSession([Endpoint(*listening.getsockname())], 6)
     assert made.ttl_s == 6
     made.end()
     for each in (listening, *taken):
@@ -129,7 +129,7 @@ def test_a_member_whose_machine_is_off_is_given_up_soon(monkeypatch: pytest.Monk
         "create_connection",
         lambda self, address, timeout: waited.append(timeout),
     )
-    zookeeper.Impatient(0.5).create_connection(("127.0.0.1", 1), timeout=90.0)
+    zookeeper.ShortTimeoutHandler(0.5).create_connection(("127.0.0.1", 1), timeout=90.0)
     assert waited == [0.5]
 
 
@@ -171,7 +171,7 @@ def test_a_lock_that_nobody_uses_leaves_nothing_behind(tmp_path: Path) -> None:
             for number in range(5):
                 with session.lock(f"invoice/{number}", wait=60):
                     pass
-            made = zookeeper.ZooKeeper([Server("127.0.0.1", servers.ports[0])], 60)
+            made = zookeeper.ZooKeeperSession([Endpoint("127.0.0.1", servers.ports[0])], 60)
             while made._client.get_children(zookeeper.ROOT):
                 time.sleep(0.1)
             made.end()

@@ -10,11 +10,11 @@ from stock import Stock
 
 import comitia
 from comitia.embedded import machine as machines
-from comitia.embedded.fork_snapshot import POSSIBLE, copied
+from comitia.embedded.fork_snapshot import CAN_FORK, run_in_fork
 from comitia.embedded.machine import ObjectMachine
 from comitia.embedded.proxy import access_to
 
-pytestmark = pytest.mark.skipif(not POSSIBLE, reason="this system does not copy processes safely")
+pytestmark = pytest.mark.skipif(not CAN_FORK, reason="this system does not copy processes safely")
 
 
 def wait(pieces):
@@ -27,7 +27,7 @@ def wait(pieces):
 
 
 def test_a_snapshot_shows_the_moment_when_it_was_begun(monkeypatch):
-    monkeypatch.setattr(machines, "SMALL", 100)
+    monkeypatch.setattr(machines, "MAX_INLINE_ENTRIES", 100)
     stock = Stock()
     stock.left = {f"chair {number}": number for number in range(1000)}
     machine, restored = ObjectMachine(stock), ObjectMachine(Stock())
@@ -45,14 +45,14 @@ def fail():
 
 def test_whatever_fails_in_the_copy_is_told():
     with pytest.raises(OSError, match="no chair"):
-        wait(copied(fail))
+        wait(run_in_fork(fail))
     with pytest.raises(OSError, match="has ended"):
-        wait(copied(lambda: os._exit(1)))
+        wait(run_in_fork(lambda: os._exit(1)))
 
 
 @pytest.mark.slow
 def test_a_member_with_a_large_object_goes_on_while_it_is_written_down(tmp_path, monkeypatch):
-    monkeypatch.setattr(machines, "SMALL", 1)
+    monkeypatch.setattr(machines, "MAX_INLINE_ENTRIES", 1)
     with comitia.open(Stock, tmp_path) as stock:
         stock.put("chair")
         stock.put("table")
@@ -68,13 +68,13 @@ def test_a_member_with_a_large_object_goes_on_while_it_is_written_down(tmp_path,
 @pytest.mark.slow
 def test_a_clean_end_waits_until_a_large_object_is_written_down(tmp_path, monkeypatch, caplog):
     def slowly(work):
-        return copied(lambda: (time.sleep(6), work())[1])
+        return run_in_fork(lambda: (time.sleep(6), work())[1])
 
     with comitia.open(Stock, tmp_path) as stock:
         stock.put("chair")
         stock.put("table")
-        monkeypatch.setattr(machines, "SMALL", 1)
-        monkeypatch.setattr(machines, "copied", slowly)
+        monkeypatch.setattr(machines, "MAX_INLINE_ENTRIES", 1)
+        monkeypatch.setattr(machines, "run_in_fork", slowly)
     assert "the end waits until the object is written down" in caplog.text
     monkeypatch.undo()
     with comitia.open(Stock, tmp_path) as stock:

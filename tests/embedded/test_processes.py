@@ -25,14 +25,14 @@ import pytest
 from stock import Stock
 
 import comitia
-from comitia.coordination.backends.embedded import Inside
+from comitia.coordination.backends.embedded import EmbeddedClient
 from comitia.coordination.backends.redis_client import NoAnswer
 from comitia.embedded import call as asking
 from comitia.embedded import member_access, reply_order
-from comitia.embedded.call import Ask
+from comitia.embedded.call import PendingCall
 from comitia.embedded.ipc import client as attached
 from comitia.embedded.ipc import server
-from comitia.embedded.ipc.client import Attached
+from comitia.embedded.ipc.client import IPCClient
 from comitia.embedded.proxy import access_to
 from comitia.ops.local_cluster import Ports
 from comitia.system.ports import free_ports
@@ -191,7 +191,7 @@ def test_nobody_waits_for_ever_for_a_member_that_stands_still(tmp_path, monkeypa
         async def ask_all():
             with comitia.within(0.1):
                 calls = stock.put.aio(LARGE), stock.put.aio("chair"), stock.of.aio("chair")
-            held = Inside(stock, patience_s=0.1).call("COORDINATION.CLAIMS", "anybody")
+            held = EmbeddedClient(stock, patience_s=0.1).call("COORDINATION.CLAIMS", "anybody")
             return await asyncio.gather(*calls, held, return_exceptions=True)
 
         told = asyncio.run(ask_all())
@@ -275,10 +275,13 @@ print(opened.of("chair"))
 
 def test_only_what_was_sent_whole_is_in_doubt_when_the_other_process_dies(tmp_path):
     lost = []
-    with server.listening(tmp_path) as member:
+    with server.open_listener(tmp_path) as member:
         member.setblocking(True)
-        attached = Attached(tmp_path, lost.extend)
-        asks = [Ask("command", [b".put", LARGE.encode()], 60, lambda ask: None) for _ in range(3)]
+        attached = IPCClient(tmp_path, lost.extend)
+        asks = [
+            PendingCall("command", [b".put", LARGE.encode()], 60, lambda ask: None)
+            for _ in range(3)
+        ]
         for ask in asks:
             attached.take(ask)
         with member.accept()[0] as visitor:
@@ -295,25 +298,25 @@ class Clerk:
     """Stands in for the member's process, and answers when the test says so."""
 
     def __init__(self, folder):
-        self._door = server.listening(folder)
+        self._door = server.open_listener(folder)
         self._door.setblocking(True)
-        self.attached = Attached(folder, [].extend)
+        self.attached = IPCClient(folder, [].extend)
         self.visitor = self._door.accept()[0]
 
     def questions(self, count, visitor=None):
         """Return the numbers of the questions that arrive, at least `count`."""
-        visitor, arriving, found = visitor or self.visitor, server.Arriving(), []
+        visitor, arriving, found = visitor or self.visitor, server.FrameBuffer(), []
         while len(found) < count:
             size = visitor.recv_into(arriving.room())
             found += [server._decode(data)[0] for data in arriving.came(size)]
         return found
 
     def answer(self, numbers):
-        data = [server.encode((number, *server.fate(b"1"))) for number in numbers]
+        data = [server.encode((number, *server.encode_outcome(b"1"))) for number in numbers]
         self.visitor.sendall(b"".join(server.LENGTH.pack(len(each)) + each for each in data))
 
     def call(self):
-        ask = Ask("query", [b".of"], 60)
+        ask = PendingCall("query", [b".of"], 60)
         self.attached.take_here(ask)
         return ask.wait()
 
@@ -376,7 +379,7 @@ def test_a_thread_that_leaves_its_loop_keeps_no_answer_from_the_others(clerk, lo
 
 
 def test_only_a_thread_that_has_called_promptly_for_a_while_waits_for_its_turn(monkeypatch):
-    now_s, taken, ask = 0.0, reply_order.Turns(), Ask("query", [b".of"], 60)
+    now_s, taken, ask = 0.0, reply_order.ReplyChain(), PendingCall("query", [b".of"], 60)
     monkeypatch.setattr(reply_order, "monotonic", lambda: now_s)
     ask.end(b"1")
     loops = []
@@ -402,7 +405,7 @@ def test_messages_are_found_wherever_their_bytes_are_cut(piece):
     sizes = [0, 3, 300, 1, 3 * server.BUFFER_BYTES if piece > 7 else 9, 2, 40]
     messages = [bytes([number]) * size for number, size in enumerate(sizes)]
     data = b"".join(server.LENGTH.pack(len(each)) + each for each in messages)
-    arriving, found = server.Arriving(), []
+    arriving, found = server.FrameBuffer(), []
     while data:
         room = arriving.room()
         size = min(piece, len(room), len(data))
@@ -416,8 +419,13 @@ def test_a_thread_that_calls_just_as_no_others_are_expected_any_more_is_not_forg
     clerk, monkeypatch
 ):
     monkeypatch.setattr(attached, "GATHER_MS", 0)
-    monkeypatch.setattr(reply_order.Turns, "wait", lambda self, ask: None)  # the test waits instead
-    first, late = Ask("query", [b".of"], 60, lambda ask: None), Ask("query", [b".of"], 60)
+    monkeypatch.setattr(
+        reply_order.ReplyChain, "wait", lambda self, ask: None
+    )  # the test waits instead
+    first, late = (
+        PendingCall("query", [b".of"], 60, lambda ask: None),
+        PendingCall("query", [b".of"], 60),
+    )
 
     class Gathered(deque):
         """Lets another thread call just after the reader has counted the waiting questions."""

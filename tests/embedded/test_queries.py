@@ -11,9 +11,9 @@ import pytest
 
 import comitia
 from comitia.embedded import mutation_check
-from comitia.embedded.fork_snapshot import POSSIBLE
+from comitia.embedded.fork_snapshot import CAN_FORK
 from comitia.embedded.proxy import access_to
-from comitia.embedded.serialization import Values
+from comitia.embedded.serialization import Serializer
 from comitia.ops.local_cluster import Ports
 
 
@@ -61,7 +61,7 @@ def test_what_a_query_has_changed_is_taken_back_and_the_query_is_named(tmp_path,
 def test_members_that_differ_by_a_query_nobody_looked_at_become_equal(members, monkeypatch, caplog):
     members[0].see("b")
     with monkeypatch.context() as blind:
-        blind.setattr(mutation_check, "FIRST", 0)
+        blind.setattr(mutation_check, "ALWAYS_CHECKED", 0)
         for each in members:
             access_to(each).member.machine.guard._rest_s = float("inf")
         assert members[0].of("a") == 0
@@ -77,9 +77,9 @@ def test_members_that_differ_by_a_query_nobody_looked_at_become_equal(members, m
     assert len(counts) == 1 and counts.pop() > 1
 
 
-@pytest.mark.skipif(not POSSIBLE, reason="this system does not copy processes safely")
+@pytest.mark.skipif(not CAN_FORK, reason="this system does not copy processes safely")
 def test_a_large_object_is_looked_at_in_a_copy_of_the_process(tmp_path, monkeypatch, caplog):
-    monkeypatch.setattr(mutation_check, "SMALL", 1)
+    monkeypatch.setattr(mutation_check, "MAX_INLINE_ENTRIES", 1)
     with comitia.open(Seen, tmp_path) as seen:
         seen.see("b"), seen.see("c")
         seen.of("a")
@@ -94,7 +94,7 @@ class Order:
 
 
 def test_equal_objects_are_equal_bytes_also_where_only_one_was_restored():
-    values, nothing = Values(Seen), decimal.Decimal(0)
+    values, nothing = Serializer(Seen), decimal.Decimal(0)
     running = [nothing, Order("chair")]
     restored = values.unpack(values.pack(running))
     del restored[1].note  # as from before there was such a field

@@ -10,7 +10,7 @@ import types
 import msgspec
 import pytest
 
-from comitia.embedded.serialization import Look, Unkept, Values
+from comitia.embedded.serialization import SchemaUsage, SerializationError, Serializer
 
 FORMS = {
     "dataclass": "@dataclasses.dataclass\nclass Order:",
@@ -47,7 +47,7 @@ def version(request, monkeypatch):
     return become
 
 
-values = Values(Root)
+values = Serializer(Root)
 
 
 def test_a_new_field_gets_its_default_wherever_it_stands(version):
@@ -82,13 +82,13 @@ def test_no_value_is_dropped_in_silence(version):
 def test_members_that_lack_a_field_are_told_none_that_has_its_default(version):
     new = version("item: str", "note: str = ''")
     plain, noted = new(item="table"), new(item="table", note="fragile")
-    look, data = Look(), values.pack(plain)
+    look, data = SchemaUsage(), values.pack(plain)
     old = version("item: str")
     values.unpack(data, look)
     assert look.strange == {("orders:Order", "note")}
     new = version("item: str", "note: str = ''")
     plain, noted = new(item="table"), new(item="table", note="fragile")
-    with pytest.raises(Unkept, match=r"Order\.note"):
+    with pytest.raises(SerializationError, match=r"Order\.note"):
         values.pack([noted], without=look.strange)
     data = values.pack([plain], without=look.strange)
     assert values.unpack(data) == [plain]

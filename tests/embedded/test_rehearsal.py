@@ -10,7 +10,7 @@ import pytest
 from stock import SoldOut, Stock
 
 import comitia
-from comitia.embedded.testing import Differs, Replicas
+from comitia.embedded.testing import DivergenceError, Replicas
 
 
 @pytest.mark.slow
@@ -92,7 +92,7 @@ class Careless(Stock):
 )
 def test_what_would_part_members_fails_with_its_name(replicas, call, reason):
     one, _ = replicas(Careless)
-    with pytest.raises(Differs, match=reason):
+    with pytest.raises(DivergenceError, match=reason):
         getattr(one, call)()
 
 
@@ -101,5 +101,7 @@ def test_an_order_that_depends_on_hashes_is_found():
     one, _ = replicas(Careless)
     one.put("chair")
     one.order(["ann", "bob", "cid", "dan", "eve", "fay"])
-    with pytest.raises(Differs, match=r"Careless\.order does something else where strings have"):
+    with pytest.raises(
+        DivergenceError, match=r"Careless\.order does something else where strings have"
+    ):
         replicas.finish()

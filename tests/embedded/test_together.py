@@ -13,7 +13,7 @@ from stock import SoldOut, Stock
 
 import comitia
 from comitia.clients.admin import status_of
-from comitia.coordination.loop_thread import Home
+from comitia.coordination.loop_thread import LoopThread
 from comitia.embedded.proxy import access_to
 from comitia.node.clocks import wall_ms
 from comitia.node.storage.identity import OutdatedDisk
@@ -164,7 +164,7 @@ def test_members_with_different_lists_are_told_so(tmp_path):
 @pytest.mark.slow
 def test_a_member_may_listen_elsewhere_than_where_others_reach_it(tmp_path):
     """As behind a router that translates addresses."""
-    ports, loop = Ports.free(3), Home()
+    ports, loop = Ports.free(3), LoopThread()
     relay = PartitionProxy({node: at.peer for node, at in ports.items()})
     loop.run(relay.start()).result()
     members = {node: f"127.0.0.1:{port}" for node, port in relay.ports.items()}

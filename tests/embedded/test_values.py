@@ -21,7 +21,7 @@ import zoneinfo
 import msgspec
 import pytest
 
-from comitia.embedded.serialization import Unkept, Values
+from comitia.embedded.serialization import SerializationError, Serializer
 
 
 class Colour(enum.Enum):
@@ -73,7 +73,7 @@ class SoldOut(Exception):
         self.item = item
 
 
-values = Values(Plain)
+values = Serializer(Plain)
 
 
 def again(value):
@@ -168,7 +168,7 @@ def test_a_field_that_a_class_did_not_have_gets_its_default():
 
 @pytest.mark.parametrize("value", [threading.Lock(), (i for i in ()), lambda: 0, sys, len])
 def test_what_cannot_be_written_down_is_named(value):
-    with pytest.raises(Unkept, match=type(value).__name__):
+    with pytest.raises(SerializationError, match=type(value).__name__):
         values.pack([value])
 
 
@@ -176,14 +176,14 @@ def test_a_class_inside_a_function_is_refused_with_the_reason():
     class Inner:
         pass
 
-    with pytest.raises(Unkept, match="define it in a module"):
+    with pytest.raises(SerializationError, match="define it in a module"):
         values.pack(Inner())
 
 
 def test_equal_values_are_equal_bytes_under_every_hash_seed():
     program = (
-        "from comitia.embedded.serialization import Values;"
-        "print(Values(int).pack([{'a','b','c','d'}, frozenset({('x',1), ('y',2)})]).hex())"
+        "from comitia.embedded.serialization import Serializer;"
+        "print(Serializer(int).pack([{'a','b','c','d'}, frozenset({('x',1), ('y',2)})]).hex())"
     )
     told = {
         subprocess.run(

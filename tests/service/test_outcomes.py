@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 import comitia
-from comitia.embedded.member import told as told_to_a_caller
+from comitia.embedded.member import caller_outcome as told_to_a_caller
 from comitia.frontends.redis.pipeline_abort import CODES, error_of
 from comitia.machines.reply import Failure
 from comitia.machines.sessions import NOT_KEPT

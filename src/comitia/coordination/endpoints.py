@@ -10,11 +10,11 @@ from urllib.parse import parse_qsl, unquote, urlsplit
 
 SYSTEM = "system"
 """In place of a file: the authorities that this machine trusts by default."""
-FILES = ("ca", "cert", "key")
+TLS_OPTIONS = ("ca", "cert", "key")
 """Options of a URL that ask for encryption."""
 
 
-class Server(NamedTuple):
+class Endpoint(NamedTuple):
     """The address of one server, and our identity there."""
 
     host: str
@@ -36,25 +36,25 @@ class Server(NamedTuple):
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
 
 
-class Address(NamedTuple):
+class ParsedURL(NamedTuple):
     """A parsed URL."""
 
-    servers: Sequence[Server]
+    servers: Sequence[Endpoint]
     ttl_s: float
 
 
-def address_of(url: str, port: int, nowhere: str, ttl_s: float) -> Address:
+def parse_url(url: str, port: int, nowhere: str, ttl_s: float) -> ParsedURL:
     """Parse `url`.  Servers without a port get `port`; a URL without any server means `nowhere`.
 
     Raises ValueError, whose text contains no password.
     """
     parts = urlsplit(url)
-    shown = shown_of(url)
+    shown = redact_url(url)
     if parts.path.strip("/") or parts.fragment:
         raise ValueError(f"{shown!r}: behind the servers nothing but ?OPTION=VALUE can stand")
     options = dict(parse_qsl(parts.query, keep_blank_values=True))
-    if unknown := set(options) - {"ttl", *FILES}:
-        known = ", ".join(("ttl", *FILES))
+    if unknown := set(options) - {"ttl", *TLS_OPTIONS}:
+        known = ", ".join(("ttl", *TLS_OPTIONS))
         raise ValueError(f"{shown!r}: there is no option {min(unknown)!r}, only {known}")
     if "ttl" in options:
         try:
@@ -62,14 +62,14 @@ def address_of(url: str, port: int, nowhere: str, ttl_s: float) -> Address:
         except ValueError as error:
             given = options["ttl"]
             raise ValueError(f"{shown!r}: ttl is a number of seconds, not {given!r}") from error
-    files = _files(options, shown)
-    found = [_server(each, port, shown) for each in (parts.netloc or nowhere).split(",")]
+    files = _tls_files(options, shown)
+    found = [_parse_endpoint(each, port, shown) for each in (parts.netloc or nowhere).split(",")]
     if len({(each.host, each.port) for each in found}) < len(found):
         raise ValueError(f"{shown!r} names a server twice")
-    return Address([Server(*each[:4], *files) for each in found], ttl_s)
+    return ParsedURL([Endpoint(*each[:4], *files) for each in found], ttl_s)
 
 
-def of_one_cluster(servers: Sequence[Server]) -> Sequence[Server]:
+def share_credentials(servers: Sequence[Endpoint]) -> Sequence[Endpoint]:
     """Return `servers`, all with the user and password that the URL gives only for the first."""
     first, *others = servers
     if any(each.user or each.password for each in others):
@@ -77,7 +77,7 @@ def of_one_cluster(servers: Sequence[Server]) -> Sequence[Server]:
     return [each._replace(user=first.user, password=first.password) for each in servers]
 
 
-def shown_of(url: str) -> str:
+def redact_url(url: str) -> str:
     """Return `url` without its passwords, for display."""
     scheme, colon, rest = url.partition("://")
     if not colon:
@@ -88,8 +88,8 @@ def shown_of(url: str) -> str:
     return f"{scheme}{colon}{hidden}{mark}{options}"
 
 
-def _files(options: dict[str, str], shown: str) -> tuple[str | None, str | None, str | None]:
-    authority, certificate, key = (options.get(name) for name in FILES)
+def _tls_files(options: dict[str, str], shown: str) -> tuple[str | None, str | None, str | None]:
+    authority, certificate, key = (options.get(name) for name in TLS_OPTIONS)
     if (certificate is None) != (key is None):
         raise ValueError(f"{shown!r}: cert and key belong together: give both")
     if certificate is not None and authority is None:
@@ -98,13 +98,13 @@ def _files(options: dict[str, str], shown: str) -> tuple[str | None, str | None,
         from comitia.node.tls.certificates import authority_in
 
         authority = str(authority_in(Path(authority)))
-    for name, path in zip(FILES, (authority, certificate, key), strict=True):
+    for name, path in zip(TLS_OPTIONS, (authority, certificate, key), strict=True):
         if path is not None and (name, path) != ("ca", SYSTEM) and not os.access(path, os.R_OK):
             raise ValueError(f"{shown!r}: {name}: {path!r} cannot be read")
     return authority, certificate, key
 
 
-def _server(text: str, port: int, shown: str) -> Server:
+def _parse_endpoint(text: str, port: int, shown: str) -> Endpoint:
     parts = urlsplit(f"//{text}")
     where = text.rpartition("@")[2]
     try:
@@ -114,4 +114,4 @@ def _server(text: str, port: int, shown: str) -> Server:
     if not host:
         raise ValueError(f"{shown!r}: {where!r} is no HOST:PORT")
     password = None if parts.password is None else unquote(parts.password)
-    return Server(host, chosen or port, unquote(parts.username or "") or None, password)
+    return Endpoint(host, chosen or port, unquote(parts.username or "") or None, password)

@@ -11,11 +11,11 @@ from comitia.coordination.errors import Lost, Unreachable
 
 R = TypeVar("R")
 
-AGAIN_S = 0.05
+RETRY_S = 0.05
 """The pause before a renewal that failed is tried again."""
-LOOK_S = 0.5
+MAX_SLEEP_S = 0.5
 """The longest sleep: while the machine is suspended, a sleep stands still although time passes."""
-JUMP_S = 0.3
+CLOCK_JUMP_S = 0.3
 """If the clock that people set jumps ahead by this much, the machine was probably paused."""
 _CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
 
@@ -25,12 +25,12 @@ def elapsed_s() -> float:
     return time.clock_gettime(_CLOCK)
 
 
-def ahead_s() -> float:
+def wall_clock_offset_s() -> float:
     """Return how far the clock that people set is ahead of the one that nobody can set."""
     return time.time() - elapsed_s()
 
 
-async def limited(coroutine: Coroutine[Any, Any, R], seconds: float | None) -> R:
+async def with_timeout(coroutine: Coroutine[Any, Any, R], seconds: float | None) -> R:
     """Return the result of `coroutine`.  Raises TimeoutError after this many seconds, in any case.
 
     `asyncio.timeout` waits for the end of the coroutine that it has cancelled.  A client library
@@ -44,28 +44,28 @@ async def limited(coroutine: Coroutine[Any, Any, R], seconds: float | None) -> R
         raise TimeoutError
     finally:
         if not task.done():
-            ending = asyncio.ensure_future(ended(task))
-            _ending.add(ending)
-            ending.add_done_callback(_ending.discard)
+            ending = asyncio.ensure_future(cancel_and_wait(task))
+            _cancellations.add(ending)
+            ending.add_done_callback(_cancellations.discard)
 
 
-async def ended(task: asyncio.Future[Any]) -> None:
+async def cancel_and_wait(task: asyncio.Future[Any]) -> None:
     """Cancel `task` repeatedly until it has ended."""
     while not task.done():
         task.cancel()
-        await asyncio.wait([task], timeout=AGAIN_S)
+        await asyncio.wait([task], timeout=RETRY_S)
     if not task.cancelled():
         task.exception()  # nobody else collects its result
 
 
-async def settled(task: asyncio.Future[Any]) -> None:
+async def wait_done(task: asyncio.Future[Any]) -> None:
     """Wait until `task` has ended, with any result."""
     await asyncio.wait([task])
     if not task.cancelled():
         task.exception()
 
 
-class Shared(Generic[R]):
+class SingleFlight(Generic[R]):
     """One call at a time, shared by all callers that wait for it.  It continues when they give up,
     so that the next caller need not start again.
     """
@@ -87,7 +87,7 @@ class Shared(Generic[R]):
         return await asyncio.shield(self._task)
 
 
-_ending: set[asyncio.Future[None]] = set()
+_cancellations: set[asyncio.Future[None]] = set()
 
 
 class Lease:
@@ -133,7 +133,7 @@ class Lease:
         """Wait while the lease is in doubt, but no longer than `within_s`."""
         until_s = elapsed_s() + within_s
         while self._resumable and self.in_doubt and elapsed_s() < until_s:
-            await asyncio.sleep(AGAIN_S)
+            await asyncio.sleep(RETRY_S)
 
     def check(self, what: str) -> None:
         """Raise Lost if the lease has ended."""
@@ -175,23 +175,25 @@ class Lease:
         """
         pause_s = self.ttl_s / 3
         while True:
-            next_s, shown_s = elapsed_s() + pause_s, ahead_s()
+            next_s, shown_s = elapsed_s() + pause_s, wall_clock_offset_s()
             if self._ends_in_doubt or not self.in_doubt:
                 next_s = min(next_s, self.deadline_s)
-            while (begin_s := elapsed_s()) < next_s and ahead_s() - shown_s < JUMP_S:
-                await asyncio.sleep(min(next_s - begin_s, LOOK_S))
+            while (
+                begin_s := elapsed_s()
+            ) < next_s and wall_clock_offset_s() - shown_s < CLOCK_JUMP_S:
+                await asyncio.sleep(min(next_s - begin_s, MAX_SLEEP_S))
             if self.why or (self._ends_in_doubt and self.over):
                 break
             left_s = self.deadline_s - begin_s
             try:
-                await limited(renew(), left_s if left_s > 0 else self.ttl_s)
+                await with_timeout(renew(), left_s if left_s > 0 else self.ttl_s)
             except Lost as error:
                 self.why = self.why or str(error)
                 break
             except (Unreachable, TimeoutError):
-                self.problem, pause_s = "", AGAIN_S
+                self.problem, pause_s = "", RETRY_S
             except Exception as error:  # noqa: BLE001 - every holder is notified in any case
-                self.problem, pause_s = f"{type(error).__name__}: {error}", AGAIN_S
+                self.problem, pause_s = f"{type(error).__name__}: {error}", RETRY_S
             else:
                 self.problem = ""
                 self.deadline_s = begin_s + self.ttl_s

@@ -17,7 +17,7 @@ from types import FrameType
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from comitia.coordination.locks import Block
+    from comitia.coordination.locks import DistributedLock
 
 TOKEN = "COMITIA_FENCING_TOKEN"
 """The environment variable in which the program finds its fencing token."""
@@ -48,7 +48,7 @@ class LockedProcess:
         """Whether the command has been started."""
         return self._process is not None
 
-    def run_under(self, lock: Block) -> int:
+    def run_under(self, lock: DistributedLock) -> int:
         """Acquire `lock`, run the command with the fencing token, and return its exit code.
 
         `end` must be the `on_lost` callback of `lock`.  Raises the errors of `lock` and of `run`.

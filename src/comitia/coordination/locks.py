@@ -16,12 +16,12 @@ from collections.abc import Awaitable, Callable
 from types import TracebackType
 from typing import Any, Literal, NamedTuple, NoReturn, TypeVar
 
-from comitia.coordination.backends.interface import Claim, Kind
+from comitia.coordination.backends.interface import Claim, PlaceKind
 from comitia.coordination.errors import CoordinationError, Lost, NotAcquired, Unreachable
-from comitia.coordination.lease import Lease, elapsed_s, ended, limited
-from comitia.coordination.runtime import Runtime
-from comitia.coordination.shutdown import heed_signals
-from comitia.coordination.sync_async import Twofold, refuse_to_stop_a_loop
+from comitia.coordination.lease import Lease, cancel_and_wait, elapsed_s, with_timeout
+from comitia.coordination.runtime import SessionRuntime
+from comitia.coordination.shutdown import install_signal_handlers
+from comitia.coordination.sync_async import DualMethod, forbid_in_event_loop
 
 R = TypeVar("R")
 
@@ -29,16 +29,16 @@ OnLost = Callable[[], object] | Literal["exit"] | None
 """The reaction to a loss inside the block: see `Session.lock`."""
 EXIT = 75
 """The exit code of a process that was to end when it lost a lock."""
-AGAIN_S = 0.1
+RETRY_S = 0.1
 """The pause before a failed attempt is repeated."""
-GIVE_UP_S = 1.0
+CLEANUP_TIMEOUT_S = 1.0
 """How much longer than requested a program waits, so that its old claim blocks no new one."""
 
 
-class Wish(NamedTuple):
+class LockOptions(NamedTuple):
     """The place that a program wants to hold, and the conditions."""
 
-    kind: Kind
+    kind: PlaceKind
     name: str
     size: int
     """How many programs may hold the place at a time; 0 for any number."""
@@ -52,7 +52,7 @@ class Wish(NamedTuple):
         return self.kind == "member" and self.on_lost is None
 
 
-def seconds(wait: float | None) -> float | None:
+def validate_wait(wait: float | None) -> float | None:
     """Return how long to wait.  Raises ValueError for an invalid time."""
     if wait is not None and not wait >= 0:
         raise ValueError(
@@ -62,10 +62,10 @@ def seconds(wait: float | None) -> float | None:
     return None if wait == float("inf") else wait
 
 
-class Held:
+class HeldLock:
     """The value that a block receives: it shows whether the lock is still held."""
 
-    def __init__(self, block: Block, claim: Claim, task: object) -> None:
+    def __init__(self, block: DistributedLock, claim: Claim, task: object) -> None:
         """The running `task` begins to wait for the lock, or this thread if `task` is None."""
         self._block, self._claim = block, claim
         self._who = threading.get_ident(), task
@@ -101,9 +101,9 @@ class Held:
     async def _release_aio(self) -> None:
         await self._block._leave_aio(self, None)
 
-    release = Twofold(_release, _release_aio)
+    release = DualMethod(_release, _release_aio)
 
-    def __enter__(self) -> Held:
+    def __enter__(self) -> HeldLock:
         return self
 
     def __exit__(
@@ -118,7 +118,7 @@ class Held:
             self._block._abandon(self)
             raise
 
-    async def __aenter__(self) -> Held:
+    async def __aenter__(self) -> HeldLock:
         return self
 
     async def __aexit__(
@@ -156,17 +156,17 @@ class Held:
         return mine == thread and not self.forked and (task is None or own in (None, task))
 
 
-class Block:
+class DistributedLock:
     """Holds a lock while it is entered.  Threads and tasks may share a block, and wait in turn."""
 
-    def __init__(self, runtime: Runtime, wish: Wish, again: tuple[Any, ...]) -> None:
+    def __init__(self, runtime: SessionRuntime, wish: LockOptions, again: tuple[Any, ...]) -> None:
         """`again` makes an equal block in another process."""
         self._runtime, self._wish, self._again = runtime, wish, again
 
     # -- blocks --
 
-    def __enter__(self) -> Held:
-        refuse_to_stop_a_loop("`async with`")
+    def __enter__(self) -> HeldLock:
+        forbid_in_event_loop("`async with`")
         return self._enter(self._wish.wait_s)
 
     def __exit__(
@@ -183,7 +183,7 @@ class Block:
             self._abandon(held or self._mine(None))
             raise
 
-    async def __aenter__(self) -> Held:
+    async def __aenter__(self) -> HeldLock:
         return await self._enter_aio(self._wish.wait_s, cancels=True)
 
     async def __aexit__(
@@ -196,20 +196,20 @@ class Block:
 
     # -- without a block --
 
-    def _acquire(self, wait: float | None = None) -> Held:
+    def _acquire(self, wait: float | None = None) -> HeldLock:
         """Hold the lock until `release`, which may be called elsewhere.
 
         The call waits for `wait` seconds, or as long as the block would, and raises NotAcquired
         rather than return without the lock.  A loss cancels no task: see `held.check`, `on_lost`.
         """
-        refuse_to_stop_a_loop("`await ....acquire.aio()`")
-        return self._enter(self._wish.wait_s if wait is None else seconds(wait))
+        forbid_in_event_loop("`await ....acquire.aio()`")
+        return self._enter(self._wish.wait_s if wait is None else validate_wait(wait))
 
-    async def _acquire_aio(self, wait: float | None = None) -> Held:
-        wait_s = self._wish.wait_s if wait is None else seconds(wait)
+    async def _acquire_aio(self, wait: float | None = None) -> HeldLock:
+        wait_s = self._wish.wait_s if wait is None else validate_wait(wait)
         return await self._enter_aio(wait_s, cancels=False)
 
-    acquire = Twofold(_acquire, _acquire_aio)
+    acquire = DualMethod(_acquire, _acquire_aio)
 
     def _release(self) -> None:
         """Give back the lock that this object has acquired, here or elsewhere in this process.
@@ -221,12 +221,12 @@ class Block:
     async def _release_aio(self) -> None:
         await self._leave_aio(self._mine(asyncio.current_task()), None)
 
-    release = Twofold(_release, _release_aio)
+    release = DualMethod(_release, _release_aio)
 
     @property
-    def run(self) -> Terms:
+    def run(self) -> LockRunner:
         """Do some work while the lock is held, again after each loss; `run.aio` for asyncio."""
-        return Terms(self)
+        return LockRunner(self)
 
     def __reduce__(self) -> tuple[Any, ...]:
         return self._again
@@ -236,7 +236,7 @@ class Block:
 
     # -- threads --
 
-    def _enter(self, wait_s: float | None) -> Held:
+    def _enter(self, wait_s: float | None) -> HeldLock:
         held = self._begin(None)
         try:  # a signal handler may raise at any point of this block
             self._runtime.wait(self._hold(held._claim, wait_s))
@@ -245,7 +245,7 @@ class Block:
             self._abandon(held)
             raise
 
-    def _leave(self, held: Held, error: BaseException | None) -> None:
+    def _leave(self, held: HeldLock, error: BaseException | None) -> None:
         lost = self._left(held)
         if held.forked:
             return  # the parent is still in its block
@@ -256,7 +256,7 @@ class Block:
 
     # -- asyncio --
 
-    async def _enter_aio(self, wait_s: float | None, cancels: bool) -> Held:
+    async def _enter_aio(self, wait_s: float | None, cancels: bool) -> HeldLock:
         held = self._begin(asyncio.current_task())
         try:
             hold = self._hold(held._claim, wait_s)
@@ -269,7 +269,7 @@ class Block:
         loop, task = asyncio.get_running_loop(), asyncio.current_task()
         return self._entered(held, lambda: loop.call_soon_threadsafe(held._cancel, task), True)
 
-    async def _leave_aio(self, held: Held, error: BaseException | None) -> None:
+    async def _leave_aio(self, held: HeldLock, error: BaseException | None) -> None:
         lost, task = self._left(held), asyncio.current_task()
         if held.forked:
             return
@@ -288,10 +288,10 @@ class Block:
     def _claim(self) -> Claim:
         return Claim(self._wish.kind, self._wish.name, self._wish.size, self._wish.value)
 
-    def _begin(self, task: object) -> Held:
+    def _begin(self, task: object) -> HeldLock:
         """Raise RuntimeError if this thread or task would wait for itself."""
-        heed_signals()
-        held = Held(self, self._claim(), task)
+        install_signal_handlers()
+        held = HeldLock(self, self._claim(), task)
         place, size = held._claim.place, held._claim.size
         all_held = [each for each in list(self._runtime.held) if each._claim.place == place]
         if size and sum(each._stands_still(*held._who) for each in all_held) >= size:
@@ -301,7 +301,9 @@ class Block:
             )
         return held
 
-    def _entered(self, held: Held, tell: Callable[[], object], cancels: bool = False) -> Held:
+    def _entered(
+        self, held: HeldLock, tell: Callable[[], object], cancels: bool = False
+    ) -> HeldLock:
         """From this moment, call `tell` if the lock is lost."""
         held._take(held._claim)
         self._runtime.held[held] = held._who[0]
@@ -309,13 +311,13 @@ class Block:
         self._runtime.home.loop.call_soon_threadsafe(self._tell, held, tell, urgent)
         return held
 
-    def _tell(self, held: Held, tell: Callable[[], object], urgent: bool = False) -> None:
+    def _tell(self, held: HeldLock, tell: Callable[[], object], urgent: bool = False) -> None:
         assert held._lease is not None
-        held._lease.on_end(held._claim, lambda: _told(tell), urgent)
+        held._lease.on_end(held._claim, lambda: _notify(tell), urgent)
 
-    def _mine(self, task: object) -> Held:
+    def _mine(self, task: object) -> HeldLock:
         """Return the lock that `task`, or this thread, has acquired, or else another caller's."""
-        here: list[Held] = [each for each in list(self._runtime.held) if each._block is self]
+        here: list[HeldLock] = [each for each in list(self._runtime.held) if each._block is self]
         if not here:
             raise RuntimeError(
                 f"{self._claim()} is not held by this object: keep what session.{self._wish.kind}"
@@ -324,7 +326,7 @@ class Block:
         who = threading.get_ident(), task
         return ([each for each in here if each._who == who] or here)[-1]
 
-    def _left(self, held: Held) -> Lost | None:
+    def _left(self, held: HeldLock) -> Lost | None:
         """Return the exception to raise if the lock was lost, and not given back before."""
         lost = None
         if held._inside and not self._wish.comes_back:
@@ -336,7 +338,7 @@ class Block:
         self._runtime.held.pop(held, None)
         return lost
 
-    def _abandon(self, held: Held) -> None:
+    def _abandon(self, held: HeldLock) -> None:
         """Leave the block, whatever the state of `held`, without waiting."""
         held._inside = False
         self._runtime.held.pop(held, None)
@@ -360,7 +362,7 @@ class Block:
                 why = backend.problem or silent
                 # A slow release continues in the background, and an ended session needs none.
                 with contextlib.suppress(Lost, TimeoutError):
-                    await limited(self._let_go(claim), GIVE_UP_S)
+                    await with_timeout(self._let_go(claim), CLEANUP_TIMEOUT_S)
                 raise NotAcquired(f"{claim} was not acquired within {wait_s:g} s: {why}")
             try:
                 held = holding.result()
@@ -370,8 +372,8 @@ class Block:
                 if self._runtime.closed:
                     raise
                 with contextlib.suppress(Lost, TimeoutError):
-                    await limited(self._give_back(claim), GIVE_UP_S)
-                await asyncio.sleep(AGAIN_S)
+                    await with_timeout(self._give_back(claim), CLEANUP_TIMEOUT_S)
+                await asyncio.sleep(RETRY_S)
             else:
                 break
         if not held:
@@ -379,16 +381,16 @@ class Block:
         assert claim.lease is not None and claim.token
         claim.lease.check(str(claim))  # the answer may have taken longer than the lease lasts
 
-    async def _let_go_of(self, held: Held) -> None:
+    async def _let_go_of(self, held: HeldLock) -> None:
         if held._returning is not None:
-            await ended(held._returning)
+            await cancel_and_wait(held._returning)
         await self._let_go(held._claim)
 
     async def _let_go(self, claim: Claim) -> None:
         """Make sure that `claim` is not held, and never will be, whatever its state."""
         claim.wanted = False
         if claim.holding is not None:
-            await ended(claim.holding)
+            await cancel_and_wait(claim.holding)
         await self._give_back(claim)
 
     async def _give_back(self, claim: Claim) -> None:
@@ -399,12 +401,12 @@ class Block:
             try:
                 await self._runtime.backend.drop(claim)
             except Unreachable:
-                await asyncio.sleep(AGAIN_S)
+                await asyncio.sleep(RETRY_S)
             else:
                 # A claim may be dropped twice, and servers remember drops of unknown claims.
                 claim.lease = None
 
-    def _lost(self, held: Held) -> None:
+    def _lost(self, held: HeldLock) -> None:
         """The lock is lost; this method must not wait."""
         on_lost = self._wish.on_lost
         if on_lost == "exit":
@@ -418,7 +420,7 @@ class Block:
         elif self._wish.comes_back and held._inside:
             held._returning = asyncio.ensure_future(self._come_back(held))
 
-    async def _come_back(self, held: Held) -> None:
+    async def _come_back(self, held: HeldLock) -> None:
         """Take a lost lock again, with a new token, unless the block or the session ends."""
         while not self._runtime.closed:
             claim = held._claim = self._claim()
@@ -426,25 +428,25 @@ class Block:
                 await self._hold(claim, None)
             except CoordinationError:
                 await self._let_go(claim)
-                await asyncio.sleep(AGAIN_S)
+                await asyncio.sleep(RETRY_S)
             else:
                 held._take(claim)
                 self._tell(held, lambda: self._lost(held))
                 break
 
 
-def _told(tell: Callable[[], object]) -> None:
+def _notify(tell: Callable[[], object]) -> None:
     with contextlib.suppress(RuntimeError):  # the loop to be notified was closed
         tell()
 
 
-class Terms:
-    """Work that starts anew in each term of office: see `Block.run`."""
+class LockRunner:
+    """Work that starts anew in each term of office: see `DistributedLock.run`."""
 
-    def __init__(self, block: Block) -> None:
+    def __init__(self, block: DistributedLock) -> None:
         self._block = block
 
-    def __call__(self, work: Callable[[Held], R]) -> R:
+    def __call__(self, work: Callable[[HeldLock], R]) -> R:
         """Return the result of `work(held)`; after a loss, take the lock again and call `work`
         again.
 
@@ -461,9 +463,9 @@ class Terms:
                     return work(held)
             except (Lost, Unreachable) as error:
                 self._go_on(error, begun)
-            time.sleep(AGAIN_S)
+            time.sleep(RETRY_S)
 
-    async def aio(self, work: Callable[[Held], Awaitable[R]]) -> R:
+    async def aio(self, work: Callable[[HeldLock], Awaitable[R]]) -> R:
         """Do the same for a coroutine function, which a loss cancels."""
         begun = False
         while True:
@@ -473,7 +475,7 @@ class Terms:
                     return await work(held)
             except (Lost, Unreachable) as error:
                 self._go_on(error, begun)
-            await asyncio.sleep(AGAIN_S)
+            await asyncio.sleep(RETRY_S)
 
     def _go_on(self, error: CoordinationError, begun: bool) -> None:
         if self._block._runtime.closed or not (begun or isinstance(error, Lost)):

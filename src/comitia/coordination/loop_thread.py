@@ -16,13 +16,13 @@ from queue import SimpleQueue
 from ssl import SSLContext
 from typing import Any, TypeVar
 
-from comitia.coordination.lease import ended
+from comitia.coordination.lease import cancel_and_wait
 from comitia.node.transport.dialer import Dialer
 
 R = TypeVar("R")
 
 
-class Loop(asyncio.SelectorEventLoop):
+class DialerLoop(asyncio.SelectorEventLoop):
     """Connects to hosts by name as members do: see `comitia.node.transport.dialer`.
 
     Third-party clients run here, which would otherwise stay with the first address of a name.
@@ -48,13 +48,13 @@ class Loop(asyncio.SelectorEventLoop):
         return await self._dialler.open(protocol_factory, host, port, ssl)
 
 
-class Home:
+class LoopThread:
     """A loop that runs in a thread until `close`."""
 
     def __init__(self) -> None:
         self.process = os.getpid()
         """The process that runs the thread; a forked child has a copy of this object without it."""
-        self.loop = Loop()
+        self.loop = DialerLoop()
         self._closing = False  # callers look at this last: `close` ends the calls that came before
         self._thread = threading.Thread(
             target=self.loop.run_forever, name="comitia session", daemon=True
@@ -101,7 +101,7 @@ class Home:
 
     async def _settle(self) -> None:
         while tasks := asyncio.all_tasks() - {asyncio.current_task()}:  # some tasks begin others
-            await asyncio.gather(*map(ended, tasks))
+            await asyncio.gather(*map(cancel_and_wait, tasks))
 
     def close(self) -> None:
         """End everything that runs here."""

@@ -14,25 +14,25 @@ from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
 from typing import Any, TypeVar
 
-from comitia.coordination.backends.interface import Backend
+from comitia.coordination.backends.interface import LockBackend
 from comitia.coordination.errors import Unreachable
-from comitia.coordination.lease import limited
-from comitia.coordination.loop_thread import Home
-from comitia.coordination.shutdown import WITHIN_S, end_with_process, forget
+from comitia.coordination.lease import with_timeout
+from comitia.coordination.loop_thread import LoopThread
+from comitia.coordination.shutdown import SHUTDOWN_TIMEOUT_S, register_owner, unregister_owner
 
 R = TypeVar("R")
 
-_forked: list[object] = []  # of parent processes: freeing their sockets would disturb them
+_inherited: list[object] = []  # of parent processes: freeing their sockets would disturb them
 
 
-class Runtime:
+class SessionRuntime:
     """Runs the calls of a session until it is closed."""
 
-    def __init__(self, make: Callable[[], Backend]) -> None:
+    def __init__(self, make: Callable[[], LockBackend]) -> None:
         """`make` returns a backend that has not connected yet."""
         self.make = make
         self._guards: dict[int, threading.RLock] = {}
-        self._here: tuple[Home, Backend] | None = None
+        self._here: tuple[LoopThread, LockBackend] | None = None
         self.closed = False
         """Whether everything was given back for good."""
         self.ending = False
@@ -49,7 +49,7 @@ class Runtime:
         """
         return self._guards.setdefault(os.getpid(), threading.RLock())
 
-    def _both(self) -> tuple[Home, Backend]:
+    def _both(self) -> tuple[LoopThread, LockBackend]:
         here = self._here
         if here is not None and here[0].process == os.getpid():
             return here
@@ -57,20 +57,20 @@ class Runtime:
             if self.closed:
                 raise RuntimeError("this session was closed")
             if self._here is not None and self._here[0].process != os.getpid():
-                _forked.append(self._here)
+                _inherited.append(self._here)
                 self._here = None
             if self._here is None:
-                self._here = Home(), self.make()
-                end_with_process(self)
+                self._here = LoopThread(), self.make()
+                register_owner(self)
             return self._here
 
     @property
-    def home(self) -> Home:
+    def home(self) -> LoopThread:
         """Return the loop of this process."""
         return self._both()[0]
 
     @property
-    def backend(self) -> Backend:
+    def backend(self) -> LockBackend:
         """Return the backend that keeps the locks; call it only in the loop."""
         return self._both()[1]
 
@@ -82,7 +82,7 @@ class Runtime:
         """Run `coroutine` in the loop, and return its result."""
         return self._home_of(coroutine).wait(coroutine)
 
-    def _home_of(self, coroutine: Coroutine[Any, Any, Any]) -> Home:
+    def _home_of(self, coroutine: Coroutine[Any, Any, Any]) -> LoopThread:
         try:
             return self.home
         except BaseException:
@@ -93,15 +93,15 @@ class Runtime:
         """Give everything back."""
         with self._guard:
             here, self._here, self.closed = self._here, None, True
-        forget(self)
+        unregister_owner(self)
         if here is None:
             return
         home, backend = here
         if home.process != os.getpid():
-            _forked.append(here)
+            _inherited.append(here)
             return
         with contextlib.suppress(Unreachable, TimeoutError):  # their time to live ends the locks
-            home.run(limited(backend.close(), WITHIN_S)).result()
+            home.run(with_timeout(backend.close(), SHUTDOWN_TIMEOUT_S)).result()
         home.close()
 
     def end(self) -> None:

@@ -7,18 +7,18 @@ from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from concurrent.futures import Future
 from typing import Any, NoReturn, TypeVar
 
-from comitia.coordination.backends.interface import Backend, Holder, Kind, Place
+from comitia.coordination.backends.interface import Holder, LockBackend, Place, PlaceKind
 from comitia.coordination.errors import NotAcquired
-from comitia.coordination.lease import limited
-from comitia.coordination.locks import Block, OnLost, Wish, seconds
-from comitia.coordination.runtime import Runtime
-from comitia.coordination.shutdown import heed_signals
-from comitia.coordination.sync_async import Twofold, both, refuse_to_stop_a_loop
+from comitia.coordination.lease import with_timeout
+from comitia.coordination.locks import DistributedLock, LockOptions, OnLost, validate_wait
+from comitia.coordination.runtime import SessionRuntime
+from comitia.coordination.shutdown import install_signal_handlers
+from comitia.coordination.sync_async import DualMethod, dual_method, forbid_in_event_loop
 
 R = TypeVar("R")
 
 
-class Session:
+class LockSession:
     """A program's locks, and everything else that it shares with other programs.
 
     A session connects when it is first used, continues with new servers and after a fork, and gives
@@ -27,12 +27,12 @@ class Session:
     """
 
     def __init__(
-        self, make: Callable[[], Backend], again: Callable[[], Session] | None = None
+        self, make: Callable[[], LockBackend], again: Callable[[], LockSession] | None = None
     ) -> None:
         """`make` returns a backend that has not connected yet, `again` an equal session."""
-        self._runtime = Runtime(make)
+        self._runtime = SessionRuntime(make)
         self._again = again
-        heed_signals()
+        install_signal_handlers()
 
     @property
     def closed(self) -> bool:
@@ -43,7 +43,7 @@ class Session:
 
     def lock(
         self, name: str, *, wait: float | None = None, value: str = "", on_lost: OnLost = None
-    ) -> Block:
+    ) -> DistributedLock:
         """Hold lock `name` in a `with` or `async with` block, or between acquire and release.
 
         The block waits for `wait` seconds, 0 for not at all, None for as long as necessary, and
@@ -56,14 +56,14 @@ class Session:
 
     def lead(
         self, name: str, value: str = "", *, wait: float | None = None, on_lost: OnLost = None
-    ) -> Block:
+    ) -> DistributedLock:
         """Be the only leader of `name` in a block; `value` tells others who leads.
 
         `session.lead(name).run(work)` leads again automatically after a loss.
         """
         return self._block("leader", name, 1, value, wait, on_lost)
 
-    @both
+    @dual_method
     async def leader(self, name: str) -> Holder | None:
         """Return the leader of `name`, or None."""
         found = await self._runtime.backend.holders(f"leader:{name}")
@@ -77,7 +77,7 @@ class Session:
         wait: float | None = None,
         value: str = "",
         on_lost: OnLost = None,
-    ) -> Block:
+    ) -> DistributedLock:
         """Be one of at most `places` holders in a block; `places` must be equal in all programs."""
         if places < 1:
             raise ValueError(f"a semaphore has 1 place or more, not {places}")
@@ -85,28 +85,28 @@ class Session:
 
     def _barrier(self, name: str, parties: int, wait: float | None = None) -> None:
         """Wait until `parties` have come to barrier `name`; raises NotAcquired after `wait` s."""
-        refuse_to_stop_a_loop("`await session.barrier.aio(...)`")
+        forbid_in_event_loop("`await session.barrier.aio(...)`")
         self._wait(self._meet(name, parties, wait))
 
     async def _barrier_aio(self, name: str, parties: int, wait: float | None = None) -> None:
         await asyncio.wrap_future(self._run(self._meet(name, parties, wait)))
 
-    barrier = Twofold(_barrier, _barrier_aio)
+    barrier = DualMethod(_barrier, _barrier_aio)
 
     async def _meet(self, name: str, parties: int, wait: float | None) -> None:
         if parties < 1:
             raise ValueError(f"a barrier is for 1 party or more, not {parties}")
-        wait = seconds(wait)
+        wait = validate_wait(wait)
         try:
-            await limited(self._runtime.backend.meet(name, parties), wait)
+            await with_timeout(self._runtime.backend.meet(name, parties), wait)
         except TimeoutError as error:
             raise NotAcquired(f"barrier {name!r} did not open within {wait:g} s") from error
 
-    def counter(self, name: str) -> Counter:
+    def counter(self, name: str) -> SharedCounter:
         """Return the counter `name`, which all programs share."""
-        return Counter(self, name)
+        return SharedCounter(self, name)
 
-    def join(self, group: str, value: str = "", *, on_lost: OnLost = None) -> Block:
+    def join(self, group: str, value: str = "", *, on_lost: OnLost = None) -> DistributedLock:
         """Be a member of `group` in a block; `value` tells others how to reach it.
 
         After a loss the entry returns automatically; with `on_lost`, that function is called
@@ -114,20 +114,20 @@ class Session:
         """
         return self._block("member", group, 0, value, None, on_lost)
 
-    @both
+    @dual_method
     async def members(self, group: str) -> list[str]:
         """Return the values of the members of `group`, the oldest member first."""
         return [holder.value for holder in await self._runtime.backend.holders(f"member:{group}")]
 
-    def watch(self, group: str) -> Watch:
+    def watch(self, group: str) -> GroupWatch:
         """Iterate, also with `async for`, over the members of `group`: at once, and at every
         change.
 
         A slow reader gets the latest state, and not every state in between.
         """
-        return Watch(self, group)
+        return GroupWatch(self, group)
 
-    @both
+    @dual_method
     async def places(self) -> list[Place]:
         """Return all places that any program holds or waits for."""
         return await self._runtime.backend.places()
@@ -136,13 +136,13 @@ class Session:
         """Give everything back."""
         self._runtime.close()
 
-    def __enter__(self) -> Session:
+    def __enter__(self) -> LockSession:
         return self
 
     def __exit__(self, *error: object) -> None:
         self.close()
 
-    async def __aenter__(self) -> Session:
+    async def __aenter__(self) -> LockSession:
         return self
 
     async def __aexit__(self, *error: object) -> None:
@@ -160,13 +160,13 @@ class Session:
         )
 
     def _block(
-        self, kind: Kind, name: str, size: int, value: str, wait: float | None, on_lost: OnLost
-    ) -> Block:
+        self, kind: PlaceKind, name: str, size: int, value: str, wait: float | None, on_lost: OnLost
+    ) -> DistributedLock:
         if not name:
             raise ValueError(f"a {kind} needs a name")
-        wish = Wish(kind, name, size, value, seconds(wait), on_lost)
-        again = Session._block, (self, kind, name, size, value, wait, on_lost)
-        return Block(self._runtime, wish, again)
+        wish = LockOptions(kind, name, size, value, validate_wait(wait), on_lost)
+        again = LockSession._block, (self, kind, name, size, value, wait, on_lost)
+        return DistributedLock(self._runtime, wish, again)
 
     def _run(self, coroutine: Coroutine[Any, Any, R]) -> Future[R]:
         return self._runtime.run(coroutine)
@@ -175,10 +175,10 @@ class Session:
         return self._runtime.wait(coroutine)
 
 
-class Counter:
+class SharedCounter:
     """A counter whose numbers are never given twice, in any program."""
 
-    def __init__(self, session: Session, name: str) -> None:
+    def __init__(self, session: LockSession, name: str) -> None:
         self._session, self._name = session, name
 
     def _run(self, coroutine: Coroutine[Any, Any, R]) -> Future[R]:
@@ -187,7 +187,7 @@ class Counter:
     def _wait(self, coroutine: Coroutine[Any, Any, R]) -> R:
         return self._session._wait(coroutine)
 
-    @both
+    @dual_method
     async def next(self, by: int = 1) -> int:
         """Return the next number; failures of servers may leave gaps."""
         if by < 1:
@@ -195,10 +195,10 @@ class Counter:
         return await self._session._runtime.backend.count(self._name, by)
 
 
-class Watch:
-    """Iterates over the members of a group as they change: see `Session.watch`."""
+class GroupWatch:
+    """Iterates over the members of a group as they change: see `LockSession.watch`."""
 
-    def __init__(self, session: Session, group: str) -> None:
+    def __init__(self, session: LockSession, group: str) -> None:
         self._session, self._place = session, f"member:{group}"
         self._seen: list[Holder] | None = None
 
@@ -208,7 +208,7 @@ class Watch:
 
     def __iter__(self) -> Iterator[list[str]]:
         while True:
-            refuse_to_stop_a_loop("`async for`")
+            forbid_in_event_loop("`async for`")
             yield self._session._wait(self._next())
 
     async def __aiter__(self) -> AsyncIterator[list[str]]:

@@ -27,18 +27,18 @@ from types import FrameType
 from typing import NoReturn, Protocol
 
 SIGNALS = (signal.SIGTERM, signal.SIGHUP)
-WITHIN_S = 2.0
+SHUTDOWN_TIMEOUT_S = 2.0
 """How long a signal may take to end a process whose servers do not answer."""
 PIPE_BYTES = 1 << 16
 """A pipe accepts this many bytes before anybody reads."""
 
-_GO_ON = (
+_CLEANUP_PROGRAM = (
     "import sys; sys.path[:] = {path!r}; "
-    "from comitia.coordination.shutdown import carry_out; carry_out({pipe}, {number})"
+    "from comitia.coordination.shutdown import run_cleanups; run_cleanups({pipe}, {number})"
 )
 
 
-class Holder(Protocol):
+class LockOwner(Protocol):
     """Holds locks for this process."""
 
     def end(self) -> None:
@@ -52,12 +52,12 @@ class Holder(Protocol):
         """Return an object that gives everything back after this process, if another one can."""
 
 
-_holders: dict[Holder, None] = {}
+_owners: dict[LockOwner, None] = {}
 
 
-def end_with_process(holder: Holder) -> None:
+def register_owner(holder: LockOwner) -> None:
     """Call `holder.end` when this process ends."""
-    _holders[holder] = None
+    _owners[holder] = None
     atexit.register(holder.end)
     if (process := sys.modules.get("multiprocessing.process")) and process.parent_process():
         # Children of multiprocessing do not run the functions registered above.
@@ -66,13 +66,13 @@ def end_with_process(holder: Holder) -> None:
         Finalize(None, holder.end, exitpriority=1)
 
 
-def forget(holder: Holder) -> None:
+def unregister_owner(holder: LockOwner) -> None:
     """`holder` has ended."""
-    _holders.pop(holder, None)
+    _owners.pop(holder, None)
     atexit.unregister(holder.end)
 
 
-def heed_signals() -> None:
+def install_signal_handlers() -> None:
     """Let unhandled signals end this process only after it has given back its locks.
 
     Python lets only the main thread install handlers; in other threads nothing changes.
@@ -81,7 +81,7 @@ def heed_signals() -> None:
         for number in SIGNALS:
             if signal.getsignal(number) is signal.SIG_DFL and not _is_caught(number):
                 with suppress(ValueError):  # in another interpreter of this process
-                    signal.signal(number, _end)
+                    signal.signal(number, _on_signal)
 
 
 def _is_caught(number: int) -> bool:
@@ -93,17 +93,17 @@ def _is_caught(number: int) -> bool:
     return False
 
 
-def _end(number: int, frame: FrameType | None) -> None:
-    until_s = time.monotonic() + WITHIN_S
+def _on_signal(number: int, frame: FrameType | None) -> None:
+    until_s = time.monotonic() + SHUTDOWN_TIMEOUT_S
     wills = []
-    for holder in list(_holders):
+    for holder in list(_owners):
         if holder.is_at_work:
             wills.append(holder.will())
         elif time.monotonic() < until_s:
             holder.end()
     signal.signal(number, signal.SIG_DFL)
     if any(wills):
-        _become_another([will for will in wills if will], number)
+        _exec_cleanup([will for will in wills if will], number)
     _die(number)
 
 
@@ -112,7 +112,7 @@ def _die(number: int) -> NoReturn:
     os._exit(128 + number)  # the first process of a container survives the signal
 
 
-def _become_another(wills: list[Callable[[], object]], number: int) -> None:
+def _exec_cleanup(wills: list[Callable[[], object]], number: int) -> None:
     """Carry out `wills` in place of this program, if possible; they may contain passwords."""
     data = pickle.dumps(wills)
     if not sys.executable or len(data) > PIPE_BYTES:
@@ -121,19 +121,19 @@ def _become_another(wills: list[Callable[[], object]], number: int) -> None:
     os.write(writing, data)
     os.close(writing)
     os.set_inheritable(reading, True)
-    program = _GO_ON.format(path=sys.path, pipe=reading, number=number)
+    program = _CLEANUP_PROGRAM.format(path=sys.path, pipe=reading, number=number)
     with suppress(OSError):
         os.execv(sys.executable, [sys.executable, "-c", program])
 
 
-def carry_out(pipe: int, number: int) -> None:
+def run_cleanups(pipe: int, number: int) -> None:
     """Carry out the wills of the previous program in this process, and end as it would have."""
     with os.fdopen(pipe, "rb") as file:
         wills = pickle.load(file)  # noqa: S301 - from this very process
     working = [threading.Thread(target=will, daemon=True) for will in wills]
     for thread in working:
         thread.start()
-    until_s = time.monotonic() + WITHIN_S
+    until_s = time.monotonic() + SHUTDOWN_TIMEOUT_S
     for thread in working:
         thread.join(max(0, until_s - time.monotonic()))
     _die(number)
@@ -141,9 +141,9 @@ def carry_out(pipe: int, number: int) -> None:
 
 def _after_fork() -> None:
     """The child holds nothing: signals end it at once, until it does."""
-    _holders.clear()
+    _owners.clear()
     for number in SIGNALS:
-        if signal.getsignal(number) is _end:
+        if signal.getsignal(number) is _on_signal:
             signal.signal(number, signal.SIG_DFL)
 
 

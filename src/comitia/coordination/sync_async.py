@@ -16,7 +16,7 @@ _ASYNC = 0x80 | 0x200
 """Flags of the code of coroutines and of async generators."""
 
 
-class Call(Generic[P, R]):
+class BoundDualMethod(Generic[P, R]):
     """A method that threads call directly, and coroutines as `await method.aio(...)`."""
 
     aio: Callable[P, Coroutine[Any, Any, R]]
@@ -39,7 +39,7 @@ class Call(Generic[P, R]):
 S = TypeVar("S")
 
 
-class Twofold(Generic[S, P, R]):
+class DualMethod(Generic[S, P, R]):
     """Two methods that do the same, combined into one for both kinds of callers."""
 
     def __init__(
@@ -55,11 +55,11 @@ class Twofold(Generic[S, P, R]):
         for each in (self._wait, self._aio):  # errors about arguments show this name
             each.__name__, each.__qualname__ = name, f"{kind.__qualname__}.{name}"
 
-    def __get__(self, owner: S, kind: type[S]) -> Call[P, R]:
-        return Call(self._wait.__get__(owner, kind), self._aio.__get__(owner, kind))
+    def __get__(self, owner: S, kind: type[S]) -> BoundDualMethod[P, R]:
+        return BoundDualMethod(self._wait.__get__(owner, kind), self._aio.__get__(owner, kind))
 
 
-class Runs(Protocol):
+class LoopOwner(Protocol):
     """Runs the coroutines that its methods return in the session's loop."""
 
     def _run(self, coroutine: Coroutine[Any, Any, R]) -> Future[R]: ...
@@ -67,12 +67,12 @@ class Runs(Protocol):
     def _wait(self, coroutine: Coroutine[Any, Any, R]) -> R: ...
 
 
-Owner = TypeVar("Owner", bound=Runs)
+Owner = TypeVar("Owner", bound=LoopOwner)
 
 
-def both(
+def dual_method(
     function: Callable[Concatenate[Owner, P], Coroutine[Any, Any, R]],
-) -> Twofold[Owner, P, R]:
+) -> DualMethod[Owner, P, R]:
     """Turn a coroutine of the session's loop into a method for both kinds of callers."""
 
     @wraps(function)
@@ -82,10 +82,10 @@ def both(
     async def aio(owner: Owner, /, *args: P.args, **kwargs: P.kwargs) -> R:
         return await asyncio.wrap_future(owner._run(function(owner, *args, **kwargs)))
 
-    return Twofold(wait, aio)
+    return DualMethod(wait, aio)
 
 
-def refuse_to_stop_a_loop(instead: str) -> None:
+def forbid_in_event_loop(instead: str) -> None:
     """Raise RuntimeError if the caller, who is about to wait, would block an event loop.
 
     The awaited result may depend on that very loop, which would then stand still for ever.

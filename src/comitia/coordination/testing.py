@@ -4,20 +4,20 @@ from __future__ import annotations
 
 from typing import cast
 
-from comitia.coordination.backends.cluster import Cluster
-from comitia.coordination.session import Session
+from comitia.coordination.backends.cluster import ClusterBackend
+from comitia.coordination.session import LockSession
 from comitia.coordination.urls import TTL_S, connect
-from comitia.embedded import testing as rehearsal
+from comitia.embedded import testing
 
 
-class Replicas(rehearsal.Replicas):
+class Replicas(testing.Replicas):
     """The type of the fixture `replicas`."""
 
     def __init__(self) -> None:
         super().__init__()
-        self._sessions: list[tuple[object, Session]] = []
+        self._sessions: list[tuple[object, LockSession]] = []
 
-    def connect(self, one: object, ttl: float = TTL_S) -> Session:
+    def connect(self, one: object, ttl: float = TTL_S) -> LockSession:
         """Return a session of the program with replica `one`, as `comitia.connect(one)` does."""
         session = connect(one, ttl=ttl)
         self._sessions.append((one, session))
@@ -28,7 +28,7 @@ class Replicas(rehearsal.Replicas):
         self.clock.advance(seconds)
         for owner, session in self._sessions:
             if owner is one:
-                cluster = cast(Cluster, session._runtime.backend)
+                cluster = cast(ClusterBackend, session._runtime.backend)
                 session._wait(cluster.stand_still(seconds))
 
     def finish(self) -> None:

@@ -10,28 +10,28 @@ from functools import partial
 from importlib import import_module
 from pathlib import Path
 
-from comitia.coordination.backends.interface import Backend
-from comitia.coordination.endpoints import Server, address_of, of_one_cluster, shown_of
-from comitia.coordination.session import Session
+from comitia.coordination.backends.interface import LockBackend
+from comitia.coordination.endpoints import Endpoint, parse_url, redact_url, share_credentials
+from comitia.coordination.session import LockSession
 
 TTL_S = 10.0
 """How long a program may be silent before its locks go to others."""
-SHORTEST_S = 0.5
+MIN_TTL_S = 0.5
 
 
-Make = Callable[[], Backend]
+BackendFactory = Callable[[], LockBackend]
 """Returns a backend that has not connected yet.  All its modules are imported beforehand: if
 another thread is importing a module while a process is forked, the child can never import it.
 """
 
 
-def _cluster(servers: Sequence[Server], ttl_s: float, title: str) -> Make:
-    from comitia.coordination.backends.cluster import Cluster
-    from comitia.coordination.backends.redis_client import Master
+def _cluster(servers: Sequence[Endpoint], ttl_s: float, title: str) -> BackendFactory:
+    from comitia.coordination.backends.cluster import ClusterBackend
+    from comitia.coordination.backends.redis_client import RedisConnectionPool
     from comitia.node.config import password_in
     from comitia.node.tls.certificates import authority_in
 
-    def let_in(server: Server) -> Server:
+    def let_in(server: Endpoint) -> Endpoint:
         """Add the settings of COMITIA_TLS and COMITIA_PASSWORD_FILE, or _PASSWORD, to `server`."""
         authority = os.environ.get("COMITIA_TLS")
         if server.password is None:
@@ -41,38 +41,42 @@ def _cluster(servers: Sequence[Server], ttl_s: float, title: str) -> Make:
             server = server._replace(authority=str(authority_in(Path(authority))))
         return server
 
-    def make() -> Backend:
-        found = [let_in(each) for each in of_one_cluster(servers)]
-        return Cluster(lambda patience_s: [Master(at, patience_s) for at in found], ttl_s, title)
+    def make() -> LockBackend:
+        found = [let_in(each) for each in share_credentials(servers)]
+        return ClusterBackend(
+            lambda patience_s: [RedisConnectionPool(at, patience_s) for at in found], ttl_s, title
+        )
 
     return make
 
 
-def _object(handle: object, ttl_s: float, title: str) -> Make:
-    from comitia.coordination.backends.cluster import Cluster
-    from comitia.coordination.backends.embedded import Inside
+def _object(handle: object, ttl_s: float, title: str) -> BackendFactory:
+    from comitia.coordination.backends.cluster import ClusterBackend
+    from comitia.coordination.backends.embedded import EmbeddedClient
 
-    return lambda: Cluster(lambda patience_s: [Inside(handle, patience_s)], ttl_s, title)
-
-
-def _redlock(servers: Sequence[Server], ttl_s: float, title: str) -> Make:
-    from comitia.coordination.backends.redlock import Redlock
-
-    return lambda: Redlock(servers, ttl_s)
+    return lambda: ClusterBackend(
+        lambda patience_s: [EmbeddedClient(handle, patience_s)], ttl_s, title
+    )
 
 
-def _queues(name: str) -> Callable[[Sequence[Server], float, str], Make]:
-    def make(servers: Sequence[Server], ttl_s: float, title: str) -> Make:
+def _redlock(servers: Sequence[Endpoint], ttl_s: float, title: str) -> BackendFactory:
+    from comitia.coordination.backends.redlock import RedlockBackend
+
+    return lambda: RedlockBackend(servers, ttl_s)
+
+
+def _queues(name: str) -> Callable[[Sequence[Endpoint], float, str], BackendFactory]:
+    def make(servers: Sequence[Endpoint], ttl_s: float, title: str) -> BackendFactory:
         try:
             module = import_module(f"comitia.coordination.backends.{name}")
         except ModuleNotFoundError as error:
             raise ModuleNotFoundError(f"{error}: pip install 'comitia[{name}]'") from error
-        return lambda: module.backend(of_one_cluster(servers), ttl_s)
+        return lambda: module.backend(share_credentials(servers), ttl_s)
 
     return make
 
 
-_SCHEMES: dict[str, tuple[Callable[[Sequence[Server], float, str], Make], int, str]] = {
+_SCHEMES: dict[str, tuple[Callable[[Sequence[Endpoint], float, str], BackendFactory], int, str]] = {
     "comitia": (_cluster, 7001, "127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003"),
     "redis": (_redlock, 6379, "127.0.0.1"),
     "zookeeper": (_queues("zookeeper"), 2181, "127.0.0.1"),
@@ -81,7 +85,7 @@ _SCHEMES: dict[str, tuple[Callable[[Sequence[Server], float, str], Make], int, s
 """By scheme: the function that makes the backend, the port, and the default address."""
 
 
-def connect(url: object = "", *, ttl: float = TTL_S, title: str = "") -> Session:
+def connect(url: object = "", *, ttl: float = TTL_S, title: str = "") -> LockSession:
     """Return a session on the servers that `url` names; it connects when it is first used.
 
     - `comitia://host:port,host:port,...`: the Redis ports of a Comitia cluster; without any host
@@ -105,21 +109,21 @@ def connect(url: object = "", *, ttl: float = TTL_S, title: str = "") -> Session
 
         access_to(url)  # raises TypeError
         _check(ttl)
-        return Session(_object(url, ttl, title or _title()), again)
+        return LockSession(_object(url, ttl, title or _title()), again)
     url = url or os.environ.get("COMITIA_URL") or "comitia://"
     scheme, _, _ = url.partition("://")
     if scheme not in _SCHEMES:
         known = ", ".join(f"{name}://" for name in _SCHEMES)
-        raise ValueError(f"{shown_of(url)!r} begins with none of {known}")
+        raise ValueError(f"{redact_url(url)!r} begins with none of {known}")
     make, port, nowhere = _SCHEMES[scheme]
-    servers, ttl = address_of(url, port, nowhere, ttl)
+    servers, ttl = parse_url(url, port, nowhere, ttl)
     _check(ttl)
-    return Session(make(servers, ttl, title or _title()), again)
+    return LockSession(make(servers, ttl, title or _title()), again)
 
 
 def _check(ttl_s: float) -> None:
-    if not SHORTEST_S <= ttl_s < 1e6:
-        raise ValueError(f"ttl={ttl_s:g}: want {SHORTEST_S} s or more: machines pause as long")
+    if not MIN_TTL_S <= ttl_s < 1e6:
+        raise ValueError(f"ttl={ttl_s:g}: want {MIN_TTL_S} s or more: machines pause as long")
 
 
 def _title() -> str:

@@ -21,23 +21,23 @@ from comitia.node.host import Host
 from comitia.node.storage import datadir
 from comitia.protocols.raft.raft import Raft
 
-_NOTE = struct.Struct("<QQ")
+_RECORD = struct.Struct("<QQ")
 
 
-class Executed:
+class AppliedIndex:
     """The note of one member."""
 
     def __init__(self, directory: Path) -> None:
         """Raises OSError."""
         with open(directory / datadir.EXECUTED, "a+b") as file:
-            file.truncate(_NOTE.size)
-            self._map = mmap.mmap(file.fileno(), _NOTE.size)
+            file.truncate(_RECORD.size)
+            self._map = mmap.mmap(file.fileno(), _RECORD.size)
 
     def note(self, node: Raft, slot: Slot) -> None:
         """Note that the entry of `slot`, which is decided, is about to be executed."""
         log = node.log
         if log.first < slot <= log.last:
-            _NOTE.pack_into(self._map, 0, slot, log[slot].term)
+            _RECORD.pack_into(self._map, 0, slot, log[slot].term)
 
     def repeat(self, host: Host, alone: bool) -> None:
         """Execute again what `host` had executed; it has loaded its state and not begun.
@@ -47,7 +47,7 @@ class Executed:
         node = host.node
         assert isinstance(node, Raft)
         log = node.log
-        slot, term = (log.last, log[log.last].term) if alone else _NOTE.unpack_from(self._map)
+        slot, term = (log.last, log[log.last].term) if alone else _RECORD.unpack_from(self._map)
         if log.first < slot <= log.last and log[slot].term == term:
             for each in range(host.applied + 1, slot + 1):
                 host.apply(each, log[each].value)

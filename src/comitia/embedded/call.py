@@ -14,23 +14,23 @@ from typing import Any, Literal, cast
 from comitia.machines.reply import Reply
 from comitia.machines.state_machine import Command
 
-Way = Literal["command", "query", "local"]
-Tell = Callable[["Ask"], None]
+CallKind = Literal["command", "query", "local"]
+OnReply = Callable[["PendingCall"], None]
 """Called, in any thread, when a call was answered."""
 
 GRACE_S = 1.0
 """How much longer than requested a caller waits, so that the member can report the outcome."""
 
 
-class Unanswered(TimeoutError):
+class CallTimeout(TimeoutError):
     """The member did not even report that it was late."""
 
-    def __init__(self, ask: Ask) -> None:
+    def __init__(self, ask: PendingCall) -> None:
         super().__init__()
         self.ask = ask
 
 
-class Ask:
+class PendingCall:
     """A call, its deadline, and its answer.
 
     This is no `Future`: a signal handler may raise in the middle of `Future.result`, which then
@@ -52,7 +52,7 @@ class Ask:
     )
 
     def __init__(
-        self, way: Way, command: Command, within_s: float, tell: Tell | None = None
+        self, way: CallKind, command: Command, within_s: float, tell: OnReply | None = None
     ) -> None:
         self.way, self.command = way, command
         self.until_s = time.monotonic() + within_s
@@ -93,7 +93,7 @@ class Ask:
         if not self.over:
             self.hear()
             if self.late:
-                raise Unanswered(self)
+                raise CallTimeout(self)
         if isinstance(self.reply, Exception):
             raise self.reply
         return self.reply
@@ -114,35 +114,35 @@ class Ask:
         return self.way != "command" or not self.handed_in
 
 
-async def answer(ask: Callable[[Tell], Ask]) -> Reply:
-    """Send a call for a coroutine, and return the reply.  Raises as `Ask.wait` does."""
+async def await_reply(ask: Callable[[OnReply], PendingCall]) -> Reply:
+    """Send a call for a coroutine, and return the reply.  Raises as `PendingCall.wait` does."""
     loop = asyncio.get_running_loop()
-    post: Post | None = getattr(_thread, "post", None)
+    post: ReplyInbox | None = getattr(_thread, "post", None)
     if post is None or post.loop is not loop:
-        post = _thread.post = Post(loop)
+        post = _thread.post = ReplyInbox(loop)
     waiting: asyncio.Future[Reply] = loop.create_future()
     asked = ask(partial(post.put, waiting))
-    late = loop.call_later(asked.left_s + GRACE_S, _give_up, waiting, asked)
+    late = loop.call_later(asked.left_s + GRACE_S, _time_out, waiting, asked)
     try:
         return await waiting
     finally:
         late.cancel()
 
 
-def _give_up(waiting: asyncio.Future[Reply], asked: Ask) -> None:
+def _time_out(waiting: asyncio.Future[Reply], asked: PendingCall) -> None:
     if not waiting.done():
-        waiting.set_exception(Unanswered(asked))
+        waiting.set_exception(CallTimeout(asked))
 
 
-class Post:
+class ReplyInbox:
     """Delivers answers to an event loop, many at a time: waking the loop costs most."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self.loop = loop
-        self._answers: deque[tuple[asyncio.Future[Reply], Ask]] = deque()
+        self._answers: deque[tuple[asyncio.Future[Reply], PendingCall]] = deque()
         self._waking = False
 
-    def put(self, waiting: asyncio.Future[Reply], ask: Ask) -> None:
+    def put(self, waiting: asyncio.Future[Reply], ask: PendingCall) -> None:
         """`ask`, for which `waiting` waits, was answered; callable from any thread."""
         if asyncio._get_running_loop() is self.loop:
             _settle(waiting, ask)
@@ -159,7 +159,7 @@ class Post:
             _settle(*self._answers.popleft())
 
 
-def _settle(waiting: asyncio.Future[Reply], ask: Ask) -> None:
+def _settle(waiting: asyncio.Future[Reply], ask: PendingCall) -> None:
     if waiting.done():
         return  # cancelled
     if isinstance(ask.reply, Exception):

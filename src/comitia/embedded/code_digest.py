@@ -9,7 +9,7 @@ from hashlib import blake2b
 from types import CodeType
 from typing import Any
 
-from comitia.embedded.decorators import Mark
+from comitia.embedded.decorators import ReplicatedMethod
 
 PYTHON = f"{sys.version_info.major}.{sys.version_info.minor}"
 """Other versions of Python compile the same text to other code."""
@@ -33,13 +33,13 @@ def _digest(function: Callable[..., Any]) -> str:
 
 
 @cache
-def sign(mark: Mark[..., Any], level: int) -> bytes:
+def code_signature(mark: ReplicatedMethod[..., Any], level: int) -> bytes:
     """Return a signature that equal code of a method shares, at `level` of its class."""
     since, body = next((s, b) for s, b in mark.bodies if s <= max(1, level))
     return f"{PYTHON} {since} {_digest(body)}".encode()
 
 
-def differ(one: bytes, other: bytes) -> bool:
+def signatures_differ(one: bytes, other: bytes) -> bool:
     """Return whether these signatures show different code; incomparable ones do not."""
     (*like, mine), (*alike, theirs) = one.split(), other.split()
     return like == alike and mine != theirs

@@ -15,7 +15,7 @@ R_co = TypeVar("R_co", covariant=True)
 S = TypeVar("S")
 
 
-class Call(Generic[P, R_co]):
+class BoundMethod(Generic[P, R_co]):
     """A callable method of one object."""
 
     def __init__(self, method: Callable[P, R_co]) -> None:
@@ -29,7 +29,7 @@ class Call(Generic[P, R_co]):
         return self._method(*args, **kwargs)
 
 
-class Question(Call[P, R_co]):
+class BoundQuery(BoundMethod[P, R_co]):
     """A method that changes nothing."""
 
     def local(self, *args: P.args, **kwargs: P.kwargs) -> R_co:
@@ -37,17 +37,17 @@ class Question(Call[P, R_co]):
         return self._method(*args, **kwargs)
 
 
-Older = Mapping[int, Callable[..., Any]]
+OlderVersions = Mapping[int, Callable[..., Any]]
 
 
-class Mark(Generic[P, R_co]):
+class ReplicatedMethod(Generic[P, R_co]):
     """A marked method of a class."""
 
     def __init__(
         self,
         function: Callable[Concatenate[Any, P], R_co],
         since: int = 1,
-        older: Older | None = None,
+        older: OlderVersions | None = None,
     ) -> None:
         """The method exists from version `since` of its class on, and was one of `older` before."""
         bodies = {**(older or {}), since: function}
@@ -80,35 +80,39 @@ def _check(function: Callable[..., Any]) -> None:
         raise TypeError(f"{name} is a generator: return a list")
 
 
-class Command(Mark[P, R_co]):
+class CommandMethod(ReplicatedMethod[P, R_co]):
     """Changes the object: all members execute it, in the same order."""
 
     @overload
-    def __get__(self, instance: None, owner: type) -> Command[P, R_co]: ...
+    def __get__(self, instance: None, owner: type) -> CommandMethod[P, R_co]: ...
     @overload
-    def __get__(self, instance: object, owner: type) -> Call[P, R_co]: ...
-    def __get__(self, instance: object | None, owner: type) -> Command[P, R_co] | Call[P, R_co]:
-        return self if instance is None else Call(self.function.__get__(instance, owner))
+    def __get__(self, instance: object, owner: type) -> BoundMethod[P, R_co]: ...
+    def __get__(
+        self, instance: object | None, owner: type
+    ) -> CommandMethod[P, R_co] | BoundMethod[P, R_co]:
+        return self if instance is None else BoundMethod(self.function.__get__(instance, owner))
 
 
-class Query(Mark[P, R_co]):
+class QueryMethod(ReplicatedMethod[P, R_co]):
     """Reads the object and changes nothing."""
 
     @overload
-    def __get__(self, instance: None, owner: type) -> Query[P, R_co]: ...
+    def __get__(self, instance: None, owner: type) -> QueryMethod[P, R_co]: ...
     @overload
-    def __get__(self, instance: object, owner: type) -> Question[P, R_co]: ...
-    def __get__(self, instance: object | None, owner: type) -> Query[P, R_co] | Question[P, R_co]:
-        return self if instance is None else Question(self.function.__get__(instance, owner))
+    def __get__(self, instance: object, owner: type) -> BoundQuery[P, R_co]: ...
+    def __get__(
+        self, instance: object | None, owner: type
+    ) -> QueryMethod[P, R_co] | BoundQuery[P, R_co]:
+        return self if instance is None else BoundQuery(self.function.__get__(instance, owner))
 
 
 @overload
-def command(method: Callable[Concatenate[S, P], R]) -> Command[P, R]: ...
+def command(method: Callable[Concatenate[S, P], R]) -> CommandMethod[P, R]: ...
 @overload
 def command(
-    *, since: int, older: Older | None = None
-) -> Callable[[Callable[Concatenate[S, P], R]], Command[P, R]]: ...
-def command(method: Any = None, *, since: int = 1, older: Older | None = None) -> Any:
+    *, since: int, older: OlderVersions | None = None
+) -> Callable[[Callable[Concatenate[S, P], R]], CommandMethod[P, R]]: ...
+def command(method: Any = None, *, since: int = 1, older: OlderVersions | None = None) -> Any:
     """Mark a method that changes its object; on a replicated object it returns when the change is
     safe.
 
@@ -119,27 +123,27 @@ def command(method: Any = None, *, since: int = 1, older: Older | None = None) -
     them run that version.  Until then they call the `older` function of each version.
     """
     if method is None:
-        return lambda method: Command(method, since, older)
-    return Command(method, since, older)
+        return lambda method: CommandMethod(method, since, older)
+    return CommandMethod(method, since, older)
 
 
 @overload
-def query(method: Callable[Concatenate[S, P], R]) -> Query[P, R]: ...
+def query(method: Callable[Concatenate[S, P], R]) -> QueryMethod[P, R]: ...
 @overload
 def query(
-    *, since: int, older: Older | None = None
-) -> Callable[[Callable[Concatenate[S, P], R]], Query[P, R]]: ...
-def query(method: Any = None, *, since: int = 1, older: Older | None = None) -> Any:
+    *, since: int, older: OlderVersions | None = None
+) -> Callable[[Callable[Concatenate[S, P], R]], QueryMethod[P, R]]: ...
+def query(method: Any = None, *, since: int = 1, older: OlderVersions | None = None) -> Any:
     """Mark a method that only reads; on a replicated object it sees all earlier commands.
 
     For `since` and `older` see `command`.
     """
     if method is None:
-        return lambda method: Query(method, since, older)
-    return Query(method, since, older)
+        return lambda method: QueryMethod(method, since, older)
+    return QueryMethod(method, since, older)
 
 
-def marks(kind: type) -> dict[str, Mark[..., Any]]:
+def replicated_methods(kind: type) -> dict[str, ReplicatedMethod[..., Any]]:
     """Return the marked methods of `kind`, by name."""
     found = {name: inspect.getattr_static(kind, name, None) for name in dir(kind)}
-    return {name: mark for name, mark in found.items() if isinstance(mark, Mark)}
+    return {name: mark for name, mark in found.items() if isinstance(mark, ReplicatedMethod)}

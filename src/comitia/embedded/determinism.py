@@ -11,7 +11,7 @@ from contextvars import ContextVar
 from random import Random
 
 
-class executing:
+class ExecutionContext:
     """Methods that run in this block belong to command `number`, at `time_ms`."""
 
     __slots__ = ("_token", "dice", "number", "time_ms")
@@ -21,23 +21,23 @@ class executing:
         self.dice: Random | None = None
 
     def __enter__(self) -> None:
-        self._token = _moment.set(self)
+        self._token = _context.set(self)
 
     def __exit__(self, *error: object) -> None:
-        _moment.reset(self._token)
+        _context.reset(self._token)
 
 
-_moment: ContextVar[executing | None] = ContextVar("comitia_moment", default=None)
+_context: ContextVar[ExecutionContext | None] = ContextVar("comitia_moment", default=None)
 
 
-def is_inside() -> bool:
+def in_replicated_method() -> bool:
     """Return whether a method of a replicated object is running here."""
-    return _moment.get() is not None
+    return _context.get() is not None
 
 
 def now() -> float:
     """Return the time as `time.time()` does, but equal on all members within a command."""
-    moment = _moment.get()
+    moment = _context.get()
     return time.time() if moment is None else moment.time_ms / 1000
 
 
@@ -47,7 +47,7 @@ def random() -> Random:
 
     Not for secrets: anyone who knows the log can predict the numbers.
     """
-    moment = _moment.get()
+    moment = _context.get()
     if moment is None:
         return Random()
     if moment.dice is None:

@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from comitia.embedded.decorators import Command as Mark
+from comitia.embedded.decorators import CommandMethod
 from comitia.embedded.serialization import UNREADABLE
 from comitia.machines.state_machine import Command
 from comitia.node.application import HostAPI
@@ -34,16 +34,17 @@ if TYPE_CHECKING:
     from comitia.embedded.machine import ObjectMachine
 
 COMPARE, OBJECT = b"COMPARE", b"OBJECT"
-EVERY_S = 60.0
-SHARE = 200
+INTERVAL_S = 60.0
+PAUSE_FACTOR = 200
 """After an object that took some time to save, comparisons pause for this many times as long."""
 SETTLE_S = 0.5
 """How long the others may take to reach the same place in the log, before each question."""
 TRIES = 10
 PART_BYTES = 1 << 20
-KEPT_BYTES = 64 << 20
+MAX_REPAIR_BYTES = 64 << 20
 """A larger object is compared, but not written into the log."""
-SINCE, SINCE_BYTES = 10_000, 16 << 20
+MAX_REPLAY_COMMANDS = 10_000
+MAX_REPLAY_BYTES = 16 << 20
 """With more commands since then, the comparison is abandoned."""
 
 log = Logger("comitia.embedded")
@@ -52,7 +53,7 @@ _encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder(tuple[int, int, bytes]).decode
 
 
-class Moment:
+class Checkpoint:
     """An object as it was at a COMPARE."""
 
     def __init__(self, number: int, pieces: Iterator[bytes]) -> None:
@@ -63,7 +64,7 @@ class Moment:
         """The saved object, unless it is too large."""
         self.digest = b""
         """A digest that equal objects share, once it is known."""
-        self.since: list[tuple[Mark[..., Any], Command, int, int]] = []
+        self.since: list[tuple[CommandMethod[..., Any], Command, int, int]] = []
         """The commands executed since then: the method, the call, the time, and the number."""
         self._size = self._length = 0
         self.parts: dict[int, bytes] = {}
@@ -81,25 +82,29 @@ class Moment:
             self._digest.update(piece)
             self._length += len(piece)
             self.kept.append(piece)
-            if self._length > KEPT_BYTES:
+            if self._length > MAX_REPAIR_BYTES:
                 self.kept.clear()
 
     def noted(
-        self, mark: Mark[..., Any], command: Command, time_ms: int, number: int
-    ) -> Moment | None:
+        self, mark: CommandMethod[..., Any], command: Command, time_ms: int, number: int
+    ) -> Checkpoint | None:
         """Note an executed command; return None if there are too many."""
         self.since.append((mark, command, time_ms, number))
         self._size += sum(map(len, command))
-        return self if len(self.since) <= SINCE and self._size <= SINCE_BYTES else None
+        return (
+            self
+            if len(self.since) <= MAX_REPLAY_COMMANDS and self._size <= MAX_REPLAY_BYTES
+            else None
+        )
 
 
-class Comparing:
+class DivergenceCheck:
     """A member's part in comparisons."""
 
     def __init__(self, machine: ObjectMachine, service: ReplicatedService) -> None:
         self._machine, self._service = machine, service
-        self._due_s = time.monotonic() + EVERY_S
-        self._last: Moment | None = None
+        self._due_s = time.monotonic() + INTERVAL_S
+        self._last: Checkpoint | None = None
         self._applied = 0  # at the last comparison
         self._over = True  # whether it was dealt with
         self._ask_s, self._tries = 0.0, 0
@@ -114,16 +119,16 @@ class Comparing:
         if moment is not None and moment is not self._last:
             self._last, self._over, self._applied = moment, False, host.applied
             self._ask_s, self._tries = now_s + SETTLE_S, TRIES
-            self._due_s = now_s + EVERY_S
+            self._due_s = now_s + INTERVAL_S
             guard.used = False
         if moment is not None and not moment.digest:
             try:
                 moment.look()
             except OSError as error:  # the process copy that saved the object was killed
                 log.debug("the object is not compared", reason=str(error))
-            self._due_s += SHARE * (time.monotonic() - now_s)
+            self._due_s += PAUSE_FACTOR * (time.monotonic() - now_s)
         if (now_s > self._due_s and (guard.used or host.applied > self._applied)) or guard.found:
-            guard.found, self._due_s = False, now_s + EVERY_S
+            guard.found, self._due_s = False, now_s + INTERVAL_S
             self._service.write([[COMPARE]], 1, ignore_replies)
         elif moment and moment.digest and not self._over and now_s > self._ask_s:
             self._ask_s = now_s + SETTLE_S
@@ -142,7 +147,7 @@ class Comparing:
             self._write(moment)
         return _encode((host.id, moment.number, moment.digest))
 
-    def _told(self, host: HostAPI, moment: Moment, answers: list[bytes]) -> None:
+    def _told(self, host: HostAPI, moment: Checkpoint, answers: list[bytes]) -> None:
         others = {*host.view.voters, *host.view.learners} - {host.id}
         told = [_decode(answer) for answer in answers if answer]
         ready = [id for id, number, digest in told if number == moment.number and digest]
@@ -167,7 +172,7 @@ class Comparing:
             question = [COMPARE, b"%d" % moment.number, b"%d" % source]
             self._service.peer_queries.ask(_encode(question), lambda answers: None)
 
-    def _write(self, moment: Moment) -> None:
+    def _write(self, moment: Checkpoint) -> None:
         """Let all members continue with this one's object."""
         data = b"".join(moment.kept)
         if not data:
@@ -179,7 +184,7 @@ class Comparing:
             self._service.write([words], len(part) + 100, ignore_replies)
 
 
-def take_part(machine: ObjectMachine, command: Command, again: Callable[..., None]) -> None:
+def apply_part(machine: ObjectMachine, command: Command, again: Callable[..., None]) -> None:
     """Receive a part of the object to continue with; with the last part, take the object over.
 
     `again` repeats the commands executed since then.

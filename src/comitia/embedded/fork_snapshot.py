@@ -12,18 +12,18 @@ from contextlib import suppress
 from comitia.system.fork import forked, write
 from comitia.system.io_thread import IOThread
 
-POSSIBLE = sys.platform == "linux"
+CAN_FORK = sys.platform == "linux"
 """On other systems, some system libraries may not survive a fork."""
 PIPE_BYTES = 1 << 20
 _HEAD = struct.Struct("<?Q")  # whether it succeeded, and the length of the data that follow
 
 
-def copied(work: Callable[[], bytes]) -> Iterator[bytes]:
+def run_in_fork(work: Callable[[], bytes]) -> Iterator[bytes]:
     """Return the result of `work` for the present state, piece by piece.
 
     An empty piece means that the next is not ready yet.  Raises OSError, also half-way.
     """
-    child, here = forked(lambda there: _tell(there, work))
+    child, here = forked(lambda there: _send_result(there, work))
     if sys.platform == "linux":
         with suppress(OSError):  # a small pipe is slower
             fcntl.fcntl(here, fcntl.F_SETPIPE_SZ, PIPE_BYTES)
@@ -33,7 +33,7 @@ def copied(work: Callable[[], bytes]) -> Iterator[bytes]:
     return pieces
 
 
-def _tell(there: int, work: Callable[[], bytes]) -> None:
+def _send_result(there: int, work: Callable[[], bytes]) -> None:
     """In the copy: send the result of `work`, or the reason for its failure."""
     try:
         done, data = True, work()
@@ -63,7 +63,7 @@ def _pieces(child: int, here: int) -> Iterator[bytes]:
             raise OSError(b"".join(told).decode())
     finally:
         os.close(here)  # this ends a copy that still writes
-        IOThread("copy").submit(lambda: _buried(child))
+        IOThread("copy").submit(lambda: _reap(child))
 
 
 def _read(here: int, size: int) -> bytes:
@@ -77,6 +77,6 @@ def _read(here: int, size: int) -> bytes:
     return data
 
 
-def _buried(child: int) -> None:
+def _reap(child: int) -> None:
     with suppress(ChildProcessError):  # the program has already waited for all of its children
         os.waitpid(child, 0)

@@ -8,11 +8,11 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, ClassVar, TypeVar, cast, get_origin, get_type_hints
 
-from comitia.embedded.call import Unanswered
-from comitia.embedded.decorators import Command, marks
+from comitia.embedded.call import CallTimeout
+from comitia.embedded.decorators import CommandMethod, replicated_methods
 from comitia.embedded.machine import MAX_BYTES, VERSION, ObjectMachine
-from comitia.embedded.member_access import Wanted, opened
-from comitia.embedded.proxy import Handle, access_to
+from comitia.embedded.member_access import OpenOptions, open_access
+from comitia.embedded.proxy import ObjectProxy, access_to
 from comitia.embedded.settings import Members, settings
 from comitia.embedded.timeouts import left_s
 from comitia.node.storage import datadir
@@ -55,7 +55,7 @@ def open(
         raise TypeError(f"open a class, not {make!r}: comitia.open(Stock, {str(data)!r})")
     made = make()
     kind = type(made)
-    check(kind)
+    check_class(kind)
     given = {"members": members, "node": node, "peer": peer, "advertise": advertise, "http": http}
     given |= {"tls": None if tls is None else os.fspath(tls), "unprotected": unprotected}
     config, operated = settings(name or kind.__qualname__, Path(data).absolute(), given)
@@ -64,17 +64,17 @@ def open(
             f"a new {kind.__qualname__} has {size:,} bytes, at most {MAX_BYTES:,} can be sent at "
             "once: begin with less, and add the rest by commands"
         )
-    access = opened(Wanted(kind, lambda: ObjectMachine(make()), config, operated))
-    return cast(T, Handle(access, kind, (reopened, (make, config.data, name, given))))
+    access = open_access(OpenOptions(kind, lambda: ObjectMachine(make()), config, operated))
+    return cast(T, ObjectProxy(access, kind, (reopen, (make, config.data, name, given))))
 
 
-def reopened(make: Callable[[], T], data: str, name: str, given: dict[str, Any]) -> T:
+def reopen(make: Callable[[], T], data: str, name: str, given: dict[str, Any]) -> T:
     """Return the object that `open` returned in the process that passed it to this one.
 
     Raises FileNotFoundError on another machine, which does not have the data.
     """
     passed = make, data, name, given
-    found = _here.get(data)
+    found = _reopened.get(data)
     if found is not None and found.__reduce__()[1] == passed and not access_to(found).closed:
         return cast(T, found)  # it comes with every task for this process
     if identity_in(Path(data) / datadir.WAL) is None:
@@ -82,11 +82,11 @@ def reopened(make: Callable[[], T], data: str, name: str, given: dict[str, Any])
             f"a replicated object was passed here, and {data} does not hold it: on another machine "
             "open a member of its own by comitia.open, with the members and its node"
         )
-    _here[data] = handle = open(make, data, name=name, **given)
+    _reopened[data] = handle = open(make, data, name=name, **given)
     return handle
 
 
-_here: dict[str, Any] = {}
+_reopened: dict[str, Any] = {}
 """The objects passed to this process, by folder."""
 
 
@@ -104,16 +104,16 @@ def version_of(handle: object) -> int:
     ask = access_to(handle).ask("local", VERSION, left_s())
     try:
         return cast(int, ask.wait())
-    except Unanswered as late:
+    except CallTimeout as late:
         raise access_to(handle).given_up(late.ask) from late
 
 
-def check(kind: type) -> None:
+def check_class(kind: type) -> None:
     """Raise TypeError if objects of `kind` cannot be replicated."""
     name = kind.__qualname__
-    if not any(isinstance(mark, Command) for mark in marks(kind).values()):
+    if not any(isinstance(mark, CommandMethod) for mark in replicated_methods(kind).values()):
         raise TypeError(f"{name} has no command: mark the methods that change it @comitia.command")
-    newest = max(mark.since for mark in marks(kind).values())
+    newest = max(mark.since for mark in replicated_methods(kind).values())
     if newest > getattr(kind, "version", 1):
         raise TypeError(f"{name} has methods since version {newest}: say version = {newest} in it")
     for each in kind.__mro__[:-1]:

@@ -30,39 +30,45 @@ from typing import Any
 
 import msgspec
 
-from comitia.embedded.code_digest import differ, sign
-from comitia.embedded.decorators import Command, Mark, marks
-from comitia.embedded.determinism import executing
-from comitia.embedded.divergence import COMPARE, OBJECT, Moment, take_part
+from comitia.embedded.code_digest import code_signature, signatures_differ
+from comitia.embedded.decorators import CommandMethod, ReplicatedMethod, replicated_methods
+from comitia.embedded.determinism import ExecutionContext
+from comitia.embedded.divergence import COMPARE, OBJECT, Checkpoint, apply_part
 from comitia.embedded.errors import NotExecuted
-from comitia.embedded.fork_snapshot import copied
-from comitia.embedded.mutation_check import Guard
-from comitia.embedded.serialization import UNREADABLE, Field, Large, Look, Unkept, Values
+from comitia.embedded.fork_snapshot import run_in_fork
+from comitia.embedded.mutation_check import MutationCheck
+from comitia.embedded.serialization import (
+    UNREADABLE,
+    Field,
+    SchemaUsage,
+    SerializationError,
+    Serializer,
+    TooManyEntries,
+)
 from comitia.errors import Error
 from comitia.kernel import DecodeError, Record
 from comitia.machines.locks import LockMachine
 from comitia.machines.reply import Reply
-from comitia.machines.state_machine import Command as Words
-from comitia.machines.state_machine import OnReplies
-from comitia.system import gc as collector
+from comitia.machines.state_machine import Command, OnReplies
+from comitia.system import gc
 from comitia.system.logging import Logger
 
 log = Logger("comitia.embedded")
 
-NOTHING: Words = (b"NOTHING",)
+NOOP: Command = (b"NOTHING",)
 """Takes the place of a withdrawn command."""
-VERSION: Words = [b"ASK", b"VERSION"]
+VERSION: Command = [b"ASK", b"VERSION"]
 """Asks for the version of the class that all members run."""
-NOT = b"?"
+NOT_EXECUTED = b"?"
 """Begins the reply to a command that was not executed; the reason follows."""
 
 
-class TooOld(Error, ValueError):
+class OutdatedCode(Error, ValueError):
     """This member's code lacks something that others have executed: it must not continue."""
 
 
 CHUNK = 1 << 20
-SMALL = 10_000
+MAX_INLINE_ENTRIES = 10_000
 """An object with no more entries is saved at once, a larger one by a copy of the process."""
 MAX_BYTES = 4 << 20
 """The largest command: while members copy it, they do nothing else."""
@@ -88,8 +94,8 @@ class ObjectMachine:
 
     def __init__(self, made: Any) -> None:
         self.kind = type(made)
-        self.values = Values(self.kind)
-        self.marks = marks(self.kind)
+        self.values = Serializer(self.kind)
+        self.marks = replicated_methods(self.kind)
         self.object = made
         self.level = 0
         """The version whose methods may be called; 0 before the first command."""
@@ -107,11 +113,11 @@ class ObjectMachine:
         """Whether there is no other member, nor will be."""
         self.starved = False
         """Whether a command ran out of memory.  It may succeed when repeated: save the outcome."""
-        self.moment: Moment | None = None
+        self.moment: Checkpoint | None = None
         """The last time at which members were to compare their objects."""
         self.compares = False
         """Whether this member takes part in comparisons at present."""
-        self.guard: Guard | None = None
+        self.guard: MutationCheck | None = None
         """Checks the queries."""
         self._functions = {b"." + name.encode(): mark for name, mark in self.marks.items()}
 
@@ -125,21 +131,23 @@ class ObjectMachine:
         """Return the present object as bytes.  Raises TypeError, naming what cannot be saved."""
         try:
             return self.values.pack(self.object)
-        except Unkept as error:
+        except SerializationError as error:
             for name, value in (
                 vars(self.object).items() if hasattr(self.object, "__dict__") else ()
             ):
                 try:
                     self.values.pack(value)
-                except Unkept as reason:
-                    raise Unkept(f"{self.kind.__qualname__}.{name}: {reason}") from error
+                except SerializationError as reason:
+                    raise SerializationError(
+                        f"{self.kind.__qualname__}.{name}: {reason}"
+                    ) from error
             raise
 
     # -- see Machine --
 
     def apply(
         self,
-        commands: Sequence[Words],
+        commands: Sequence[Command],
         time_ms: int = 0,
         origin: int = 0,
         told: OnReplies | None = None,
@@ -154,7 +162,7 @@ class ObjectMachine:
             told(replies)
         return replies
 
-    def _execute(self, command: Words) -> Reply:
+    def _execute(self, command: Command) -> Reply:
         if command[0] == b"DO":
             return self.coordination.apply([command[1:]], self.time_ms)[0]
         if command[0] == b"LEVEL":
@@ -163,23 +171,23 @@ class ObjectMachine:
         elif command[0] == COMPARE:
             self._compare_here()
         elif command[0] == OBJECT:
-            take_part(self, command, self._again)
+            apply_part(self, command, self._again)
         if not command[0].startswith(b"."):
             return b""
         mark = self._functions.get(command[0])
-        if not isinstance(mark, Command):
-            raise TooOld(
+        if not isinstance(mark, CommandMethod):
+            raise OutdatedCode(
                 f"another member has executed {self.kind.__qualname__}{command[0].decode()}, which "
                 "is not in the code of this one: start it with the newer code"
             )
         if 0 < int(command[3]) < self.time_ms:
-            return NOT + b"the cluster did not answer in time"
+            return NOT_EXECUTED + b"the cluster did not answer in time"
         if command[4] != self._signs.get(command[0]):
             self._compare(mark, command)
         try:
             given = self.arguments(command)
         except UNREADABLE as error:
-            raise TooOld(
+            raise OutdatedCode(
                 f"{mark.function.__qualname__} was called with what the code of this member lacks: "
                 f"{error}; start it with the code that others run, or that it ran before"
             ) from error
@@ -192,21 +200,23 @@ class ObjectMachine:
         pieces: Iterator[bytes] = iter(())
         if self.compares:
             pack = partial(self.values.pack, self.object, by_value=True)
-            with suppress(OSError, Unkept):  # saving the object reports the problem
+            with suppress(OSError, SerializationError):  # saving the object reports the problem
                 try:
-                    pieces = iter([pack(SMALL if self.copies else math.inf)])
-                except Large:
-                    pieces = copied(pack)
-        self.moment = Moment(self._number, pieces)
+                    pieces = iter([pack(MAX_INLINE_ENTRIES if self.copies else math.inf)])
+                except TooManyEntries:
+                    pieces = run_in_fork(pack)
+        self.moment = Checkpoint(self._number, pieces)
 
-    def _again(self, mark: Command[..., Any], command: Words, time_ms: int, number: int) -> None:
+    def _again(
+        self, mark: CommandMethod[..., Any], command: Command, time_ms: int, number: int
+    ) -> None:
         """Repeat earlier commands on another object."""
         self._number, number = number, self._number
         self._call(mark, partial(self.arguments, command), time_ms)
         self._number = number
 
     def arguments(
-        self, command: Words, look: Look | None = None
+        self, command: Command, look: SchemaUsage | None = None
     ) -> tuple[Sequence[Any], Mapping[str, Any]]:
         """Return the arguments of a call.  Raises `UNREADABLE`."""
         args = self.values.unpack(command[1], look)
@@ -215,7 +225,9 @@ class ObjectMachine:
             look.met.add((command[0].decode(), str(len(args)), *kwargs))
         return args, kwargs
 
-    def written(self, command: Words, until_ms: int, level: int, look: Look | None = None) -> Words:
+    def written(
+        self, command: Command, until_ms: int, level: int, look: SchemaUsage | None = None
+    ) -> Command:
         """Return a call in written form; it is not executed after `until_ms`, if given.
 
         Raises NotExecuted when this member could not execute it: then no member may try.
@@ -228,12 +240,12 @@ class ObjectMachine:
                 f"{mark.function.__qualname__}: the process that has this folder's member does not "
                 f"know an argument: {error}"
             ) from error
-        return [*command, b"%d" % until_ms, sign(mark, level)]
+        return [*command, b"%d" % until_ms, code_signature(mark, level)]
 
-    def unread(self, command: Words, look: Look) -> str:
+    def unread(self, command: Command, look: SchemaUsage) -> str:
         """Return why this member could not execute a call; empty if it could."""
         mark = self._functions.get(command[0])
-        if not isinstance(mark, Command):
+        if not isinstance(mark, CommandMethod):
             return f"it has no {self.kind.__qualname__}{command[0].decode()}"
         refusal = ""
         try:
@@ -249,7 +261,7 @@ class ObjectMachine:
             refusal = str(error)
         return refusal
 
-    def without(self, command: Words, lacking: Collection[Field]) -> Words:
+    def without(self, command: Command, lacking: Collection[Field]) -> Command:
         """Return a call without the fields that some members are `lacking`.
 
         Raises NotExecuted if one of them has another value than its default.
@@ -257,17 +269,17 @@ class ObjectMachine:
         try:
             args, kwargs = self.arguments(command)
             packed = [self.values.pack(each, without=lacking) for each in (args, kwargs or None)]
-        except Unkept as error:
+        except SerializationError as error:
             raise NotExecuted(
                 f"not all members know {error}: pass a value there when all run the same code"
             ) from error
         return [command[0], *packed, *command[3:]]
 
-    def _compare(self, mark: Mark[..., Any], command: Words) -> None:
+    def _compare(self, mark: ReplicatedMethod[..., Any], command: Command) -> None:
         """Warn, once, if a command has other code here than where it was called."""
-        name, own = mark.function.__qualname__, sign(mark, self.level)
+        name, own = mark.function.__qualname__, code_signature(mark, self.level)
         self._signs[command[0]] = command[4]
-        if differ(own, command[4]):
+        if signatures_differ(own, command[4]):
             log.error(
                 f"{name} was changed without a new version: it is executed by other code here than "
                 "where it was called, and members may differ from now on; mark what it does now "
@@ -277,14 +289,14 @@ class ObjectMachine:
     def _raise(self, level: int, shape: int, begin: bytes) -> None:
         """Allow calls to methods of version `level` from this point."""
         if level > self.supported_level:
-            raise TooOld(self._newer(level))
+            raise OutdatedCode(self._newer(level))
         if not self.level:
             self.object, self._shape = self.values.unpack(begin), shape
         self.level = max(self.level, level)
         if self._shape < self.level:
             # An exception stops the members, all at this place, until their code is corrected.
             if (upgrade := getattr(self.object, "upgrade", None)) is not None:
-                with executing(self.time_ms, self._number):
+                with ExecutionContext(self.time_ms, self._number):
                     upgrade(self._shape)
             self._shape = self.level
 
@@ -306,21 +318,21 @@ class ObjectMachine:
 
     def _call(
         self,
-        mark: Mark[..., Any],
+        mark: ReplicatedMethod[..., Any],
         given: Callable[[], tuple[Sequence[Any], Mapping[str, Any]]],
         time_ms: int,
     ) -> bytes:
         body = mark.function if self.level >= mark.since else mark.body(max(1, self.level))
         if body is None:
-            return NOT + b"not all members run its version yet"
+            return NOT_EXECUTED + b"not all members run its version yet"
         began_s = time.monotonic()
-        with executing(time_ms, self._number):
+        with ExecutionContext(time_ms, self._number):
             try:
                 args, kwargs = given()
                 result = body(self.object, *args, **kwargs)
                 return b"=" + self.values.pack(result)
             except BaseException as error:  # noqa: BLE001 - it is the caller's answer
-                if isinstance(error, MemoryError) and isinstance(mark, Command):
+                if isinstance(error, MemoryError) and isinstance(mark, CommandMethod):
                     self._starve(mark)
                 return b"!" + self._pack_error(mark, error)
             finally:
@@ -328,7 +340,7 @@ class ObjectMachine:
                 if took_s > self.longest[0]:
                     self.longest = took_s, mark.function.__qualname__
 
-    def _starve(self, mark: Mark[..., Any]) -> None:
+    def _starve(self, mark: ReplicatedMethod[..., Any]) -> None:
         if not self.alone:
             raise MemoryError(
                 f"{mark.function.__qualname__} found no memory, where others may have had some: if "
@@ -337,21 +349,21 @@ class ObjectMachine:
             )
         self.starved = True
 
-    def _pack_error(self, mark: Mark[..., Any], error: BaseException) -> bytes:
+    def _pack_error(self, mark: ReplicatedMethod[..., Any], error: BaseException) -> bytes:
         if frames := extract_tb(error.__traceback__)[1:]:
             last = frames[-1]  # the caller's own traceback does not lead there
             error.add_note(f"in {last.name} ({PurePath(last.filename).name}:{last.lineno})")
         error.__traceback__ = error.__cause__ = error.__context__ = None
-        if isinstance(error, Unkept):
+        if isinstance(error, SerializationError):
             name = mark.function.__qualname__
             error = TypeError(f"{name} was executed, but its result cannot be told: {error}")
         try:
             return self.values.pack(error)
-        except Unkept:  # an exception's traceback belongs to this process alone
+        except SerializationError:  # an exception's traceback belongs to this process alone
             return self.values.pack(RuntimeError(f"{type(error).__qualname__}: {error}"))
 
     def read(
-        self, commands: Sequence[Words], now_ms: int = 0, told: OnReplies | None = None
+        self, commands: Sequence[Command], now_ms: int = 0, told: OnReplies | None = None
     ) -> list[Reply]:
         """Answer questions."""
         now_ms = max(now_ms, self.time_ms)
@@ -367,12 +379,12 @@ class ObjectMachine:
             told(replies)
         return replies
 
-    def _query(self, command: Words, now_ms: int) -> bytes:
+    def _query(self, command: Command, now_ms: int) -> bytes:
         if self.guard is None:
             return self.answer(command, now_ms)
         return self.guard.watched(command, partial(self.answer, command, now_ms))
 
-    def answer(self, command: Words, now_ms: int = 0) -> bytes:
+    def answer(self, command: Command, now_ms: int = 0) -> bytes:
         """Return the result of a query."""
         given = partial(self.arguments, command)
         return self._call(self._functions[command[0]], given, max(now_ms, self.time_ms))
@@ -396,7 +408,7 @@ class ObjectMachine:
         """Return whether `command` only keeps a session alive: see `RenewalClassifier`."""
         return tuple(command[:2]) == (b"DO", b"RENEW")
 
-    def expire(self, name: bytes, renewal: int) -> Words | None:
+    def expire(self, name: bytes, renewal: int) -> Command | None:
         """Return the command that ends a session if it was not renewed again."""
         words = self.coordination.expire(name, renewal)
         return words and [b"DO", *words]
@@ -411,13 +423,13 @@ class ObjectMachine:
     def snapshot(self) -> Iterator[bytes]:
         """Return the present object in chunks; some may be empty: see `Application`."""
         try:
-            data = self.values.pack(self.object, SMALL if self.copies else math.inf)
-        except Large:
-            return chain(self._beginning(), copied(self.begin_with))
-        except Unkept:
+            data = self.values.pack(self.object, MAX_INLINE_ENTRIES if self.copies else math.inf)
+        except TooManyEntries:
+            return chain(self._beginning(), run_in_fork(self.begin_with))
+        except SerializationError:
             try:
                 data = self.begin_with()  # names the attribute
-            except Unkept as error:  # as with a full disk: the log grows meanwhile
+            except SerializationError as error:  # as with a full disk: the log grows meanwhile
                 raise OSError(str(error)) from error
         return chain(
             self._beginning(), (data[at : at + CHUNK] for at in range(0, len(data), CHUNK))
@@ -437,7 +449,7 @@ class ObjectMachine:
             if max(head.level, head.shape) > self.supported_level:
                 raise DecodeError(self._newer(max(head.level, head.shape)))
             self.coordination.restore(islice(rest, head.beside))
-            with collector.paused():  # the collector would examine all objects again and again
+            with gc.paused():  # the collector would examine all objects again and again
                 made = self.values.unpack(b"".join(rest))
         except (msgspec.MsgspecError, *UNREADABLE) as error:
             raise DecodeError(f"no {self.kind.__qualname__}: {error}") from error

@@ -24,15 +24,15 @@ from typing import Any
 import msgspec
 
 from comitia.embedded import fork_snapshot
-from comitia.embedded.applied_index import Executed
-from comitia.embedded.call import Ask
+from comitia.embedded.applied_index import AppliedIndex
+from comitia.embedded.call import PendingCall
 from comitia.embedded.errors import NotExecuted, OutcomeUnknown
 from comitia.embedded.ipc import server
-from comitia.embedded.machine import NOT, NOTHING, ObjectMachine
-from comitia.embedded.mutation_check import Guard
-from comitia.embedded.schema_check import Agreement
-from comitia.embedded.serialization import Look
-from comitia.embedded.stall_detection import Stalls
+from comitia.embedded.machine import NOOP, NOT_EXECUTED, ObjectMachine
+from comitia.embedded.mutation_check import MutationCheck
+from comitia.embedded.schema_check import SchemaCheck
+from comitia.embedded.serialization import SchemaUsage
+from comitia.embedded.stall_detection import StallDetector
 from comitia.errors import Error
 from comitia.kernel import Slot
 from comitia.machines.reply import Reply
@@ -56,22 +56,22 @@ SEGMENT_BYTES = 1 << 20
 """The size of each of the log's files, of which there are at least two: most objects are small."""
 LOG_BYTES = 4 << 20
 """The log is cut when it has grown by this much, or by the size of the object."""
-ALONE = {"election_timeout_ms": 50, "heartbeat_ms": 40}
+SINGLE_MEMBER_TIMEOUTS = {"election_timeout_ms": 50, "heartbeat_ms": 40}
 """Timeouts for a single member: no other could lead."""
-TOGETHER = {"election_timeout_ms": 1500, "heartbeat_ms": 150, "clock_drift_ms": 150}
+CLUSTER_TIMEOUTS = {"election_timeout_ms": 1500, "heartbeat_ms": 150, "clock_drift_ms": 150}
 """Other threads may block the interpreter for a second: no reason to elect another leader."""
 DAY_MS = 24 * 3600 * 1000
-CARE_S = 0.5
+MAINTENANCE_S = 0.5
 CLOSE_S = 75.0
-FINISH_S = 1.0
+DRAIN_S = 1.0
 """How long a clean stop may take to finish the calls under way: a majority may be missing."""
-PART_S = 1.0
+DISCONNECT_S = 1.0
 """How long other processes may take to read their last answers: one may be paused."""
 SNAPSHOT_S = 60.0
 """How long a clean stop may take for a last snapshot: some seconds for a million entries."""
 STEP_S = 2.0
 """How long the node may take to begin its log with that snapshot."""
-WORD_S = 3.0
+WARN_AFTER_S = 3.0
 """A program that has to wait this long at its end logs the reason."""
 
 log = Logger("comitia.embedded")
@@ -91,7 +91,7 @@ class ObjectService(ReplicatedService):
         )
         self.polling.enabled = False
         self._object = machine
-        self.executed: Executed | None = None
+        self.executed: AppliedIndex | None = None
 
     def is_distant(self) -> bool:
         """Return whether the network takes most of a round."""
@@ -114,7 +114,7 @@ class ObjectService(ReplicatedService):
         return [b"LEVEL", b"%d" % level, b"%d" % self._object.supported_level, begin or b"-"]
 
 
-class Member:
+class EmbeddedMember:
     """Runs an object's member until it is closed."""
 
     def __init__(self, machine: ObjectMachine, config: Config, operated: bool) -> None:
@@ -125,21 +125,21 @@ class Member:
         """
         Logger.to_logging = True
         self.machine = machine
-        machine.copies = fork_snapshot.POSSIBLE
+        machine.copies = fork_snapshot.CAN_FORK
         machine.alone = not config.members
-        machine.guard = Guard(machine)
+        machine.guard = MutationCheck(machine)
         self._service = ObjectService(machine)
         self._leases = LeaseExpiry(self._service, machine)
         self._recall = LeaseRecovery(self._service, self._leases.present)
         self._config, self._operated = config, operated
-        self._asked: deque[Ask] = deque()  # queries
-        self._wanted: deque[Ask] = deque()  # commands
+        self._asked: deque[PendingCall] = deque()  # queries
+        self._wanted: deque[PendingCall] = deque()  # commands
         self._rounds = CallerRounds(self._take, self._service.is_distant)
-        self._agreement = Agreement(machine, self._service, self._again, self._tell)
-        self._open: dict[Ask, None] = {}  # the calls without an answer
+        self._agreement = SchemaCheck(machine, self._service, self._again, self._tell)
+        self._open: dict[PendingCall, None] = {}  # the calls without an answer
         self._look_s = math.inf  # when the first of them is late
         self._door: asyncio.Server | None = None
-        self._visitors: set[server.Visitor] = set()
+        self._visitors: set[server.IPCConnection] = set()
         self._waking = False
         self._host: Host | None = None
         self._serving = False
@@ -154,7 +154,7 @@ class Member:
 
     # -- the callers' side, in any thread --
 
-    def take(self, ask: Ask) -> None:
+    def take(self, ask: PendingCall) -> None:
         """Get an answer for `ask`."""
         if ask.way == "command":
             self._wanted.append(ask)
@@ -170,7 +170,7 @@ class Member:
                 self._waking = True
                 self._loop.call_soon_threadsafe(self._take)
             except RuntimeError:  # it has just been closed
-                ask.end(server.Closed("it was closed"))
+                ask.end(server.MemberClosed("it was closed"))
             except BaseException:  # of a signal handler: other callers count on being accepted, too
                 self._loop.call_soon_threadsafe(self._take)
                 raise
@@ -201,7 +201,7 @@ class Member:
         if self._host is None or self._ended is not None:
             return
         nowhere = os.open(os.devnull, os.O_RDWR | os.O_CLOEXEC)
-        for fd in (self._host.storage.lock, *map(_number, self._selector.get_map())):
+        for fd in (self._host.storage.lock, *map(_fileno, self._selector.get_map())):
             os.dup2(nowhere, fd, inheritable=False)
         os.close(nowhere)
 
@@ -258,7 +258,7 @@ class Member:
 
         def on_settled() -> None:
             if not restored.is_set():
-                executed = self._service.executed = Executed(Path(self._config.data))
+                executed = self._service.executed = AppliedIndex(Path(self._config.data))
                 executed.repeat(host, self.machine.alone)
                 restored.set()
 
@@ -295,7 +295,9 @@ class Member:
                 self._door.close()
 
     def _assembled(self) -> ClusterMember:
-        options: dict[str, Any] = {**(TOGETHER if self._config.members else ALONE)}
+        options: dict[str, Any] = {
+            **(CLUSTER_TIMEOUTS if self._config.members else SINGLE_MEMBER_TIMEOUTS)
+        }
         config = msgspec.structs.replace(self._config, options=options)
         return ClusterMember(
             config, PROTOCOL, self._service, operated=self._operated, segment_bytes=SEGMENT_BYTES
@@ -317,18 +319,18 @@ class Member:
         Save the object when a command ran out of memory, and compare it with the others'.
         """
         while True:
-            await asyncio.sleep(CARE_S)
+            await asyncio.sleep(MAINTENANCE_S)
             if self.machine.starved and not host.compaction.running:
                 self.machine.starved = False
                 host.compaction.begin()
             if host.view.leader == host.id and self.machine.level < self._service.usable:
-                self._service.write([NOTHING], 1, lambda replies: None)
+                self._service.write([NOOP], 1, lambda replies: None)
             self._agreement.comparing.look(host)
 
     async def _finish(self) -> None:
         """Accept no new calls, which the next member will execute, and answer those under way."""
         self._serving = False
-        until_s = self._loop.time() + FINISH_S
+        until_s = self._loop.time() + DRAIN_S
         while any(ask.handed_in for ask in self._open) and self._loop.time() < until_s:
             await asyncio.sleep(0.001)
 
@@ -338,7 +340,7 @@ class Member:
             return  # it has not begun, and takes no steps
         slot, until_s = host.applied, self._loop.time() + SNAPSHOT_S
         word = self._loop.call_later(
-            WORD_S, log.warning, "the end waits until the object is written down: it is large"
+            WARN_AFTER_S, log.warning, "the end waits until the object is written down: it is large"
         )
         taken, begun = 0, False
         while host.snapshot_slot < slot and self._loop.time() < until_s:
@@ -355,19 +357,19 @@ class Member:
 
     async def _open_door(self) -> None:
         """The object is restored: serve this process, and others of the program."""
-        Stalls(self.machine)
+        StallDetector(self.machine)
         self.machine.compares = True
         try:
-            sock = server.listening(Path(self._config.data))
+            sock = server.open_listener(Path(self._config.data))
         except OSError as error:  # a file system without sockets
             log.warning("other processes cannot use this folder", reason=str(error))
         else:
             self._door = await self._loop.create_server(
-                lambda: server.Visitor(self._take_all, self._visitors), sock=sock
+                lambda: server.IPCConnection(self._take_all, self._visitors), sock=sock
             )
         self._ready.set_result(None)
 
-    def _take_all(self, asked: Sequence[Ask]) -> None:
+    def _take_all(self, asked: Sequence[PendingCall]) -> None:
         """Accept the calls of another process."""
         for ask in asked:
             (self._wanted if ask.way == "command" else self._asked).append(ask)
@@ -389,11 +391,11 @@ class Member:
             if more and self._rounds.due(len(self._wanted)):
                 self._loop.call_soon(self._take)  # later callers may not have woken it
 
-    def _hand_in(self, asked: deque[Ask]) -> int:
+    def _hand_in(self, asked: deque[PendingCall]) -> int:
         """Hand in the calls; return how many of them are newly under way."""
         service, machine, agreement = self._service, self.machine, self._agreement
         level, now_s, now_ms, count = service.usable, self._loop.time(), 0, 0
-        waiting: list[Ask] = []
+        waiting: list[PendingCall] = []
         if self._serving and service.host.timed:
             now_ms = service.host.now_ms()
         while asked and not service.intake.full:
@@ -412,7 +414,7 @@ class Member:
             if method and (why := machine.refusal(command[0], level)) is not None:
                 self._tell(ask, NotExecuted(why))
             elif ask.way == "local":
-                self._tell(ask, told(machine.read([command])))
+                self._tell(ask, caller_outcome(machine.read([command])))
             elif not self._serving:
                 waiting.append(ask)
             elif ask.way == "query":
@@ -422,7 +424,7 @@ class Member:
                 if method:
                     # The deadline for its execution, by the time that members share.
                     until_ms = now_ms and now_ms + int(1000 * max(0.0, ask.until_s - now_s)) + 1
-                    look = None if machine.alone else Look()
+                    look = None if machine.alone else SchemaUsage()
                     try:
                         command = machine.written(command, until_ms, level, look)
                         if look is not None and not agreement.covers(look):
@@ -440,15 +442,15 @@ class Member:
         asked.extendleft(reversed(waiting))
         return count
 
-    def _again(self, ask: Ask) -> None:
+    def _again(self, ask: PendingCall) -> None:
         """Take `ask` once more, unless its caller has given up."""
         self._wanted.append(ask)
         self._take()
 
-    def _done(self, ask: Ask, replies: Sequence[Reply] | outcome.FailedOutcomes) -> None:
+    def _done(self, ask: PendingCall, replies: Sequence[Reply] | outcome.FailedOutcomes) -> None:
         if ask.way == "command":
             self._rounds.answered(len(self._wanted))
-        self._tell(ask, told(replies))
+        self._tell(ask, caller_outcome(replies))
 
     def _look(self) -> None:
         """Give up the calls whose callers no longer wait."""
@@ -476,40 +478,42 @@ class Member:
             return f"no answer from a majority in time: {named} cannot be reached"
         return "no answer from a majority in time"
 
-    def _give_up(self, ask: Ask, why: str, not_executed: type[Exception] = NotExecuted) -> None:
-        if ask.repeatable or self._service.withdraw(ask.command, NOTHING):
+    def _give_up(
+        self, ask: PendingCall, why: str, not_executed: type[Exception] = NotExecuted
+    ) -> None:
+        if ask.repeatable or self._service.withdraw(ask.command, NOOP):
             self._tell(ask, not_executed(why))
         else:
             self._tell(ask, OutcomeUnknown(why))
 
-    def _tell(self, ask: Ask, reply: Reply | Exception) -> None:
+    def _tell(self, ask: PendingCall, reply: Reply | Exception) -> None:
         self._open.pop(ask, None)
         ask.end(reply)
 
     async def _part(self) -> None:
         """End the service: every waiting caller gets the outcome of its call."""
         why = self._failure
-        kind = server.Closed if why is None else NotExecuted
-        told = "it was closed"
+        kind = server.MemberClosed if why is None else NotExecuted
+        message = "it was closed"
         if why is not None:
-            told = f"the member stopped: {why if isinstance(why, Error) else repr(why)}"
-        self._ended = kind, told
+            message = f"the member stopped: {why if isinstance(why, Error) else repr(why)}"
+        self._ended = kind, message
         for ask in (*self._open, *self._asked, *self._wanted):
-            self._give_up(ask, told, kind)
+            self._give_up(ask, message, kind)
         for visitor in self._visitors:
             visitor.part()
-        until_s = self._loop.time() + PART_S
+        until_s = self._loop.time() + DISCONNECT_S
         while self._visitors and self._loop.time() < until_s:
             await asyncio.sleep(0.001)
         for visitor in self._visitors:
             visitor.abort()
 
 
-def _number(file: Any) -> int:
+def _fileno(file: Any) -> int:
     return file if isinstance(file, int) else int(file.fileno())
 
 
-def told(replies: Sequence[Reply] | outcome.FailedOutcomes) -> Reply | Exception:
+def caller_outcome(replies: Sequence[Reply] | outcome.FailedOutcomes) -> Reply | Exception:
     """Return the meaning of a service's answer for the caller of one command."""
     reply = replies[0]
     if isinstance(reply, outcome.NotExecuted):
@@ -518,6 +522,6 @@ def told(replies: Sequence[Reply] | outcome.FailedOutcomes) -> Reply | Exception
         return OutcomeUnknown(reply.text)
     if reply == NOT_KEPT:
         return OutcomeUnknown("the call was executed, but what it returned is not known")
-    if isinstance(reply, bytes) and reply.startswith(NOT):
-        return NotExecuted(reply.removeprefix(NOT).decode())
+    if isinstance(reply, bytes) and reply.startswith(NOT_EXECUTED):
+        return NotExecuted(reply.removeprefix(NOT_EXECUTED).decode())
     return reply

@@ -17,24 +17,24 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from weakref import WeakSet
 
-from comitia.embedded.call import Ask, Tell, Way
+from comitia.embedded.call import CallKind, OnReply, PendingCall
 from comitia.embedded.errors import NotExecuted, OutcomeUnknown
-from comitia.embedded.ipc.client import Attached
+from comitia.embedded.ipc.client import IPCClient
 from comitia.embedded.machine import ObjectMachine
-from comitia.embedded.member import Member
+from comitia.embedded.member import EmbeddedMember
 from comitia.machines.state_machine import Command
 from comitia.node.config import Config
 from comitia.node.storage.durable_state import DirectoryLocked
 
-LOOK_S = 0.02
-PATIENCE_S = 30.0
+POLL_S = 0.02
+CONNECT_TIMEOUT_S = 30.0
 """How long a process that has locked the folder may take to open its door."""
 
-_all: WeakSet[Access] = WeakSet()
+_all: WeakSet[MemberAccess] = WeakSet()
 
 
 @dataclass(frozen=True)
-class Wanted:
+class OpenOptions:
     """The arguments with which a program opened an object."""
 
     kind: type
@@ -43,26 +43,26 @@ class Wanted:
     operated: bool
 
 
-def opened(wanted: Wanted) -> Access:
+def open_access(wanted: OpenOptions) -> MemberAccess:
     """Return the access to the `wanted` object; this process may have it open already, or an older
     version.
 
-    Raises Locked, and the exceptions of `Member`.
+    Raises Locked, and the exceptions of `EmbeddedMember`.
     """
     for access in list(_all):
         if access.wanted.config.data == wanted.config.data:
             if access.wanted != wanted:
                 access.renew(wanted)
             return access
-    return Access(wanted)
+    return MemberAccess(wanted)
 
 
-class Access:
+class MemberAccess:
     """Passes every call to the member, wherever it runs."""
 
-    def __init__(self, wanted: Wanted) -> None:
-        """Find the member, or become it.  Raises Locked, and the exceptions of `Member`."""
-        self._behind: Member | Attached | None
+    def __init__(self, wanted: OpenOptions) -> None:
+        """Find the member, or become it.  Raises Locked, and the exceptions of `EmbeddedMember`."""
+        self._behind: EmbeddedMember | IPCClient | None
         self._noticing: dict[int, threading.RLock] = {}
         self._begin()
         self.users: WeakSet[object] = WeakSet()
@@ -71,13 +71,13 @@ class Access:
         _all.add(self)
         atexit.register(self.end)
 
-    def _look_for(self, wanted: Wanted) -> None:
+    def _look_for(self, wanted: OpenOptions) -> None:
         self.wanted = wanted
         self._seeking = True
         if (refusal := self._seek()) is not None:
             raise refusal
 
-    def renew(self, wanted: Wanted) -> None:
+    def renew(self, wanted: OpenOptions) -> None:
         """Continue with another version of the class, or another member.  Raises as `__init__`."""
         self._notice_fork()
         with self._changing:
@@ -90,20 +90,22 @@ class Access:
     def _begin(self, closed: bool = False) -> None:
         self._changing = threading.RLock()  # a signal handler may call in the middle of it
         self._behind = None
-        self._waiting: list[Ask] = []
+        self._waiting: list[PendingCall] = []
         self._seeking = False
         self._closed = closed
         self._process = os.getpid()
 
-    def ask(self, way: Way, command: Command, within_s: float, tell: Tell | None = None) -> Ask:
+    def ask(
+        self, way: CallKind, command: Command, within_s: float, tell: OnReply | None = None
+    ) -> PendingCall:
         """Let the members execute `command`; return the reply of `ObjectMachine`.
 
         Or return NotExecuted or OutcomeUnknown.
         """
         self._notice_fork()
-        ask = Ask(way, command, within_s, tell)
+        ask = PendingCall(way, command, within_s, tell)
         if (behind := self._behind) is not None and not behind.over:
-            if tell is None and isinstance(behind, Attached):
+            if tell is None and isinstance(behind, IPCClient):
                 behind.take_here(ask)
             else:
                 behind.take(ask)
@@ -111,7 +113,7 @@ class Access:
             self._again([ask])
         return ask
 
-    def given_up(self, ask: Ask) -> Exception:
+    def given_up(self, ask: PendingCall) -> Exception:
         """Return the outcome for a caller that heard nothing in time, not even that it is late."""
         with self._changing:
             if ask in self._waiting:  # no member was asked yet, or ever will be
@@ -127,10 +129,10 @@ class Access:
         return OutcomeUnknown(why) if ask.way == "command" else NotExecuted(why)
 
     @property
-    def member(self) -> Member | None:
+    def member(self) -> EmbeddedMember | None:
         """Return the member, if it runs in this process."""
         self._notice_fork()
-        return self._behind if isinstance(self._behind, Member) else None
+        return self._behind if isinstance(self._behind, EmbeddedMember) else None
 
     @property
     def closed(self) -> bool:
@@ -160,7 +162,7 @@ class Access:
             behind.close()
         self._hand_over()
 
-    def _again(self, asked: Collection[Ask]) -> None:
+    def _again(self, asked: Collection[PendingCall]) -> None:
         """Let the next member answer the calls `asked`."""
         with self._changing:
             self._waiting += asked
@@ -183,7 +185,7 @@ class Access:
             found = self._found()
         except Exception as error:  # noqa: BLE001 - callers receive the error
             refusal = error
-        refused: list[Ask] = []
+        refused: list[PendingCall] = []
         with self._changing:
             self._seeking = False
             if not self._closed:
@@ -212,19 +214,21 @@ class Access:
             else:
                 ask.end(NotExecuted("it was asked for too late"))
 
-    def _found(self) -> Member | Attached:
-        until_s = time.monotonic() + PATIENCE_S
+    def _found(self) -> EmbeddedMember | IPCClient:
+        until_s = time.monotonic() + CONNECT_TIMEOUT_S
         directory = Path(self.wanted.config.data)
         while not self._closed:
             with contextlib.suppress(OSError):  # no member runs, or not yet
-                return Attached(directory, self._again)
+                return IPCClient(directory, self._again)
             try:
-                return Member(self.wanted.machine(), self.wanted.config, self.wanted.operated)
+                return EmbeddedMember(
+                    self.wanted.machine(), self.wanted.config, self.wanted.operated
+                )
             except DirectoryLocked:
                 if time.monotonic() > until_s:
                     raise
             self._tell_late()
-            time.sleep(LOOK_S)
+            time.sleep(POLL_S)
         raise NotExecuted("it was closed")
 
     def _tell_late(self) -> None:
@@ -246,11 +250,11 @@ class Access:
         behind = self._behind
         if behind is not None:
             behind.let_go()
-            _ghosts.append(behind)
+            _inherited.append(behind)
         self._begin(self._closed)
 
 
-_ghosts: list[object] = []
+_inherited: list[object] = []
 """Objects of the parent process: never used here, and never destroyed."""
 
 

@@ -15,31 +15,31 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING
 
-from comitia.embedded.fork_snapshot import POSSIBLE, copied
-from comitia.embedded.serialization import Large, Unkept
+from comitia.embedded.fork_snapshot import CAN_FORK, run_in_fork
+from comitia.embedded.serialization import SerializationError, TooManyEntries
 from comitia.machines.state_machine import Command
 from comitia.system.logging import Logger
 
 if TYPE_CHECKING:
     from comitia.embedded.machine import ObjectMachine
 
-FIRST = 20
+ALWAYS_CHECKED = 20
 """The number of first calls of each query that are checked."""
-SHARE = 100
+PAUSE_FACTOR = 100
 """After a check that took some time, checks pause for this many times as long."""
-SMALL = 10_000
+MAX_INLINE_ENTRIES = 10_000
 """An object with more entries is checked in a copy of the process."""
-LOOK_S = 0.02
+POLL_S = 0.02
 """How often the member checks whether the copy has finished."""
 REMEMBERED, REMEMBERED_BYTES = 256, 1000
 """How many queries are remembered, and how long each may be."""
-PATIENCE_S = 60
+FORK_TIMEOUT_S = 60
 """A query that hangs in a copy of the process, for another thread's lock, is ended then."""
 
 log = Logger("comitia.embedded")
 
 
-class Guard:
+class MutationCheck:
     """Checks the queries of one member's object."""
 
     def __init__(self, machine: ObjectMachine) -> None:
@@ -63,7 +63,7 @@ class Guard:
                 del asked[next(iter(asked))]
         if word in self._careless:
             return self._looked(command, call)
-        first = self._seen[word] < FIRST and not self._large
+        first = self._seen[word] < ALWAYS_CHECKED and not self._large
         if self._copying is not None or (time.monotonic() < self._rest_s and not first):
             return call()
         self._seen[word] += 1
@@ -72,7 +72,7 @@ class Guard:
             return self._looked(command, call)
         finally:
             now_s = time.monotonic()
-            self._rest_s = now_s + SHARE * (now_s - began_s)
+            self._rest_s = now_s + PAUSE_FACTOR * (now_s - began_s)
 
     def accuse(self) -> None:
         """Find out which of the latest queries change the object, because members differ."""
@@ -83,12 +83,12 @@ class Guard:
     def _looked(self, command: Command, call: Callable[[], bytes]) -> bytes:
         machine = self._machine
         try:
-            before = machine.values.pack(machine.object, SMALL)
-        except Unkept:  # saving the object reports the problem
+            before = machine.values.pack(machine.object, MAX_INLINE_ENTRIES)
+        except SerializationError:  # saving the object reports the problem
             return call()
-        except Large:
+        except TooManyEntries:
             self._large = True
-            if self._copying is None and POSSIBLE and command[0] not in self._careless:
+            if self._copying is None and CAN_FORK and command[0] not in self._careless:
                 self._look_in_copy(command, call)
             return call()
         reply = call()
@@ -100,19 +100,19 @@ class Guard:
     def _state(self) -> bytes:
         try:
             return self._machine.values.pack(self._machine.object)
-        except Unkept:
+        except SerializationError:
             return b""
 
     def _look_in_copy(self, command: Command, call: Callable[[], bytes]) -> None:
         def work() -> bytes:
             signal.signal(signal.SIGALRM, signal.SIG_DFL)
-            signal.alarm(PATIENCE_S)
+            signal.alarm(FORK_TIMEOUT_S)
             before = self._state()
             call()
             return b"changed" if self._state() != before else b""
 
         try:
-            pieces = copied(work)
+            pieces = run_in_fork(work)
         except OSError as error:  # too little memory, for instance
             log.debug("queries are not looked at", reason=str(error))
         else:
@@ -122,14 +122,14 @@ class Guard:
         began_s = time.monotonic()
         try:
             while (piece := next(pieces, None)) == b"":
-                await asyncio.sleep(LOOK_S)
+                await asyncio.sleep(POLL_S)
             if piece is not None:
                 self._blame(command)
         except OSError as error:
             log.debug("queries are not looked at", reason=str(error))
         finally:
             now_s = time.monotonic()
-            self._rest_s = now_s + SHARE * (now_s - began_s)
+            self._rest_s = now_s + PAUSE_FACTOR * (now_s - began_s)
             self._copying = None
 
     def _blame(self, command: Command) -> None:

@@ -8,28 +8,38 @@ from collections.abc import Callable
 from functools import partial, update_wrapper
 from typing import Any, NoReturn
 
-from comitia.embedded.call import Ask, Tell, Unanswered, Way, answer
-from comitia.embedded.decorators import Command, Mark, Question, marks
-from comitia.embedded.determinism import is_inside
+from comitia.embedded.call import CallKind, CallTimeout, OnReply, PendingCall, await_reply
+from comitia.embedded.decorators import (
+    BoundQuery,
+    CommandMethod,
+    ReplicatedMethod,
+    replicated_methods,
+)
+from comitia.embedded.determinism import in_replicated_method
 from comitia.embedded.machine import MAX_BYTES
-from comitia.embedded.member_access import Access
-from comitia.embedded.serialization import Values
+from comitia.embedded.member_access import MemberAccess
+from comitia.embedded.serialization import Serializer
 from comitia.embedded.timeouts import left_s
 from comitia.machines.reply import Reply
 
-Again = tuple[Callable[..., Any], tuple[Any, ...]]
+ReopenCall = tuple[Callable[..., Any], tuple[Any, ...]]
 """A function and its arguments that return the same object in another process."""
 
 
-class Remote(Question[Any, Any]):
+class MethodProxy(BoundQuery[Any, Any]):
     """A marked method of the replicated object."""
 
     def __init__(
-        self, access: Access, values: Values, name: str, mark: Mark[..., Any], again: Again | None
+        self,
+        access: MemberAccess,
+        values: Serializer,
+        name: str,
+        mark: ReplicatedMethod[..., Any],
+        again: ReopenCall | None,
     ) -> None:
         self._access, self._values, self._name, self._again = access, values, name, again
         self._word = b"." + name.encode()
-        self._way: Way = "command" if isinstance(mark, Command) else "query"
+        self._way: CallKind = "command" if isinstance(mark, CommandMethod) else "query"
         self._signature = inspect.signature(mark.function)
         kinds = [parameter.kind for parameter in self._signature.parameters.values()]
         plain = all(kind == inspect.Parameter.POSITIONAL_OR_KEYWORD for kind in kinds)
@@ -46,13 +56,15 @@ class Remote(Question[Any, Any]):
         return self._wait(self._way, args, kwargs)
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return _method, (_passed(self._again), self._name)
+        return _method, (_require_reopen(self._again), self._name)
 
     async def aio(self, *args: Any, **kwargs: Any) -> Any:
         within_s = left_s()
         try:
-            reply = await answer(lambda tell: self._ask(self._way, args, kwargs, within_s, tell))
-        except Unanswered as late:
+            reply = await await_reply(
+                lambda tell: self._ask(self._way, args, kwargs, within_s, tell)
+            )
+        except CallTimeout as late:
             raise self._access.given_up(late.ask) from late
         return self._result(reply)
 
@@ -61,17 +73,17 @@ class Remote(Question[Any, Any]):
             raise AttributeError(f"{self._name} is a command: only queries have .local")
         return self._wait("local", args, kwargs)
 
-    def _wait(self, way: Way, args: Any, kwargs: Any) -> Any:
+    def _wait(self, way: CallKind, args: Any, kwargs: Any) -> Any:
         try:
             reply = self._ask(way, args, kwargs, left_s()).wait()
-        except Unanswered as late:
+        except CallTimeout as late:
             raise self._access.given_up(late.ask) from late
         return self._result(reply)
 
     def _ask(
-        self, way: Way, args: Any, kwargs: Any, within_s: float, tell: Tell | None = None
-    ) -> Ask:
-        if is_inside() or self._access.is_here:
+        self, way: CallKind, args: Any, kwargs: Any, within_s: float, tell: OnReply | None = None
+    ) -> PendingCall:
+        if in_replicated_method() or self._access.is_here:
             raise RuntimeError(
                 f"{self._name} was called on the replicated object by one of its own methods, "
                 f"which would wait for itself: write self.{self._name}(...) there"
@@ -96,32 +108,32 @@ class Remote(Question[Any, Any]):
         return value
 
 
-def _method(again: Again, name: str) -> Any:
+def _method(again: ReopenCall, name: str) -> Any:
     """In another process: return a method of the object."""
     open, arguments = again
     return getattr(open(*arguments), name)
 
 
-def _passed(again: Again | None) -> Again:
+def _require_reopen(again: ReopenCall | None) -> ReopenCall:
     """Return the data that represent the object among the arguments for another process."""
     if again is None:
         raise TypeError("a replica of a test cannot be passed to another process")
     return again
 
 
-class Handle:
+class ObjectProxy:
     """Represents the replicated object: it has the commands and queries, and nothing else."""
 
-    def __init__(self, access: Access, kind: type, again: Again | None = None) -> None:
+    def __init__(self, access: MemberAccess, kind: type, again: ReopenCall | None = None) -> None:
         """`again` creates the handle in another process when this one is passed there."""
-        own, values = self.__dict__, Values(kind)
+        own, values = self.__dict__, Serializer(kind)
         own["_comitia"] = access, kind, again
         access.users.add(self)
-        for name, mark in marks(kind).items():
-            own[name] = Remote(access, values, name, mark, again)
+        for name, mark in replicated_methods(kind).items():
+            own[name] = MethodProxy(access, values, name, mark, again)
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return _passed(self.__dict__["_comitia"][2])
+        return _require_reopen(self.__dict__["_comitia"][2])
 
     def __getattr__(self, name: str) -> NoReturn:
         kind = self.__dict__["_comitia"][1]
@@ -144,23 +156,23 @@ class Handle:
     def __repr__(self) -> str:
         return f"<replicated {self.__dict__['_comitia'][1].__qualname__}>"
 
-    def __enter__(self) -> Handle:
+    def __enter__(self) -> ObjectProxy:
         return self
 
     def __exit__(self, *error: object) -> None:
         access_to(self).close(self)
 
-    async def __aenter__(self) -> Handle:
+    async def __aenter__(self) -> ObjectProxy:
         return self
 
     async def __aexit__(self, *error: object) -> None:
         await asyncio.to_thread(access_to(self).close, self)
 
 
-def access_to(handle: object) -> Access:
+def access_to(handle: object) -> MemberAccess:
     """Return the access behind an object from `comitia.open`.  Raises TypeError."""
     found = getattr(handle, "__dict__", {}).get("_comitia")
     if found is None:
         raise TypeError(f"{handle!r} was not returned by comitia.open")
-    access: Access = found[0]
+    access: MemberAccess = found[0]
     return access

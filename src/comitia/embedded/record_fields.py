@@ -77,14 +77,14 @@ def _of_pydantic(field: Any) -> Default | None:
     return lambda made: field.get_default(call_default_factory=True)
 
 
-def fill(made: Any, kind: type) -> None:
+def fill_defaults(made: Any, kind: type) -> None:
     """Add the fields to `made` that its class did not have when the object was saved."""
     for name, default in fields(kind).items():
         if default is not None and not hasattr(made, name):
             object.__setattr__(made, name, default(made))
 
 
-def assumed(kind: type, values: Sequence[Any]) -> dict[str, Any]:
+def fields_by_position(kind: type, values: Sequence[Any]) -> dict[str, Any]:
     """Return the fields of `kind` for `values` that were saved without names.
 
     Released versions saved some values so.  Raises LookupError if a value seems to belong to

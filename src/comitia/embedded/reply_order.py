@@ -14,7 +14,7 @@ import threading
 from collections import deque
 from time import monotonic
 
-from comitia.embedded.call import Ask
+from comitia.embedded.call import PendingCall
 from comitia.machines.reply import Reply
 
 PROMPT_S = 0.0002
@@ -23,19 +23,19 @@ STREAK = 4
 """After this many prompt calls in a row, a thread is taken to call in a loop."""
 
 
-class Pace(threading.local):
+class CallPace(threading.local):
     """How the present thread has called."""
 
     heard_s = -math.inf
     streak = 0
 
 
-class Turns:
+class ReplyChain:
     """Holds back answers until it is the turn of their threads."""
 
     def __init__(self) -> None:
-        self._pace = Pace()
-        self.held: deque[tuple[Ask, Reply | Exception]] = deque()
+        self._pace = CallPace()
+        self.held: deque[tuple[PendingCall, Reply | Exception]] = deque()
         """The answers for calls that are `in_turn`.  Whoever adds some calls `wake_next`, and
         `wake_all` if they stay: any loop may end."""
 
@@ -45,7 +45,7 @@ class Turns:
         streak = pace.streak = pace.streak + 1 if monotonic() - pace.heard_s < PROMPT_S else 0
         return streak >= STREAK
 
-    def wait(self, ask: Ask) -> None:
+    def wait(self, ask: PendingCall) -> None:
         """Let the next thread run, and wait for the answer to `ask` as long as its caller does."""
         self.wake_next()
         ask.hear()

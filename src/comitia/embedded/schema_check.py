@@ -18,32 +18,32 @@ from functools import partial
 
 import msgspec
 
-from comitia.embedded.call import Ask
-from comitia.embedded.divergence import COMPARE, Comparing
+from comitia.embedded.call import PendingCall
+from comitia.embedded.divergence import COMPARE, DivergenceCheck
 from comitia.embedded.errors import NotExecuted
 from comitia.embedded.machine import ObjectMachine
-from comitia.embedded.serialization import Field, Look
+from comitia.embedded.serialization import Field, SchemaUsage
 from comitia.node.application import HostAPI
 from comitia.service.replicated import ReplicatedService
 
-AGAIN_S = 0.1
+RETRY_S = 0.1
 """The pause before the others are asked again, if too few have answered."""
 
-Met = frozenset[tuple[str, ...]]
+SchemaNames = frozenset[tuple[str, ...]]
 _encode = msgspec.msgpack.Encoder().encode
 _decode_question = msgspec.msgpack.Decoder(list[bytes]).decode
 _decode_answer = msgspec.msgpack.Decoder(tuple[int, str, set[Field]]).decode
 
 
-class Agreement:
+class SchemaCheck:
     """The classes, fields and values that all members know, as far as this member has heard."""
 
     def __init__(
         self,
         machine: ObjectMachine,
         service: ReplicatedService,
-        back: Callable[[Ask], None],
-        refuse: Callable[[Ask, Exception], None],
+        back: Callable[[PendingCall], None],
+        refuse: Callable[[PendingCall, Exception], None],
     ) -> None:
         """`back` takes a call again after the others were asked, unless they `refuse` it."""
         self._machine, self._service, self._back, self._refuse = machine, service, back, refuse
@@ -51,11 +51,11 @@ class Agreement:
         self.lacking: set[Field] = set()
         """Fields that some members lack."""
         self._arrivals = 0
-        self._waiting: dict[Met, list[Ask]] = {}
-        self.comparing = Comparing(machine, service)
+        self._waiting: dict[SchemaNames, list[PendingCall]] = {}
+        self.comparing = DivergenceCheck(machine, service)
         service.peer_queries.answer = self._answer
 
-    def covers(self, look: Look) -> bool:
+    def covers(self, look: SchemaUsage) -> bool:
         """Return whether the others could read everything that `look` found."""
         host = self._host
         if self._arrivals != host.connections_made:  # a member may run other code than before
@@ -73,7 +73,7 @@ class Agreement:
         view = self._host.view
         return {*view.voters, *view.learners} - {self._host.id}
 
-    def ask(self, ask: Ask, look: Look) -> None:
+    def ask(self, ask: PendingCall, look: SchemaUsage) -> None:
         """Let the others read the call of `ask`, in which `look` found new names."""
         met = frozenset(look.met)
         if met in self._waiting:
@@ -84,13 +84,13 @@ class Agreement:
         self._service.peer_queries.ask(question, partial(self._told, met, look.strange))
 
     def _answer(self, question: bytes) -> bytes:
-        words, look = _decode_question(question), Look()
+        words, look = _decode_question(question), SchemaUsage()
         if words[0] == COMPARE:
             return self.comparing.answer(self._host, words)
         refusal = self._machine.unread(words, look)
         return _encode((self._host.id, refusal, look.strange))
 
-    def _told(self, met: Met, own: set[Field], answers: list[bytes]) -> None:
+    def _told(self, met: SchemaNames, own: set[Field], answers: list[bytes]) -> None:
         """Evaluate the `answers` of the others; released versions give empty ones."""
         told = [_decode_answer(answer) for answer in answers if answer]
         waiting = self._waiting.pop(met)
@@ -100,7 +100,7 @@ class Agreement:
                 why = f"{refusals[0]}; repeat the call when all members run the same code"
                 self._refuse(ask, NotExecuted(why))
             return
-        pause_s = AGAIN_S
+        pause_s = RETRY_S
         if 2 * (1 + len(answers)) > len(self._host.view.voters):
             self._known |= met
             self.lacking.update(*(strange - own for _, _, strange in told))

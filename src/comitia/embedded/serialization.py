@@ -24,7 +24,7 @@ from typing import Any
 
 import msgspec
 
-from comitia.embedded.record_fields import assumed, fields, fill
+from comitia.embedded.record_fields import fields, fields_by_position, fill_defaults
 
 _REF, _LIST, _TUPLE, _SET, _FROZEN, _MAP, _DICT = range(7)
 _SHAPE, _OBJECT, _MADE, _CLASS, _INT, _TEXT = range(7, 13)
@@ -47,11 +47,11 @@ UNREADABLE = (LookupError, TypeError, ValueError, AttributeError)
 """Reading raises these if the classes of this program differ from those of the saved value."""
 
 
-class Unkept(TypeError):
+class SerializationError(TypeError):
     """A value cannot be saved; the text names its type."""
 
 
-class Large(Exception):
+class TooManyEntries(Exception):
     """A value has more entries than allowed."""
 
 
@@ -59,7 +59,7 @@ Field = tuple[str, str]
 """The name of a class, and of one of its fields."""
 
 
-class Look:
+class SchemaUsage:
     """Collects the names found in a value while it is read."""
 
     def __init__(self) -> None:
@@ -69,7 +69,7 @@ class Look:
         """Fields that the classes lack here."""
 
 
-class Values:
+class Serializer:
     """Writes and reads the values of one program."""
 
     def __init__(self, root: type) -> None:
@@ -96,18 +96,18 @@ class Values:
         ways = entries, without, by_value
         as_is = type(value) in _PLAIN
         try:
-            return _encode(value if as_is else _Writing(self, *ways).plain(value))
+            return _encode(value if as_is else _Encoder(self, *ways).plain(value))
         except (OverflowError, UnicodeEncodeError):  # large numbers, invalid Unicode
-            return _encode(_Writing(self, *ways, careful=True).plain(value))
+            return _encode(_Encoder(self, *ways, careful=True).plain(value))
 
-    def unpack(self, data: bytes, look: Look | None = None) -> Any:
+    def unpack(self, data: bytes, look: SchemaUsage | None = None) -> Any:
         """Return the value in `data`.
 
         Raises `UNREADABLE` if this program lacks a class or a field; with a `look`, a missing field
         is left out.
         """
         plain = _decode(data)
-        return _Reading(self, look).value(plain) if type(plain) is list else plain
+        return _Decoder(self, look).value(plain) if type(plain) is list else plain
 
     def name(self, kind: type) -> str:
         """Return the name of `kind` in every process of this program.  Raises Unkept."""
@@ -116,7 +116,7 @@ class Values:
         module, name = kind.__module__, kind.__qualname__
         if "<locals>" in name:
             if not issubclass(kind, BaseException):
-                raise Unkept(
+                raise SerializationError(
                     f"{name} is defined inside a function, where a process that starts "
                     "later does not find it: define it in a module"
                 )
@@ -152,12 +152,12 @@ class Values:
         )
 
 
-class _Writing:
+class _Encoder:
     """One value on its way to bytes."""
 
     def __init__(
         self,
-        values: Values,
+        values: Serializer,
         entries: float,
         without: Collection[Field],
         by_value: bool,
@@ -210,7 +210,7 @@ class _Writing:
     def _count(self, entries: int) -> None:
         self._left -= entries
         if self._left < 0:
-            raise Large
+            raise TooManyEntries
 
     def _each(self, values: Any) -> Any:
         self._count(len(values))
@@ -264,9 +264,9 @@ class _Writing:
         try:
             told = value.__reduce_ex__(4)
         except Exception as error:  # any exception of its own methods
-            raise _unkept(kind, error) from error
+            raise _unserializable(kind, error) from error
         if isinstance(told, str):
-            raise _unkept(kind)
+            raise _unserializable(kind)
         function: Any
         arguments: Any
         function, arguments, state, items, pairs = (*told, None, None, None)[:5]
@@ -284,7 +284,7 @@ class _Writing:
         elif name == "_unpickle" and kind.__module__ == "zoneinfo":
             function, arguments = kind, arguments[:1]
         if not isinstance(function, type) or (way != _NEW and not self._values.may_call(function)):
-            raise _unkept(kind)
+            raise _unserializable(kind)
         if way != _NAMED and _is_row(kind) and len(arguments) == len(fields(kind)):
             names, arguments = self._row(value, arguments)
         elif isinstance(state, list | tuple) and _lists_fields(kind):
@@ -329,7 +329,7 @@ class _Writing:
             if (name, field) not in self._without:
                 kept[field] = each
             elif (default := fields(kind).get(field)) is None or default(value) != each:
-                raise Unkept(f"{kind.__qualname__}.{field}")
+                raise SerializationError(f"{kind.__qualname__}.{field}")
         return kept
 
     def _kept_state(self, value: Any, state: Any) -> Any:
@@ -406,15 +406,17 @@ def _is_constant(kind: Any) -> bool:
     return bool(frozen) or library or issubclass(kind, (enum.Enum, tuple, complex, range))
 
 
-def _unkept(kind: type, why: Exception | None = None) -> Unkept:
+def _unserializable(kind: type, why: Exception | None = None) -> SerializationError:
     reason = "" if why is None or isinstance(why, TypeError) else f": {type(why).__name__}: {why}"
-    return Unkept(f"a {kind.__module__}.{kind.__qualname__} cannot be written down{reason}")
+    return SerializationError(
+        f"a {kind.__module__}.{kind.__qualname__} cannot be written down{reason}"
+    )
 
 
-class _Reading:
+class _Decoder:
     """Bytes on their way to one value."""
 
-    def __init__(self, values: Values, look: Look | None) -> None:
+    def __init__(self, values: Serializer, look: SchemaUsage | None) -> None:
         self._values, self._look = values, look
         self._places: list[Any] = []
         self._shapes: list[tuple[str, Any, list[str], bool]] = []
@@ -474,7 +476,7 @@ class _Reading:
             made.__dict__.update(given)
         else:
             made.__dict__.update(self._adapted(name, kind, dict(given)))
-            fill(made, kind)
+            fill_defaults(made, kind)
         return made
 
     def _adapted(
@@ -560,15 +562,17 @@ class _Reading:
                 made.append(item)
             for key, value in self.value(pairs):
                 made[key] = value
-        fill(made, kind)
+        fill_defaults(made, kind)
         return made
 
     def _row(self, kind: type, names: Sequence[str] | None, row: Sequence[Any]) -> dict[str, Any]:
         """Return the fields of a `kind` whose values are in `row`."""
-        return assumed(kind, row) if names is None else dict(zip(names, row, strict=True))
+        return (
+            fields_by_position(kind, row) if names is None else dict(zip(names, row, strict=True))
+        )
 
     def _names(self, noted: list[Any]) -> Sequence[str]:
-        """Return the names that `_Writing._noted` has written."""
+        """Return the names that `_Encoder._noted` has written."""
         if noted[0] == _REF:
             names: Sequence[str] = self._places[noted[1]]
         else:
@@ -580,7 +584,7 @@ class _Reading:
             self._places += [names] * _NOTE_PLACES
 
     def _adapted_state(self, name: str, kind: Any, state: Any) -> Any:
-        """Return the `state` of an object in the form of `kind`: see `_Writing._kept_state`."""
+        """Return the `state` of an object in the form of `kind`: see `_Encoder._kept_state`."""
         if self._look is not None:
             self._look.met.add((name, *_names_in(state)))
         if not fields(kind):
@@ -627,17 +631,17 @@ def _set_state(made: Any, state: Any) -> None:
 
 
 _READ: dict[int, Callable[..., Any]] = {
-    _REF: _Reading._ref,
-    _LIST: _Reading._list,
-    _TUPLE: _Reading._tuple,
-    _SET: _Reading._set,
-    _FROZEN: _Reading._frozen,
-    _MAP: _Reading._map,
-    _DICT: _Reading._dict,
-    _SHAPE: _Reading._shape,
-    _OBJECT: _Reading._object,
-    _MADE: _Reading._made,
-    _CLASS: _Reading._class,
-    _INT: _Reading._int,
-    _TEXT: _Reading._text,
+    _REF: _Decoder._ref,
+    _LIST: _Decoder._list,
+    _TUPLE: _Decoder._tuple,
+    _SET: _Decoder._set,
+    _FROZEN: _Decoder._frozen,
+    _MAP: _Decoder._map,
+    _DICT: _Decoder._dict,
+    _SHAPE: _Decoder._shape,
+    _OBJECT: _Decoder._object,
+    _MADE: _Decoder._made,
+    _CLASS: _Decoder._class,
+    _INT: _Decoder._int,
+    _TEXT: _Decoder._text,
 }

@@ -15,8 +15,8 @@ from types import FrameType
 from comitia.embedded.machine import ObjectMachine
 from comitia.system.logging import Logger
 
-LOOK_S = 0.25
-NOTE = 8
+CHECK_INTERVAL_S = 0.25
+CHECKS_PER_SAMPLE = 8
 """After this many checks, the processor time of each thread is noted."""
 STALL_S = 0.5
 """A standstill of this length is reported."""
@@ -24,7 +24,7 @@ STALL_S = 0.5
 log = Logger("comitia.embedded")
 
 
-class Stalls:
+class StallDetector:
     """Checks often whether its own thread was delayed."""
 
     def __init__(self, machine: ObjectMachine) -> None:
@@ -37,11 +37,11 @@ class Stalls:
 
     def _look_later(self) -> None:
         self._machine.longest = (0.0, "")
-        if self._looks % NOTE == 0:
-            self._used_s = _used_s()
+        if self._looks % CHECKS_PER_SAMPLE == 0:
+            self._used_s = _cpu_times_s()
         self._looks += 1
-        self._due_s = self._loop.time() + LOOK_S
-        self._loop.call_later(LOOK_S, self._look)
+        self._due_s = self._loop.time() + CHECK_INTERVAL_S
+        self._loop.call_later(CHECK_INTERVAL_S, self._look)
 
     def _look(self) -> None:
         late_s = self._loop.time() - self._due_s
@@ -53,7 +53,7 @@ class Stalls:
         took_s, method = self._machine.longest
         if took_s > late_s / 2:
             return f"{method} took {took_s:.1f} s, during which nobody else is served"
-        used_s = {id: used_s - self._used_s.get(id, 0.0) for id, used_s in _used_s().items()}
+        used_s = {id: used_s - self._used_s.get(id, 0.0) for id, used_s in _cpu_times_s().items()}
         thread = max(
             (each for each in threading.enumerate() if each is not threading.current_thread()),
             key=lambda each: used_s.get(each.native_id or 0, 0.0),
@@ -75,7 +75,7 @@ def _where(frame: FrameType | None) -> str:
     return f", in {code.co_name} ({Path(code.co_filename).name}:{frame.f_lineno})"
 
 
-def _used_s() -> dict[int, float]:
+def _cpu_times_s() -> dict[int, float]:
     """Return how long each thread of this process has worked, if the system shows it."""
     found = {}
     for thread in threading.enumerate():

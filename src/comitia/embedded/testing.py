@@ -22,18 +22,18 @@ from weakref import WeakSet
 
 import msgspec
 
-from comitia.embedded.call import Ask, Tell, Way
+from comitia.embedded.call import CallKind, OnReply, PendingCall
 from comitia.embedded.errors import NotExecuted
-from comitia.embedded.lifecycle import check
-from comitia.embedded.machine import NOT, ObjectMachine
-from comitia.embedded.proxy import Handle
+from comitia.embedded.lifecycle import check_class
+from comitia.embedded.machine import NOT_EXECUTED, ObjectMachine
+from comitia.embedded.proxy import ObjectProxy
 from comitia.machines.reply import Reply
 from comitia.machines.state_machine import Command
 
 T = TypeVar("T")
 
 
-class Clock:
+class ManualClock:
     """The time that replicated objects see."""
 
     def __init__(self) -> None:
@@ -44,19 +44,19 @@ class Clock:
         self.time_ms += round(1000 * seconds)
 
 
-class Differs(AssertionError):
+class DivergenceError(AssertionError):
     """Members would not stay equal, or a method breaks a rule; the text names the cause."""
 
 
-class Rehearsal:
+class InMemoryCluster:
     """All members of one object; takes the place of `Access` with real members."""
 
     is_here = False
 
-    def __init__(self, make: Callable[[], Any], members: int, clock: Clock) -> None:
+    def __init__(self, make: Callable[[], Any], members: int, clock: ManualClock) -> None:
         """Raises TypeError if such an object cannot be replicated."""
         made = make()
-        check(type(made))
+        check_class(type(made))
         self._clock, self._make = clock, make
         self._machines = [ObjectMachine(made), *(ObjectMachine(make()) for _ in range(members - 1))]
         self._restored = ObjectMachine(make())
@@ -75,12 +75,14 @@ class Rehearsal:
         """Return the class of the object."""
         return self._machines[0].kind
 
-    def ask(self, way: Way, command: Command, within_s: float, tell: Tell | None = None) -> Ask:
+    def ask(
+        self, way: CallKind, command: Command, within_s: float, tell: OnReply | None = None
+    ) -> PendingCall:
         """Let all members execute `command`, and compare them.  Raises Differs."""
         with self._guard:  # sessions make calls from threads of their own
-            return self._asked(Ask(way, command, within_s, tell))
+            return self._asked(PendingCall(way, command, within_s, tell))
 
-    def _asked(self, ask: Ask) -> Ask:
+    def _asked(self, ask: PendingCall) -> PendingCall:
         way, command = ask.way, ask.command
         name = f"{self.kind.__qualname__}{command[0].decode()}"
         if way == "command":
@@ -91,8 +93,8 @@ class Rehearsal:
             )
         else:
             reply = self._look(command, name)
-        if isinstance(reply, bytes) and reply.startswith(NOT):
-            ask.end(NotExecuted(reply.removeprefix(NOT).decode()))
+        if isinstance(reply, bytes) and reply.startswith(NOT_EXECUTED):
+            ask.end(NotExecuted(reply.removeprefix(NOT_EXECUTED).decode()))
         else:
             ask.end(reply)
         return ask
@@ -105,11 +107,13 @@ class Rehearsal:
         for reply, state, machine in zip(replies, states, machines, strict=True):
             who = "a member that was restored" if machine is self._restored else "another member"
             if state != states[0]:
-                raise Differs(f"{name} leaves {who} with {_difference(machines[0], machine)}")
+                raise DivergenceError(
+                    f"{name} leaves {who} with {_difference(machines[0], machine)}"
+                )
             if reply != replies[0]:
-                raise Differs(f"{name} returns something else on {who}")
+                raise DivergenceError(f"{name} returns something else on {who}")
         if isinstance(replies[0], bytes) and replies[0].startswith(b"!") and before != states[0]:
-            raise Differs(
+            raise DivergenceError(
                 f"{name} raised {machines[0].values.unpack(replies[0][1:])!r} after it had changed "
                 "the object: check first, change later"
             )
@@ -123,14 +127,16 @@ class Rehearsal:
         try:
             return machine.begin_with()
         except TypeError as error:
-            raise Differs(f"after {name} the object cannot be kept: {error}") from error
+            raise DivergenceError(f"after {name} the object cannot be kept: {error}") from error
 
     def _look(self, command: Command, name: str) -> Reply:
         machine = self._machines[0]
         before = machine.begin_with()
         reply = machine.read([command], self._clock.time_ms)[0]
         if machine.begin_with() != before:
-            raise Differs(f"{name} is a query, and changed the object: mark it @comitia.command")
+            raise DivergenceError(
+                f"{name} is a query, and changed the object: mark it @comitia.command"
+            )
         return reply
 
     def close(self, user: object) -> None:
@@ -155,26 +161,26 @@ class Replicas:
     """The type of the fixture `replicas`."""
 
     def __init__(self) -> None:
-        self.clock = Clock()
-        self._rehearsals: list[Rehearsal] = []
+        self.clock = ManualClock()
+        self._rehearsals: list[InMemoryCluster] = []
 
     def __call__(self, make: Callable[[], T], members: int = 2) -> list[T]:
         """Return a new object of class `make`, once for each of the members."""
-        rehearsal = Rehearsal(make, members, self.clock)
+        rehearsal = InMemoryCluster(make, members, self.clock)
         self._rehearsals.append(rehearsal)
-        return [cast(T, Handle(cast(Any, rehearsal), rehearsal.kind)) for _ in range(members)]
+        return [cast(T, ObjectProxy(cast(Any, rehearsal), rehearsal.kind)) for _ in range(members)]
 
     def finish(self) -> None:
         """Repeat everything in a process where strings have other hashes.  Raises Differs."""
         for rehearsal in self._rehearsals:
-            if (difference := repeated(rehearsal)) is not None:
-                raise Differs(difference)
+            if (difference := replay_difference(rehearsal)) is not None:
+                raise DivergenceError(difference)
 
 
 # The process with other hashes.
 
 
-class Script(msgspec.Struct, array_like=True):
+class ReplayLog(msgspec.Struct, array_like=True):
     """All executed commands, for the process that repeats them."""
 
     module: str
@@ -183,11 +189,16 @@ class Script(msgspec.Struct, array_like=True):
 
 
 @cache
-def _other(process: int) -> subprocess.Popen[bytes]:
+def _replay_process(process: int) -> subprocess.Popen[bytes]:
     """Return the process with other hashes that belongs to this `process`."""
     seed = "1" if os.environ.get("PYTHONHASHSEED") != "1" else "2"
     other = subprocess.Popen(
-        [sys.executable, "-P", "-c", "from comitia.embedded.testing import repeat; repeat()"],
+        [
+            sys.executable,
+            "-P",
+            "-c",
+            "from comitia.embedded.testing import serve_replays; serve_replays()",
+        ],
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         env=os.environ | {"PYTHONHASHSEED": seed, "PYTHONPATH": os.pathsep.join(sys.path)},
@@ -202,7 +213,7 @@ def _stdin(other: subprocess.Popen[bytes]) -> IO[bytes]:
     return other.stdin
 
 
-def repeated(rehearsal: Rehearsal) -> str | None:
+def replay_difference(rehearsal: InMemoryCluster) -> str | None:
     """Return the command whose result differs where strings have other hashes, or None.
 
     Classes that another process cannot import, such as those defined in functions, are skipped.
@@ -210,8 +221,8 @@ def repeated(rehearsal: Rehearsal) -> str | None:
     kind = rehearsal.kind
     if "<locals>" in kind.__qualname__:
         return None
-    other = _other(os.getpid())
-    _write(_stdin(other), Script(kind.__module__, kind.__qualname__, rehearsal.log))
+    other = _replay_process(os.getpid())
+    _write(_stdin(other), ReplayLog(kind.__module__, kind.__qualname__, rehearsal.log))
     assert other.stdout is not None
     after = msgspec.msgpack.decode(_read(other.stdout), type=list[bytes] | None)
     for (_, command), here, there in zip(rehearsal.log, rehearsal.after, after or (), strict=False):
@@ -221,15 +232,15 @@ def repeated(rehearsal: Rehearsal) -> str | None:
     return None
 
 
-def repeat() -> None:
+def serve_replays() -> None:
     """Repeat the commands of another process, and report the results, until that process ends."""
     answers = os.fdopen(os.dup(1), "wb")
     os.dup2(2, 1)  # text that modules print during their import is no answer
     while data := _read(sys.stdin.buffer):
-        _write(answers, _repeat(msgspec.msgpack.decode(data, type=Script)))
+        _write(answers, _replay(msgspec.msgpack.decode(data, type=ReplayLog)))
 
 
-def _repeat(script: Script) -> list[bytes] | None:
+def _replay(script: ReplayLog) -> list[bytes] | None:
     try:
         kind: Any = import_module(script.module)
         for part in script.kind.split("."):

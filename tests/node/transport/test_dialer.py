@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 from comitia.clients.admin import status_of
-from comitia.coordination.loop_thread import Home
+from comitia.coordination.loop_thread import LoopThread
 from comitia.kernel import NodeId
 from comitia.node.storage.wal_segment import Identity
 from comitia.node.tls.keyring import Keyring, generate
@@ -94,7 +94,7 @@ def test_a_session_of_locks_reaches_a_server_so_as_well(port: int) -> None:
 
     with socket.create_server(("127.0.0.1", port)) as server:
         server.settimeout(30)
-        home = Home()
+        home = LoopThread()
         answer = home.run(greeted())
         with server.accept()[0] as client:
             client.sendall(b"hello\n")

@@ -13,8 +13,8 @@ import click
 from comitia.system.signals import stopping_like_ctrl_c
 
 if TYPE_CHECKING:
-    from comitia.coordination.locks import Block, OnLost
-    from comitia.coordination.session import Session
+    from comitia.coordination.locks import DistributedLock, OnLost
+    from comitia.coordination.session import LockSession
 
 NOT_RUN = 69
 """The exit code if the lock was not acquired, so that the command was not run."""
@@ -60,7 +60,7 @@ def wrapper_options(function: Callable[..., Any]) -> Callable[..., Any]:
     return function
 
 
-def session(url: str, ttl: float = 10.0, title: str = "") -> Session:
+def session(url: str, ttl: float = 10.0, title: str = "") -> LockSession:
     """Return a session with the servers at `url`.  Raises BadParameter for a malformed URL."""
     from comitia.coordination.urls import connect
 
@@ -71,7 +71,10 @@ def session(url: str, ttl: float = 10.0, title: str = "") -> Session:
 
 
 def run(
-    url: str, ttl: float, command: Sequence[str], make_lock: Callable[[Session, OnLost], Block]
+    url: str,
+    ttl: float,
+    command: Sequence[str],
+    make_lock: Callable[[LockSession, OnLost], DistributedLock],
 ) -> NoReturn:
     """Run `command` under the lock that `make_lock` returns, and exit with its exit code."""
     from comitia.coordination.errors import CoordinationError, Lost

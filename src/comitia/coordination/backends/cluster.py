@@ -14,20 +14,20 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, Protocol, cast
 
-from comitia.coordination.backends.interface import Backend, Claim, Holder, Place
-from comitia.coordination.backends.redis_client import Master, NoAnswer, Refused
-from comitia.coordination.endpoints import Server
+from comitia.coordination.backends.interface import Claim, Holder, LockBackend, Place
+from comitia.coordination.backends.redis_client import ErrorReply, NoAnswer, RedisConnectionPool
+from comitia.coordination.endpoints import Endpoint
 from comitia.coordination.errors import CoordinationError, Lost, Unreachable, Unsupported
-from comitia.coordination.lease import Lease, Shared, elapsed_s
+from comitia.coordination.lease import Lease, SingleFlight, elapsed_s
 from comitia.wire.redis.outcomes import outcome_of
 
-AWAIT_S = 2
+LONG_POLL_S = 2
 """How long a member is asked to wait for news before the client asks again."""
-AGAIN_S = 0.05
+RETRY_S = 0.05
 """The pause after all members were asked without success."""
 
 
-class Member(Protocol):
+class MemberClient(Protocol):
     """A member that answers commands."""
 
     async def call(self, name: str, *args: str | int) -> Any:
@@ -37,7 +37,7 @@ class Member(Protocol):
         """Disconnect."""
 
 
-class Opened:
+class ClusterSession:
     """One session of the cluster."""
 
     def __init__(self, lease: Lease) -> None:
@@ -73,20 +73,20 @@ class Opened:
                 waiter.set_exception(Lost(why))
 
 
-class Cluster(Backend):
+class ClusterBackend(LockBackend):
     """A Comitia cluster, by the Redis ports of its members or from within one."""
 
     name = "a Comitia cluster"
 
-    def __init__(self, reach: Callable[[float], Sequence[Member]], ttl_s: float, title: str):
+    def __init__(self, reach: Callable[[float], Sequence[MemberClient]], ttl_s: float, title: str):
         """`reach` returns the members, each with the longest time that its answer may take."""
         self._ttl_s, self._title = ttl_s, title
         patience_s = max(0.25, min(ttl_s / 5, 3.0))
-        self._members, self._listened = reach(patience_s), reach(patience_s + AWAIT_S)
+        self._members, self._listened = reach(patience_s), reach(patience_s + LONG_POLL_S)
         self._at = 0  # the member that answered last
         self._refused_s = 0.0  # when a member last said that the cluster cannot serve
-        self._opened: Opened | None = None
-        self._opening = Shared(self._begin)
+        self._opened: ClusterSession | None = None
+        self._opening = SingleFlight(self._begin)
         self._tasks: set[asyncio.Task[None]] = set()
 
     # -- asking --
@@ -95,7 +95,7 @@ class Cluster(Backend):
         self,
         name: str,
         *args: str | int,
-        among: Sequence[Member] = (),
+        among: Sequence[MemberClient] = (),
         again: Callable[[], object] = lambda: None,
     ) -> Any:
         """Return the reply of any member.  Raises Unreachable, Refused.
@@ -113,7 +113,7 @@ class Cluster(Backend):
                     reply = await member.call(f"COORDINATION.{name}", *args)
                 except NoAnswer as error:
                     problems[str(member)] = str(error)
-                except Refused as error:
+                except ErrorReply as error:
                     if outcome_of(str(error)) is None:  # an error is an answer, too
                         raise self._explained(error) from error
                     problems[str(member)], self._refused_s = str(error), elapsed_s()
@@ -124,11 +124,11 @@ class Cluster(Backend):
                 self._at += 1
             told = "; ".join(f"{member}: {problem}" for member, problem in problems.items())
             self.problem = f"no member of the cluster could be asked: {told}"
-            if elapsed_s() + AGAIN_S > until_s:
+            if elapsed_s() + RETRY_S > until_s:
                 raise Unreachable(self.problem)
-            await asyncio.sleep(AGAIN_S)
+            await asyncio.sleep(RETRY_S)
 
-    def _explained(self, error: Refused) -> CoordinationError:
+    def _explained(self, error: ErrorReply) -> CoordinationError:
         text = str(error)
         if text.startswith("NOSESSION"):
             return Lost("the cluster has ended this session: it was not renewed in time")
@@ -143,7 +143,7 @@ class Cluster(Backend):
             )
         return CoordinationError(re.sub("^[A-Z]+ ", "", text))
 
-    async def _session(self) -> Opened:
+    async def _session(self) -> ClusterSession:
         """Return the session, a new one if there is none or it has ended."""
         if (opened := self._opened) is not None:
             await opened.lease.resolved(self._ttl_s)
@@ -151,10 +151,10 @@ class Cluster(Backend):
                 raise Unreachable(self.problem or "no member of the cluster renews the session")
         return await self._opening.result() if opened is None or opened.lease.over else opened
 
-    async def _begin(self) -> Opened:
+    async def _begin(self) -> ClusterSession:
         ttl_ms = round(self._ttl_s * 1000)
         while True:
-            opened = Opened(Lease(self._ttl_s, elapsed_s(), resumable=True))
+            opened = ClusterSession(Lease(self._ttl_s, elapsed_s(), resumable=True))
             await self._ask("DO", "OPEN", opened.name, ttl_ms, self._title)
             if not opened.lease.over:  # the answer may arrive too late
                 break
@@ -162,7 +162,7 @@ class Cluster(Backend):
         self._spawn(self._keep(opened))
         return opened
 
-    async def _keep(self, opened: Opened) -> None:
+    async def _keep(self, opened: ClusterSession) -> None:
         async def renew() -> None:
             number = await self._ask("DO", "RENEW", opened.name)
             if number <= opened.renewal:  # that state lacks all later changes
@@ -173,7 +173,7 @@ class Cluster(Backend):
         await opened.lease.keep(renew)
         await self._abandon(opened)
 
-    async def _abandon(self, opened: Opened) -> None:
+    async def _abandon(self, opened: ClusterSession) -> None:
         """End a session that the program has given up: the cluster keeps it through an outage."""
         # Holders get as long to stop as if the cluster had ended the session by itself.
         await asyncio.sleep(opened.lease.deadline_s + self._ttl_s / 8 - elapsed_s())
@@ -200,7 +200,7 @@ class Cluster(Backend):
 
     # -- waiting for numbers --
 
-    async def _number(self, opened: Opened, request: int, above: int = 0) -> int:
+    async def _number(self, opened: ClusterSession, request: int, above: int = 0) -> int:
         """Wait until the claim of `request` has a number above the given one."""
         if (number := opened.numbers.get(request, 0)) > above:
             return number  # the number arrived before anybody here waited for it
@@ -218,12 +218,14 @@ class Cluster(Backend):
         finally:
             del opened.waiting[request]
 
-    async def _listen(self, opened: Opened) -> None:
+    async def _listen(self, opened: ClusterSession) -> None:
         """Distribute numbers as long as anybody waits for one."""
         since = 0
         while opened.waiting and not opened.lease.why:
             try:
-                rows = await self._ask("AWAIT", opened.name, since, AWAIT_S, among=self._listened)
+                rows = await self._ask(
+                    "AWAIT", opened.name, since, LONG_POLL_S, among=self._listened
+                )
             except Unreachable:
                 # A program waits through an outage that members report, but not in silence.
                 if elapsed_s() > self._refused_s + self._ttl_s and opened.lease.over:
@@ -241,9 +243,11 @@ class Cluster(Backend):
                     waiter.set_result(numbers[request])
         opened.listens = False
 
-    # -- see `Backend` --
+    # -- see `LockBackend` --
 
-    async def _claim(self, opened: Opened, word: str, request: int, *args: str | int) -> Any:
+    async def _claim(
+        self, opened: ClusterSession, word: str, request: int, *args: str | int
+    ) -> Any:
         """Make a claim, and return its number; `_drop` ends it, whatever the outcome."""
         number = refusal = None
         try:
@@ -275,10 +279,10 @@ class Cluster(Backend):
         return True
 
     async def drop(self, claim: Claim) -> None:
-        opened, request = cast(tuple[Opened, int], claim.key)
+        opened, request = cast(tuple[ClusterSession, int], claim.key)
         await self._drop(opened, request)
 
-    async def _drop(self, opened: Opened, request: int) -> None:
+    async def _drop(self, opened: ClusterSession, request: int) -> None:
         """End a claim.  If it was requested more than once, a late copy could begin it anew without
         anybody knowing; this is impossible once the cluster has said that there is nothing to drop.
         """
@@ -315,12 +319,12 @@ class Cluster(Backend):
         finally:
             self._spawn(self._forget(opened, request))
 
-    async def _forget(self, opened: Opened, request: int) -> None:
+    async def _forget(self, opened: ClusterSession, request: int) -> None:
         while not opened.lease.why:
             try:
                 await self._drop(opened, request)
             except Unreachable:
-                await asyncio.sleep(AGAIN_S)
+                await asyncio.sleep(RETRY_S)
             else:
                 break
 
@@ -346,16 +350,18 @@ class Cluster(Backend):
                 await master.close()
 
     def will(self) -> Callable[[], object] | None:
-        servers = [each.server for each in self._members if isinstance(each, Master)]
+        servers = [each.server for each in self._members if isinstance(each, RedisConnectionPool)]
         if self._opened is None or not servers:
             return None
         return partial(_end, servers, self._opened.name)
 
 
-def _end(servers: Sequence[Server], name: str) -> None:
+def _end(servers: Sequence[Endpoint], name: str) -> None:
     async def end() -> None:
         with contextlib.suppress(CoordinationError):
-            cluster = Cluster(lambda patience_s: [Master(at, patience_s) for at in servers], 1, "")
+            cluster = ClusterBackend(
+                lambda patience_s: [RedisConnectionPool(at, patience_s) for at in servers], 1, ""
+            )
             await cluster._ask("DO", "CLOSE", name)
 
     asyncio.run(end())

@@ -26,21 +26,21 @@ import msgspec
 from etcd3gw.client import Etcd3Client
 from etcd3gw.exceptions import Etcd3Exception
 
-from comitia.coordination.backends.queue_locks import Entry, Queues
-from comitia.coordination.endpoints import Server
+from comitia.coordination.backends.queue_locks import QueueBackend, QueueEntry
+from comitia.coordination.endpoints import Endpoint
 from comitia.coordination.errors import CoordinationError, Lost, Unreachable
 
 PREFIX = "comitia/"
-GIVEN_UP = f"{PREFIX}given up\0"
+TOMBSTONE_PREFIX = f"{PREFIX}given up\0"
 """Prefix for the names of entries that must not be added during the rest of the session."""
-LEFT_S = 0.6
+REVOKE_TIMEOUT_S = 0.6
 """How long each member may take to end the session of a process that is gone."""
 ENDED = "etcd has ended this session: it was not renewed in time"
 INVALID, NOT_PERMITTED, NOT_AUTHENTICATED = 3, 7, 16
 """Codes of gRPC for errors that are the same at every member."""
 
 
-class Refusal(msgspec.Struct):
+class ErrorResponse(msgspec.Struct):
     """An error returned by etcd; only some versions repeat the message as `error`."""
 
     message: str = ""
@@ -48,12 +48,12 @@ class Refusal(msgspec.Struct):
     code: int = 0
 
 
-class Etcd:
-    """See `comitia.coordination.backends.queue_locks.Line`."""
+class EtcdSession:
+    """See `comitia.coordination.backends.queue_locks.QueueSession`."""
 
     longest_pause_s = 0.4
 
-    def __init__(self, servers: Sequence[Server], ttl_s: float) -> None:
+    def __init__(self, servers: Sequence[Endpoint], ttl_s: float) -> None:
         self.ttl_s = ttl_s
         patience_s = max(0.25, min(ttl_s / 5, 3.0))
         self._members = [(each, _client(each, patience_s)) for each in servers]
@@ -71,9 +71,9 @@ class Etcd:
         for _ in self._members:
             server, client = self._members[self._at % len(self._members)]
             try:
-                return _answer(server, client, path, body)
+                return _post(server, client, path, body)
             except (Etcd3Exception, OSError, ValueError) as error:
-                text, code = _told(error)
+                text, code = _parse_error(error)
                 if "lease not found" in text:
                     raise Lost(ENDED) from error
                 if code in (INVALID, NOT_PERMITTED, NOT_AUTHENTICATED):
@@ -98,7 +98,7 @@ class Etcd:
         key = _bytes(f"{PREFIX}{place}\0{name}")
         absent = [
             {"key": each, "target": "CREATE", "result": "EQUAL", "create_revision": 0}
-            for each in (key, _bytes(GIVEN_UP + name))
+            for each in (key, _bytes(TOMBSTONE_PREFIX + name))
         ]
         put = {"key": key, "value": _bytes(value), "lease": self._lease}
         self._ask(
@@ -117,10 +117,10 @@ class Etcd:
             raise Lost(ENDED)
         return 0
 
-    def entries(self, place: str) -> Sequence[Entry]:
+    def entries(self, place: str) -> Sequence[QueueEntry]:
         return self._entries(place, {})
 
-    def _entries(self, place: str, more: dict[str, Any]) -> Sequence[Entry]:
+    def _entries(self, place: str, more: dict[str, Any]) -> Sequence[QueueEntry]:
         found = self._ask(
             "/kv/range",
             {
@@ -132,7 +132,7 @@ class Etcd:
             },
         )
         return [
-            Entry(
+            QueueEntry(
                 _text(row["key"]).partition("\0")[2],
                 int(row["create_revision"]),
                 _text(row.get("value", "")),
@@ -145,7 +145,7 @@ class Etcd:
             {"request_delete_range": {"key": _bytes(f"{PREFIX}{place}\0{name}")}}
         ]
         if name in self._astray:
-            mark = {"key": _bytes(GIVEN_UP + name), "lease": self._lease}
+            mark = {"key": _bytes(TOMBSTONE_PREFIX + name), "lease": self._lease}
             steps.append({"request_put": mark})
         with suppress(Lost):  # and all entries with it
             self._ask("/kv/txn", {"success": steps})
@@ -161,14 +161,14 @@ class Etcd:
         return partial(_revoke, [server for server, _ in self._members], self._lease)
 
 
-def _revoke(servers: Sequence[Server], lease: int) -> None:
+def _revoke(servers: Sequence[Endpoint], lease: int) -> None:
     for server in servers:
         with suppress(Etcd3Exception, OSError, ValueError):
-            _answer(server, _client(server, LEFT_S), "/kv/lease/revoke", {"ID": lease})
+            _post(server, _client(server, REVOKE_TIMEOUT_S), "/kv/lease/revoke", {"ID": lease})
             break
 
 
-def _client(server: Server, patience_s: float) -> Etcd3Client:
+def _client(server: Endpoint, patience_s: float) -> Etcd3Client:
     encrypted = server.authority is not None
     client = Etcd3Client(
         server.host, server.port, "https" if encrypted else "http", timeout=patience_s
@@ -180,12 +180,12 @@ def _client(server: Server, patience_s: float) -> Etcd3Client:
     return client
 
 
-def _answer(server: Server, client: Etcd3Client, path: str, body: dict[str, Any]) -> Any:
+def _post(server: Endpoint, client: Etcd3Client, path: str, body: dict[str, Any]) -> Any:
     """Return the answer of one member, and authenticate when it asks for that."""
     try:
         return client.post(client.get_url(path), json=body)
     except Etcd3Exception as error:
-        if server.user is None or _told(error)[1] not in (INVALID, NOT_AUTHENTICATED):
+        if server.user is None or _parse_error(error)[1] not in (INVALID, NOT_AUTHENTICATED):
             raise
     who = {"name": server.user, "password": server.password or ""}
     client.session.headers.pop("Authorization", None)
@@ -194,11 +194,11 @@ def _answer(server: Server, client: Etcd3Client, path: str, body: dict[str, Any]
     return client.post(client.get_url(path), json=body)
 
 
-def _told(error: Exception) -> tuple[str, int]:
+def _parse_error(error: Exception) -> tuple[str, int]:
     """Return the error message of a member or of the system, and its code, 0 if there is none."""
     text = getattr(error, "detail_text", None) or str(error) or type(error).__name__
     try:
-        refusal = msgspec.json.decode(text, type=Refusal)
+        refusal = msgspec.json.decode(text, type=ErrorResponse)
     except msgspec.MsgspecError:
         system = re.search(r"\] ([\w :]+)|'([\w ]+)'\)+$", text)  # the errors of three libraries
         return (system[1] or system[2]).strip() if system else text, 0
@@ -213,6 +213,6 @@ def _text(data: str) -> str:
     return b64decode(data).decode(errors="replace")
 
 
-def backend(servers: Sequence[Server], ttl_s: float) -> Queues:
+def backend(servers: Sequence[Endpoint], ttl_s: float) -> QueueBackend:
     """Return locks on the etcd cluster of `servers`."""
-    return Queues("etcd", lambda: Etcd(servers, ttl_s), ttl_s)
+    return QueueBackend("etcd", lambda: EtcdSession(servers, ttl_s), ttl_s)

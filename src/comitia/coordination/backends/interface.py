@@ -12,7 +12,7 @@ from comitia.coordination.lease import Lease
 POLL_S = 0.25
 """How often a session polls a backend that reports no changes."""
 
-Kind = Literal["lock", "leader", "semaphore", "member"]
+PlaceKind = Literal["lock", "leader", "semaphore", "member"]
 
 
 class Holder(NamedTuple):
@@ -37,7 +37,7 @@ class Place(NamedTuple):
 class Claim:
     """One wish to hold a place, from before it is sent until after it is dropped."""
 
-    def __init__(self, kind: Kind, name: str, size: int = 1, value: str = "") -> None:
+    def __init__(self, kind: PlaceKind, name: str, size: int = 1, value: str = "") -> None:
         self.kind, self.name = kind, name
         self.size = size
         """How many programs may hold the place at a time; 0 for any number."""
@@ -63,7 +63,7 @@ class Claim:
         return f"{self.kind} {self.name!r}"
 
 
-class Backend:
+class LockBackend:
     """All calls are made in the session's loop.  By default, a method refuses the call."""
 
     name = "this backend"

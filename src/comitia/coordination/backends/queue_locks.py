@@ -12,21 +12,21 @@ import secrets
 from collections.abc import Callable, Sequence
 from typing import NamedTuple, Protocol, TypeVar, cast
 
-from comitia.coordination.backends.interface import Backend, Claim, Holder
+from comitia.coordination.backends.interface import Claim, Holder, LockBackend
 from comitia.coordination.errors import Lost, Unreachable
-from comitia.coordination.lease import Lease, Shared, elapsed_s, settled
+from comitia.coordination.lease import Lease, SingleFlight, elapsed_s, wait_done
 from comitia.system.io_thread import IOThread
 
 R = TypeVar("R")
 
-LOOK_S = 0.1
+POLL_S = 0.1
 """The first pause between two checks whose turn it is; each pause is longer than the one before."""
-SLOWER = 1.5
-CALLS = 16
+BACKOFF_FACTOR = 1.5
+MAX_IN_FLIGHT = 16
 """At most this many requests may be under way at a time, besides renewals."""
 
 
-class Entry(NamedTuple):
+class QueueEntry(NamedTuple):
     """The entry of a program that holds a place or waits for it."""
 
     name: str
@@ -34,7 +34,7 @@ class Entry(NamedTuple):
     value: str
 
 
-class Line(Protocol):
+class QueueSession(Protocol):
     """One session with the servers.  All calls block, and raise Unreachable or Lost."""
 
     ttl_s: float
@@ -59,7 +59,7 @@ class Line(Protocol):
         Lost if the entry is gone.
         """
 
-    def entries(self, place: str) -> Sequence[Entry]:
+    def entries(self, place: str) -> Sequence[QueueEntry]:
         """Return the entries of `place`, the oldest first."""
 
     def remove(self, place: str, name: str) -> None:
@@ -72,21 +72,21 @@ class Line(Protocol):
         """Return an object that ends the session in another process, after the end of this one."""
 
 
-class Opened:
+class LeasedSession:
     """A line, and the time for which it can be relied on."""
 
-    def __init__(self, line: Line, lease: Lease) -> None:
+    def __init__(self, line: QueueSession, lease: Lease) -> None:
         self.line, self.lease = line, lease
 
 
-class Threads:
+class ThreadPool:
     """Threads for blocking calls.  Those of asyncio accept no work once the main thread has ended,
     though other threads may continue under their locks.
     """
 
     def __init__(self) -> None:
         self._idle: list[IOThread] = []
-        self._places = asyncio.Semaphore(CALLS)
+        self._places = asyncio.Semaphore(MAX_IN_FLIGHT)
 
     async def call(self, work: Callable[[], R]) -> R:
         """Return the result of `work`; if this is cancelled, the work continues by itself."""
@@ -113,46 +113,46 @@ class Threads:
         return piece.result()
 
 
-class Mine:
+class ClaimState:
     """The entry of a claim."""
 
-    def __init__(self, opened: Opened) -> None:
+    def __init__(self, opened: LeasedSession) -> None:
         self.opened, self.name = opened, secrets.token_hex(12)
         self.call: asyncio.Future[None] | None = None
         """The call under way for this entry, in a thread that nobody can stop."""
 
 
-class Queues(Backend):
+class QueueBackend(LockBackend):
     """Keeps one session at a time, and opens a new one when it has ended."""
 
-    def __init__(self, name: str, connect: Callable[[], Line], ttl_s: float) -> None:
+    def __init__(self, name: str, connect: Callable[[], QueueSession], ttl_s: float) -> None:
         self.name, self._connect, self._ttl_s = name, connect, ttl_s
-        self._opened: Opened | None = None
-        self._opening = Shared(self._begin)
+        self._opened: LeasedSession | None = None
+        self._opening = SingleFlight(self._begin)
         self._tasks: set[asyncio.Future[None]] = set()
-        self._threads = Threads()
+        self._threads = ThreadPool()
 
-    async def _session(self) -> Opened:
+    async def _session(self) -> LeasedSession:
         opened = self._opened
         return await self._opening.result() if opened is None or opened.lease.over else opened
 
-    async def _begin(self) -> Opened:
+    async def _begin(self) -> LeasedSession:
         opened = self._opened = await self._retry(self._open)
         self._spawn(self._keep(opened))
         return opened
 
-    def _open(self) -> Opened:
+    def _open(self) -> LeasedSession:
         line, begin_s = self._connect(), elapsed_s()
         try:
             line.renew()
         except (Unreachable, Lost):
             line.end()
             raise
-        return Opened(line, Lease(min(self._ttl_s, line.ttl_s), begin_s, resumable=True))
+        return LeasedSession(line, Lease(min(self._ttl_s, line.ttl_s), begin_s, resumable=True))
 
-    async def _keep(self, opened: Opened) -> None:
+    async def _keep(self, opened: LeasedSession) -> None:
         await opened.lease.keep(lambda: self._threads.call_at_once(opened.line.renew))
-        await _ended(opened.line)
+        await _end_session(opened.line)
 
     def _spawn(self, coroutine: object) -> None:
         task = asyncio.ensure_future(cast("asyncio.Future[None]", coroutine))
@@ -169,7 +169,7 @@ class Queues(Backend):
                 self.problem = str(error)
                 if elapsed_s() > until_s:
                     raise
-                await asyncio.sleep(LOOK_S)
+                await asyncio.sleep(POLL_S)
             else:
                 self.problem = ""
                 return found
@@ -177,7 +177,7 @@ class Queues(Backend):
     async def hold(self, claim: Claim, now: bool) -> bool:
         opened = await self._session()
         line, place = opened.line, claim.place
-        mine = Mine(opened)
+        mine = ClaimState(opened)
         claim.lease, claim.key = opened.lease, mine
         mine.call = asyncio.ensure_future(
             self._retry(lambda: line.add(place, mine.name, claim.value))
@@ -185,7 +185,7 @@ class Queues(Backend):
         # If this is cancelled, nobody else collects the result.
         mine.call.add_done_callback(lambda call: call.cancelled() or call.exception())
         await asyncio.shield(mine.call)
-        loop, news, pause_s = asyncio.get_running_loop(), asyncio.Event(), LOOK_S
+        loop, news, pause_s = asyncio.get_running_loop(), asyncio.Event(), POLL_S
 
         def tell(*event: object) -> None:
             with contextlib.suppress(RuntimeError):  # the session was closed
@@ -206,13 +206,13 @@ class Queues(Backend):
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(pause_s):
                     await news.wait()
-            pause_s = min(SLOWER * pause_s, line.longest_pause_s)
+            pause_s = min(BACKOFF_FACTOR * pause_s, line.longest_pause_s)
 
     async def drop(self, claim: Claim) -> None:
         mine = claim.key
-        assert isinstance(mine, Mine)
+        assert isinstance(mine, ClaimState)
         if mine.call is not None:
-            await settled(mine.call)  # otherwise the request might arrive after the end
+            await wait_done(mine.call)  # otherwise the request might arrive after the end
         line = mine.opened.line
         await self._threads.call(lambda: line.remove(claim.place, mine.name))
 
@@ -227,12 +227,12 @@ class Queues(Backend):
         opened, self._opened = self._opened, None
         if opened is not None and not opened.lease.over:
             opened.lease.end("the session was closed")
-            await _ended(opened.line)
+            await _end_session(opened.line)
 
     def will(self) -> Callable[[], object] | None:
         return None if self._opened is None else self._opened.line.will()
 
 
-async def _ended(line: Line) -> None:
+async def _end_session(line: QueueSession) -> None:
     """End `line` in a separate thread: when a program ends, those of asyncio are gone."""
     await IOThread("session end").run_async(line.end)

@@ -9,21 +9,21 @@ from redis.asyncio.retry import Retry
 from redis.backoff import NoBackoff
 from redis.exceptions import RedisError, ResponseError
 
-from comitia.coordination.endpoints import Server
+from comitia.coordination.endpoints import Endpoint
 
 
 class NoAnswer(Exception):
     """It is unknown whether the command was executed, or will be."""
 
 
-class Refused(Exception):
+class ErrorReply(Exception):
     """The server answered with this error."""
 
 
-class Master:
+class RedisConnectionPool:
     """Connections to one server, as many as are needed at a time."""
 
-    def __init__(self, server: Server, patience_s: float) -> None:
+    def __init__(self, server: Endpoint, patience_s: float) -> None:
         self.server = server
         self._client: Any = redis.asyncio.Redis(
             host=server.host,
@@ -47,7 +47,7 @@ class Master:
         try:
             return await self._client.execute_command(*args)
         except ResponseError as error:
-            raise Refused(str(error)) from error
+            raise ErrorReply(str(error)) from error
         except (RedisError, OSError, TimeoutError) as error:
             raise NoAnswer(str(error) or type(error).__name__) from error
 

@@ -38,18 +38,18 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, cast
 
-from comitia.coordination.backends.interface import Backend, Claim, Holder
-from comitia.coordination.backends.redis_client import Master, NoAnswer, Refused
-from comitia.coordination.endpoints import Server
+from comitia.coordination.backends.interface import Claim, Holder, LockBackend
+from comitia.coordination.backends.redis_client import ErrorReply, NoAnswer, RedisConnectionPool
+from comitia.coordination.endpoints import Endpoint
 from comitia.coordination.errors import Lost, Unreachable, Unsupported
-from comitia.coordination.lease import Lease, elapsed_s, settled
+from comitia.coordination.lease import Lease, elapsed_s, wait_done
 
 DRIFT, DRIFT_S = 0.01, 0.002
 """Subtracted from the validity time, a part of it and some ms, since clocks run differently."""
-DELAYS_S = 0.01, 0.1
+RETRY_DELAYS_S = 0.01, 0.1
 """The shortest and the longest pause before another attempt."""
 
-UNLOCK_S = 1.0
+UNLOCK_TIMEOUT_S = 1.0
 """How long each master may take to unlock the locks of a process that is gone."""
 
 LOCK = """
@@ -71,11 +71,11 @@ UNLOCK = (
 )
 
 
-class Forgetful(Exception):
+class EvictionEnabled(Exception):
     """A master may remove keys with a time to live, as locks have, or any keys."""
 
 
-class Mine:
+class RedlockState:
     """The data that only the holder of a lock knows."""
 
     def __init__(self, value: str) -> None:
@@ -85,12 +85,12 @@ class Mine:
         self.renewing: asyncio.Task[None] | None = None
 
 
-class Redlock(Backend):
+class RedlockBackend(LockBackend):
     """Independent masters: none of them copies another."""
 
     name = "Redlock"
 
-    def __init__(self, servers: Sequence[Server], ttl_s: float) -> None:
+    def __init__(self, servers: Sequence[Endpoint], ttl_s: float) -> None:
         if len(servers) < 3:
             raise ValueError(
                 f"{len(servers)} Redis master{'s' * (len(servers) > 1)} cannot keep a lock: one "
@@ -98,20 +98,22 @@ class Redlock(Backend):
                 "a Comitia cluster, comitia://..."
             )
         self._ttl_s = ttl_s
-        self._masters = [Master(server, max(0.05, ttl_s / 20)) for server in servers]
+        self._masters = [RedisConnectionPool(server, max(0.05, ttl_s / 20)) for server in servers]
         self._majority = len(servers) // 2 + 1
         self._held: set[Claim] = set()
-        self._keeping: set[Master] = set()
+        self._keeping: set[RedisConnectionPool] = set()
         """The masters that remove no key to make room for others."""
 
-    async def _call(self, master: Master, *words: str | int) -> Any:
+    async def _call(self, master: RedisConnectionPool, *words: str | int) -> Any:
         """Send a command to one master, unless it might remove locks.  Raises NoAnswer, Refused."""
         if master not in self._keeping:
-            with contextlib.suppress(Refused):  # some hosting providers do not allow this question
+            with contextlib.suppress(
+                ErrorReply
+            ):  # some hosting providers do not allow this question
                 memory = await master.call("INFO", "memory")
                 policy = memory.get("maxmemory_policy", "noeviction")
                 if memory.get("maxmemory") and policy != "noeviction":
-                    raise Forgetful(
+                    raise EvictionEnabled(
                         f"it removes locks when it is full: maxmemory-policy is {policy}"
                     )
             self._keeping.add(master)
@@ -123,7 +125,7 @@ class Redlock(Backend):
         Raises Unreachable if fewer than a majority answer.
         """
         mine = claim.key
-        assert isinstance(mine, Mine)
+        assert isinstance(mine, RedlockState)
         keys = claim.place, f"token:{claim.place}"
         return await self._ask("EVAL", script, 2, *keys, mine.secret, *args)
 
@@ -133,9 +135,9 @@ class Redlock(Backend):
         )
         failed = [reply for reply in replies if isinstance(reply, BaseException)]
         for error in failed:
-            if not isinstance(error, NoAnswer | Refused | Forgetful):
+            if not isinstance(error, NoAnswer | ErrorReply | EvictionEnabled):
                 raise error
-        forgetful = sum(isinstance(error, Forgetful) for error in failed)
+        forgetful = sum(isinstance(error, EvictionEnabled) for error in failed)
         if len(replies) - forgetful < self._majority:
             raise Unsupported(
                 "most of these Redis masters remove locks when they are full: say "
@@ -155,7 +157,7 @@ class Redlock(Backend):
             raise self._cannot(f"keep a {claim.kind}")
         until_s = elapsed_s() + self._ttl_s
         while True:
-            mine = claim.key = Mine(claim.value)
+            mine = claim.key = RedlockState(claim.value)
             mine.attempt = asyncio.get_running_loop().create_task(self._attempt(claim))
             try:
                 if await asyncio.shield(mine.attempt):
@@ -170,7 +172,7 @@ class Redlock(Backend):
                 if now:
                     claim.lease = None  # there is nothing to drop
                     return False
-            await asyncio.sleep(random.uniform(*DELAYS_S))
+            await asyncio.sleep(random.uniform(*RETRY_DELAYS_S))
         assert claim.lease is not None
         self._held.add(claim)
         claim.lease.on_end(mine, lambda: self._held.discard(claim))
@@ -212,12 +214,12 @@ class Redlock(Backend):
 
     async def drop(self, claim: Claim) -> None:
         mine = claim.key
-        assert isinstance(mine, Mine)
+        assert isinstance(mine, RedlockState)
         self._held.discard(claim)
         if mine.renewing is not None:
             mine.renewing.cancel()
         if mine.attempt is not None:
-            await settled(mine.attempt)  # otherwise it might lock again after the unlock
+            await wait_done(mine.attempt)  # otherwise it might lock again after the unlock
         await self._unlock(claim)
 
     async def holders(self, place: str) -> list[Holder]:
@@ -239,13 +241,13 @@ class Redlock(Backend):
             await master.close()
 
     def will(self) -> Callable[[], object]:
-        held = [(claim.place, cast(Mine, claim.key).secret) for claim in self._held]
+        held = [(claim.place, cast(RedlockState, claim.key).secret) for claim in self._held]
         return partial(_unlock, [master.server for master in self._masters], held)
 
 
-def _unlock(servers: Sequence[Server], held: Sequence[tuple[str, str]]) -> None:
+def _unlock(servers: Sequence[Endpoint], held: Sequence[tuple[str, str]]) -> None:
     async def unlock() -> None:
-        masters = [Master(server, UNLOCK_S) for server in servers]
+        masters = [RedisConnectionPool(server, UNLOCK_TIMEOUT_S) for server in servers]
         calls = [
             master.call("EVAL", UNLOCK, 1, place, secret)
             for place, secret in held

@@ -28,19 +28,19 @@ from kazoo.loggingsupport import BLATHER
 from kazoo.protocol.serialization import Create2
 from kazoo.security import CREATOR_ALL_ACL, OPEN_ACL_UNSAFE
 
-from comitia.coordination.backends.queue_locks import Entry, Queues
-from comitia.coordination.endpoints import Server
+from comitia.coordination.backends.queue_locks import QueueBackend, QueueEntry
+from comitia.coordination.endpoints import Endpoint
 from comitia.coordination.errors import CoordinationError, Lost, Unreachable
 
 ROOT = "/comitia"
-SPARE = 2.0
+TIMEOUT_FACTOR = 2.0
 """The session lasts this much longer than any program here relies on it.
 
 ZooKeeper's leader counts from the last sign of life that another member has passed on, which
 happens twice a tick.  If that member is lost, the leader may only know the renewal before the last,
 a third of the time earlier, and no session is shorter than two ticks.
 """
-NUMBERS = 1 << 32
+SEQUENCE_NUMBERS = 1 << 32
 """ZooKeeper has this many numbers for the nodes of a parent, and then restarts with the lowest."""
 ENDED = "ZooKeeper has ended this session: it was not renewed in time"
 
@@ -55,7 +55,7 @@ class CreateContainer(Create2):  # type: ignore[misc]
     FLAG = 4
 
 
-class Negotiated(logging.Filter):
+class KazooLogFilter(logging.Filter):
     """Reads two facts from kazoo's log that kazoo reports nowhere else: how long the server keeps
     the session, and why there is no connection.
     """
@@ -75,7 +75,7 @@ class Negotiated(logging.Filter):
         return record.levelno >= logging.ERROR
 
 
-class Impatient(SequentialThreadingHandler):  # type: ignore[misc]
+class ShortTimeoutHandler(SequentialThreadingHandler):  # type: ignore[misc]
     """Tries again soon if no answer comes.
 
     A member that is just starting may accept a connection and never answer, and a machine that is
@@ -101,29 +101,29 @@ class Impatient(SequentialThreadingHandler):  # type: ignore[misc]
         return found
 
 
-class ZooKeeper:
-    """See `comitia.coordination.backends.queue_locks.Line`."""
+class ZooKeeperSession:
+    """See `comitia.coordination.backends.queue_locks.QueueSession`."""
 
-    def __init__(self, servers: Sequence[Server], ttl_s: float) -> None:
+    def __init__(self, servers: Sequence[Endpoint], ttl_s: float) -> None:
         self._servers = servers
         self._patience_s = max(0.5, min(ttl_s / 3, 3.0))
         self.longest_pause_s = min(ttl_s / 3, 2.0)
-        heard, logger = Negotiated(), logging.Logger("comitia.zookeeper", BLATHER)
+        heard, logger = KazooLogFilter(), logging.Logger("comitia.zookeeper", BLATHER)
         logger.addFilter(heard)
         logger.parent = logging.getLogger()
         hosts = ",".join(map(str, servers))
         self._client: Any = KazooClient(
             hosts,
-            timeout=ttl_s * SPARE,
+            timeout=ttl_s * TIMEOUT_FACTOR,
             logger=logger,
-            handler=Impatient(self._patience_s),
+            handler=ShortTimeoutHandler(self._patience_s),
             **_identity(servers[0]),
         )
         self._made: dict[str, str] = {}
         """The node of each entry that this session has added."""
         self._astray: set[str] = set()
         """Names of entries that may have been added, though no answer came."""
-        self._known: dict[str, dict[str, Entry]] = {}
+        self._known: dict[str, dict[str, QueueEntry]] = {}
         """The entries read last, by parent and node: entries never change."""
         try:
             self._client.start(timeout=max(ttl_s, self._patience_s))
@@ -132,7 +132,7 @@ class ZooKeeper:
             why = f": {heard.problem}" * bool(heard.problem)
             raise Unreachable(f"no member of ZooKeeper answers at {hosts}{why}") from error
         self._session = self._client.client_id[0]
-        self.ttl_s = heard.ms / 1000 / SPARE
+        self.ttl_s = heard.ms / 1000 / TIMEOUT_FACTOR
         if not heard.ms:
             self.end()
             raise Unreachable("kazoo does not tell for how long ZooKeeper keeps the session")
@@ -200,8 +200,8 @@ class ZooKeeper:
         """Return the nodes in `parent`, the oldest first.  A queue's numbers are close together."""
         found = self._wait("get_children", parent, watch=tell) or ()
         numbers = {child: int(child.rpartition("_")[2]) for child in found}
-        middle = next(iter(numbers.values()), 0) - NUMBERS // 2
-        return sorted(found, key=lambda child: (numbers[child] - middle) % NUMBERS)
+        middle = next(iter(numbers.values()), 0) - SEQUENCE_NUMBERS // 2
+        return sorted(found, key=lambda child: (numbers[child] - middle) % SEQUENCE_NUMBERS)
 
     def _named(self, parent: str, name: str) -> list[str]:
         return [each for each in self._children(parent) if each.startswith(f"{name}_")]
@@ -222,7 +222,7 @@ class ZooKeeper:
             tell()
         return 0
 
-    def entries(self, place: str) -> Sequence[Entry]:
+    def entries(self, place: str) -> Sequence[QueueEntry]:
         parent = _path(place)
         before, found = self._known.get(parent, {}), {}
         for child in self._children(parent):
@@ -231,7 +231,7 @@ class ZooKeeper:
                 if node is None:
                     continue
                 value, stat = node
-                entry = Entry(child.rpartition("_")[0], stat.czxid, value.decode())
+                entry = QueueEntry(child.rpartition("_")[0], stat.czxid, value.decode())
             found[child] = entry
         if found:
             self._known[parent] = found
@@ -256,14 +256,14 @@ class ZooKeeper:
         return partial(_end, self._servers, self._client.client_id)
 
 
-def _end(servers: Sequence[Server], session: tuple[int, bytes]) -> None:
+def _end(servers: Sequence[Endpoint], session: tuple[int, bytes]) -> None:
     hosts, identity = ",".join(map(str, servers)), _identity(servers[0])
     client = KazooClient(hosts, client_id=session, **identity)
     client.start()
     client.stop()
 
 
-def _identity(server: Server) -> dict[str, Any]:
+def _identity(server: Endpoint) -> dict[str, Any]:
     """Return our identity in kazoo's form.  Other users may not change what a user makes."""
     found: dict[str, Any] = {}
     if server.user is not None:
@@ -279,6 +279,6 @@ def _path(place: str) -> str:
     return f"{ROOT}/{quote(place, safe=':')}"
 
 
-def backend(servers: Sequence[Server], ttl_s: float) -> Queues:
+def backend(servers: Sequence[Endpoint], ttl_s: float) -> QueueBackend:
     """Return locks on the ZooKeeper ensemble of `servers`."""
-    return Queues("ZooKeeper", lambda: ZooKeeper(servers, ttl_s), ttl_s)
+    return QueueBackend("ZooKeeper", lambda: ZooKeeperSession(servers, ttl_s), ttl_s)

@@ -18,21 +18,29 @@ from pathlib import Path
 
 import msgspec
 
-from comitia.embedded.call import GRACE_S, Ask
-from comitia.embedded.ipc.server import LAST, LENGTH, Answer, Arriving, encode, reached, verdict
+from comitia.embedded.call import GRACE_S, PendingCall
+from comitia.embedded.ipc.server import (
+    GOODBYE,
+    LENGTH,
+    FrameBuffer,
+    ReplyFrame,
+    decode_error,
+    encode,
+    socket_path,
+)
 from comitia.machines.reply import unpack_replies
 
-NOW = getattr(socket, "MSG_DONTWAIT", 0) | getattr(socket, "MSG_NOSIGNAL", 0)
-WHOLE_BYTES = 16 << 10
+SEND_FLAGS = getattr(socket, "MSG_DONTWAIT", 0) | getattr(socket, "MSG_NOSIGNAL", 0)
+ATOMIC_SEND_BYTES = 16 << 10
 """Up to this size, Linux accepts the bytes of one non-blocking call as a whole or not at all."""
 STEP_S = 0.1
 """Timeouts of a socket are multiples of this, so that most calls need not set a new one."""
 _TIMEVAL = struct.Struct("@ll")
 
-_decode = msgspec.msgpack.Decoder(Answer).decode
+_decode = msgspec.msgpack.Decoder(ReplyFrame).decode
 
 
-class Line:
+class Channel:
     """A connection that nobody else uses."""
 
     def __init__(self, directory: Path) -> None:
@@ -40,12 +48,12 @@ class Line:
         self._socket = socket.socket(socket.AF_UNIX)
         self._socket.setblocking(False)
         try:
-            with reached(directory) as path:
+            with socket_path(directory) as path:
                 self._socket.connect(path)
         except OSError:
             self._socket.close()
             raise
-        self._arriving = Arriving()
+        self._arriving = FrameBuffer()
 
     def __del__(self) -> None:
         self._socket.close()
@@ -60,7 +68,7 @@ class Line:
         os.dup2(nowhere, self._socket.fileno(), inheritable=False)
 
 
-class ThreadLine(Line):
+class ThreadChannel(Channel):
     """A line that one thread at a time borrows for one question."""
 
     def __init__(self, directory: Path) -> None:
@@ -70,17 +78,17 @@ class ThreadLine(Line):
         self.busy = False
         """Whether an answer is still due: for ever, if the caller was interrupted."""
 
-    def send(self, ask: Ask, data: bytes) -> bool:
+    def send(self, ask: PendingCall, data: bytes) -> bool:
         """Send the question; return whether that was possible at once."""
         self.busy = ask.handed_in = True
         try:
-            self._socket.send(data, NOW)
+            self._socket.send(data, SEND_FLAGS)
         except OSError:
             ask.handed_in = False
             return False
         return True
 
-    def hear(self, ask: Ask, number: int) -> bool:
+    def hear(self, ask: PendingCall, number: int) -> bool:
         """Wait for the answer to `ask`, as long as its caller does.
 
         Return False if there will be no answer: the process has ended.  If it ended cleanly, or the
@@ -101,13 +109,13 @@ class ThreadLine(Line):
                 return False
             for data in self._arriving.came(size):
                 told, fate, reply = _decode(data)
-                if told == LAST or fate == "again":
+                if told == GOODBYE or fate == "again":
                     # Questions without an earlier answer were not accepted, and never will be.
                     ask.handed_in = False
                     return False
                 if told == number:
                     self.busy = False
-                    ask.end(unpack_replies(reply) if fate == "done" else verdict(fate, reply))
+                    ask.end(unpack_replies(reply) if fate == "done" else decode_error(fate, reply))
                     return True
 
     def _wait_for(self, seconds: float) -> None:
@@ -119,31 +127,31 @@ class ThreadLine(Line):
         self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVTIMEO, value)
 
 
-class LoopLine(Line):
+class LoopChannel(Channel):
     """The line of an event loop, whose coroutines ask many questions at a time."""
 
     def __init__(
         self,
         directory: Path,
         loop: asyncio.AbstractEventLoop,
-        unanswered: Callable[[list[Ask]], None],
+        unanswered: Callable[[list[PendingCall]], None],
     ) -> None:
         """`unanswered` receives the calls that the process does not take, or not answer.
 
-        Raises OSError as `Line`, and NotImplementedError if `loop` cannot watch a socket.
+        Raises OSError as `Channel`, and NotImplementedError if `loop` cannot watch a socket.
         """
         super().__init__(directory)
         self._unanswered = unanswered
         self._numbers = itertools.count()
-        self._turn: list[Ask] = []  # of this turn of the loop
-        self._asked: dict[int, Ask] = {}
+        self._turn: list[PendingCall] = []  # of this turn of the loop
+        self._asked: dict[int, PendingCall] = {}
         self._alone = False  # whether the last answer came alone
         self._sends_soon = False
         self.over = False
         """Whether the process has ended."""
         loop.add_reader(self._socket, self._read)
 
-    def ask(self, ask: Ask) -> None:
+    def ask(self, ask: PendingCall) -> None:
         """Send the question, together with those of other coroutines in this turn of the loop."""
         self._turn.append(ask)
         if self._sends_soon:
@@ -169,9 +177,9 @@ class LoopLine(Line):
             ask.handed_in = True
             self._asked[number] = ask
         data = b"".join(parts)
-        if len(data) <= WHOLE_BYTES:
+        if len(data) <= ATOMIC_SEND_BYTES:
             with suppress(OSError):  # it is full or closed
-                self._socket.send(data, NOW)
+                self._socket.send(data, SEND_FLAGS)
                 return
         for _ in asks:
             self._asked.popitem()[1].handed_in = False
@@ -190,7 +198,7 @@ class LoopLine(Line):
             number, fate, reply = _decode(data)
             if fate == "done":
                 self._asked.pop(number).end(unpack_replies(reply))
-            elif number == LAST:
+            elif number == GOODBYE:
                 for ask in self._asked.values():
                     ask.handed_in = False  # it was not accepted, and never will be
                 size = 0
@@ -198,7 +206,7 @@ class LoopLine(Line):
                 self._asked[number].handed_in = False
                 self._unanswered([self._asked.pop(number)])
             else:
-                self._asked.pop(number).end(verdict(fate, reply))
+                self._asked.pop(number).end(decode_error(fate, reply))
         if not size:
             self._end()
         elif len(answers) > 1:

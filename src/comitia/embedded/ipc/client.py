@@ -18,23 +18,29 @@ from weakref import WeakKeyDictionary, WeakSet
 
 import msgspec
 
-from comitia.embedded.call import Ask
+from comitia.embedded.call import PendingCall
 from comitia.embedded.errors import OutcomeUnknown
-from comitia.embedded.ipc.channel import NOW, WHOLE_BYTES, Line, LoopLine, ThreadLine
-from comitia.embedded.ipc.server import (
-    LAST,
-    LENGTH,
-    Answer,
-    Arriving,
-    Fate,
-    encode,
-    reached,
-    verdict,
+from comitia.embedded.ipc.channel import (
+    ATOMIC_SEND_BYTES,
+    SEND_FLAGS,
+    Channel,
+    LoopChannel,
+    ThreadChannel,
 )
-from comitia.embedded.reply_order import Turns
+from comitia.embedded.ipc.server import (
+    GOODBYE,
+    LENGTH,
+    CallStatus,
+    FrameBuffer,
+    ReplyFrame,
+    decode_error,
+    encode,
+    socket_path,
+)
+from comitia.embedded.reply_order import ReplyChain
 from comitia.machines.reply import unpack_replies
 
-AT_ONCE = sys.platform == "linux"
+DIRECT_SEND = sys.platform == "linux"
 """Whether callers send their questions themselves."""
 GATHER_MS = 1
 """How long threads may take to call again, so that their calls go together."""
@@ -42,13 +48,13 @@ TURNS_PER_MS = 8
 """Threads that run one after the other get more time: a millisecond for this many."""
 ENDED = "the process with this folder's member ended meanwhile"
 
-Question = tuple[int, Ask, bytes]
+EncodedCall = tuple[int, PendingCall, bytes]
 """The number of the question, the call, and the bytes to send."""
 
-_decode = msgspec.msgpack.Decoder(Answer).decode
+_decode = msgspec.msgpack.Decoder(ReplyFrame).decode
 
 
-class Attached:
+class IPCClient:
     """A connection to the member's process.
 
     Callers wait neither for that process nor for each other: the process may stand still, callers
@@ -57,40 +63,40 @@ class Attached:
 
     An event loop, and a thread that calls while no other does, use lines of their own.  Threads
     that call at the same time share the connection: those that got their answers together call
-    again together, in one write, and those that call in a loop take `Turns`.
+    again together, in one write, and those that call in a loop take `ReplyChain`.
 
     A question that was not sent may be asked elsewhere; one that was sent may not, unless the
     member allows it.  While a caller sends a question, nobody else decides about it: see `_part`.
     """
 
-    def __init__(self, directory: Path, lost: Callable[[Collection[Ask]], None]) -> None:
+    def __init__(self, directory: Path, lost: Callable[[Collection[PendingCall]], None]) -> None:
         """`lost` receives, after the end of that process, the calls that may be asked elsewhere.
 
         Raises OSError if no process listens.
         """
         self._socket = socket.socket(socket.AF_UNIX)
         try:
-            with reached(directory) as path:
+            with socket_path(directory) as path:
                 self._socket.connect(path)
         except OSError:
             self._socket.close()
             raise
         self._directory, self._lost = directory, lost
-        self._lines: WeakSet[Line] = WeakSet()
+        self._lines: WeakSet[Channel] = WeakSet()
         self._parting = False
-        self._calling: ThreadLine | None = None  # the line used last
+        self._calling: ThreadChannel | None = None  # the line used last
         self._numbers = itertools.count()
-        self._asked: dict[int, Ask] = {}
+        self._asked: dict[int, PendingCall] = {}
         self._sending: set[int] = set()  # the questions that callers are sending
-        self._questions: SimpleQueue[list[Question] | None] = SimpleQueue()
+        self._questions: SimpleQueue[list[EncodedCall] | None] = SimpleQueue()
         self._writing = False  # whether only the thread sends
         self._turn = threading.RLock()  # callers hold this while they send, which takes no time
-        self._gathered: deque[Question] = deque()  # of threads, for the next write
+        self._gathered: deque[EncodedCall] = deque()  # of threads, for the next write
         self._expected = 0  # a write waits for this many, but not for long: see `_hear`
-        self._turns = Turns()
-        self._free: list[ThreadLine] = []  # the lines that no thread uses now
-        self._loops: WeakKeyDictionary[asyncio.AbstractEventLoop, LoopLine] = WeakKeyDictionary()
-        self._last_loop: tuple[object, LoopLine | None] = None, None  # quicker than `_loops`
+        self._turns = ReplyChain()
+        self._free: list[ThreadChannel] = []  # the lines that no thread uses now
+        self._loops: WeakKeyDictionary[asyncio.AbstractEventLoop, LoopChannel] = WeakKeyDictionary()
+        self._last_loop: tuple[object, LoopChannel | None] = None, None  # quicker than `_loops`
         self._main = threading.main_thread().ident
         self.over = False
         """Whether that process has ended."""
@@ -98,7 +104,7 @@ class Attached:
         self._reader.start()
         threading.Thread(target=self._write, name="comitia asks", daemon=True).start()
 
-    def take(self, ask: Ask) -> None:
+    def take(self, ask: PendingCall) -> None:
         """Get an answer for `ask`."""
         line = None
         if ask.awaited and (loop := asyncio._get_running_loop()) is not None:
@@ -110,7 +116,7 @@ class Attached:
         else:
             line.ask(ask)
 
-    def take_here(self, ask: Ask) -> None:
+    def take_here(self, ask: PendingCall) -> None:
         """Get an answer for `ask`, for which this thread then waits."""
         question = self._written(ask)
         number, _, data = question
@@ -124,7 +130,7 @@ class Attached:
             if len(self._gathered) >= self._expected:
                 self._send_gathered()
             self._turns.wait(ask)
-        elif AT_ONCE and len(data) <= WHOLE_BYTES and (line := self._line()) is not None:
+        elif DIRECT_SEND and len(data) <= ATOMIC_SEND_BYTES and (line := self._line()) is not None:
             self._calling = line
             if not (line.send(ask, data) and line.hear(ask, number)):
                 self._ask_elsewhere([ask])
@@ -133,7 +139,7 @@ class Attached:
         else:
             self._send([question], at_once=False)
 
-    def _line(self) -> ThreadLine | None:
+    def _line(self) -> ThreadChannel | None:
         """Return a connection that no other thread uses; None if there can be none."""
         try:
             return self._free.pop()
@@ -141,13 +147,13 @@ class Attached:
             if self._parting:
                 return None
         try:
-            line = ThreadLine(self._directory)
+            line = ThreadChannel(self._directory)
         except OSError:
             return None
         self._lines.add(line)
         return line
 
-    def _ask_elsewhere(self, asks: list[Ask]) -> None:
+    def _ask_elsewhere(self, asks: list[PendingCall]) -> None:
         """A line has not taken `asks`, or the process has ended without answering them."""
         again = []
         for ask in asks:
@@ -158,35 +164,35 @@ class Attached:
         if again:
             self._send(again, at_once=False)  # which also finds the next process
 
-    def _written(self, ask: Ask) -> Question:
+    def _written(self, ask: PendingCall) -> EncodedCall:
         number = next(self._numbers)
         data = encode((number, ask.way, ask.command, ask.until_s))
         return number, ask, LENGTH.pack(len(data)) + data
 
     def _send_gathered(self) -> None:
         """Send the questions of several threads together."""
-        questions: list[Question] = []
+        questions: list[EncodedCall] = []
         while self._gathered:
             try:
                 questions.append(self._gathered.popleft())
             except IndexError:  # another thread sends them
                 break
         if questions:
-            self._send(questions, at_once=AT_ONCE)
+            self._send(questions, at_once=DIRECT_SEND)
 
-    def _loop_line(self, loop: asyncio.AbstractEventLoop) -> LoopLine | None:
+    def _loop_line(self, loop: asyncio.AbstractEventLoop) -> LoopChannel | None:
         """Return the connection of `loop`, which runs in this thread; None if there can be none."""
         line = self._loops.get(loop)
-        if AT_ONCE and (line is None or line.over) and not self._parting:
+        if DIRECT_SEND and (line is None or line.over) and not self._parting:
             try:
-                line = self._loops[loop] = LoopLine(self._directory, loop, self._ask_elsewhere)
+                line = self._loops[loop] = LoopChannel(self._directory, loop, self._ask_elsewhere)
             except (OSError, NotImplementedError):
                 return None
             self._lines.add(line)
         self._last_loop = loop, line
         return line
 
-    def _send(self, questions: list[Question], at_once: bool) -> None:
+    def _send(self, questions: list[EncodedCall], at_once: bool) -> None:
         """Send `questions` here, if the system accepts them `at_once`; else the thread does."""
         numbers, asks, parts = zip(*questions, strict=True)
         self._sending.update(numbers)
@@ -202,11 +208,11 @@ class Attached:
             self._part()
 
     def _sent_at_once(self, data: bytes) -> bool:
-        if len(data) > WHOLE_BYTES:
+        if len(data) > ATOMIC_SEND_BYTES:
             return False
         try:
             with self._turn:
-                return not self._writing and self._socket.send(data, NOW) > 0
+                return not self._writing and self._socket.send(data, SEND_FLAGS) > 0
         except OSError:  # the socket is full or closed
             return False
 
@@ -227,7 +233,7 @@ class Attached:
         self.over = True
         self._part()
 
-    def _send_all(self, questions: list[Question]) -> None:
+    def _send_all(self, questions: list[EncodedCall]) -> None:
         for _, ask, _ in questions:
             ask.handed_in = True
         data, sent = memoryview(b"".join([data for _, _, data in questions])), 0
@@ -250,7 +256,7 @@ class Attached:
             self._wait_no_longer()
 
     def _hear(self) -> None:
-        arriving, poll = Arriving(), select.poll()
+        arriving, poll = FrameBuffer(), select.poll()
         poll.register(self._socket, select.POLLIN)
         held, limit_ms = self._turns.held, GATHER_MS
         while True:
@@ -273,8 +279,8 @@ class Attached:
         self._send_gathered()
         self._turns.wake_all()
 
-    def _answer(self, number: int, fate: Fate, reply: bytes) -> None:
-        if number == LAST:
+    def _answer(self, number: int, fate: CallStatus, reply: bytes) -> None:
+        if number == GOODBYE:
             self._parting = True
             for line in list(self._lines):
                 line.hang_up(socket.SHUT_WR)
@@ -283,7 +289,7 @@ class Attached:
             self._asked[number].handed_in = False  # and goes to the next process
         else:
             ask = self._asked.pop(number)
-            outcome = unpack_replies(reply) if fate == "done" else verdict(fate, reply)
+            outcome = unpack_replies(reply) if fate == "done" else decode_error(fate, reply)
             if ask.in_turn:
                 self._turns.held.append((ask, outcome))
             else:

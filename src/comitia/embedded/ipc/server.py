@@ -3,9 +3,9 @@
     length (4 bytes), then (number, way, command, until when the caller waits)
     length (4 bytes), then (number, fate, reply)
 
-An answer with the number `LAST` asks the other process to send no more questions.  It then closes
-its side of the connection; its earlier questions are still answered, so no call is in doubt when a
-member ends.
+An answer with the number `GOODBYE` asks the other process to send no more questions.  It then
+closes its side of the connection; its earlier questions are still answered, so no call is in doubt
+when a member ends.
 
 Deadlines use the clock that all processes of a machine share: `time.monotonic`.  The member's side
 is an asyncio protocol, the other side a thread that reads: `client.py`.
@@ -27,12 +27,12 @@ from typing import Literal
 
 import msgspec
 
-from comitia.embedded.call import Ask, Way
+from comitia.embedded.call import CallKind, PendingCall
 from comitia.embedded.errors import NotExecuted, OutcomeUnknown
 from comitia.machines.reply import Reply, pack_replies
 from comitia.node.storage import datadir
 
-LAST = -1
+GOODBYE = -1
 LENGTH = struct.Struct("<I")
 BUFFER_BYTES = 1 << 16
 LONGEST_PATH = 100
@@ -40,17 +40,17 @@ LONGEST_PATH = 100
 OPEN_FILES = "/proc/self/fd"
 """The folder in which Linux lists the open files of a process."""
 
-Fate = Literal["done", "not", "unknown", "again"]
-Question = tuple[int, Way, list[bytes], float]
-Answer = tuple[int, Fate, bytes]
+CallStatus = Literal["done", "not", "unknown", "again"]
+RequestFrame = tuple[int, CallKind, list[bytes], float]
+ReplyFrame = tuple[int, CallStatus, bytes]
 
 encode = msgspec.msgpack.Encoder().encode
 _HEAD, _length_at = LENGTH.size, LENGTH.unpack_from
-_decode = msgspec.msgpack.Decoder(Question).decode
+_decode = msgspec.msgpack.Decoder(RequestFrame).decode
 
 
 @contextmanager
-def reached(directory: Path) -> Iterator[str]:
+def socket_path(directory: Path) -> Iterator[str]:
     """Yield the path of the socket in `directory`, by way of a short link if it is too long."""
     path = str(directory / datadir.SOCKET)
     if len(os.fsencode(path)) <= LONGEST_PATH:
@@ -68,12 +68,12 @@ def reached(directory: Path) -> Iterator[str]:
         os.close(fd)
 
 
-def listening(directory: Path) -> socket.socket:
+def open_listener(directory: Path) -> socket.socket:
     """Return the socket in `directory`, which this process has locked.  Raises OSError."""
     (directory / datadir.SOCKET).unlink(missing_ok=True)  # the socket of a process that was killed
     sock = socket.socket(socket.AF_UNIX)
     try:
-        with reached(directory) as path:
+        with socket_path(directory) as path:
             sock.bind(path)
             os.chmod(path, 0o600)
         sock.listen(256)
@@ -84,25 +84,25 @@ def listening(directory: Path) -> socket.socket:
     return sock
 
 
-def fate(reply: Reply | Exception) -> tuple[Fate, bytes]:
+def encode_outcome(reply: Reply | Exception) -> tuple[CallStatus, bytes]:
     """Return the outcome of a call, encoded for another process."""
     if not isinstance(reply, Exception):
         return "done", pack_replies(reply)
     if isinstance(reply, OutcomeUnknown):
         return "unknown", str(reply).encode()
-    return "again" if isinstance(reply, Closed) else "not", str(reply).encode()
+    return "again" if isinstance(reply, MemberClosed) else "not", str(reply).encode()
 
 
-def verdict(fate: Fate, data: bytes) -> Exception:
+def decode_error(fate: CallStatus, data: bytes) -> Exception:
     """Return the exception that another process has encoded."""
     return (OutcomeUnknown if fate == "unknown" else NotExecuted)(data.decode())
 
 
-class Closed(NotExecuted):
+class MemberClosed(NotExecuted):
     """The member ends; another process may take over."""
 
 
-class Arriving:
+class FrameBuffer:
     """Bytes from a socket, in a reused buffer, split into messages by the `LENGTH` before each."""
 
     def __init__(self) -> None:
@@ -138,14 +138,14 @@ class Arriving:
         return found
 
 
-class Visitor(asyncio.BufferedProtocol):
+class IPCConnection(asyncio.BufferedProtocol):
     """The connection of one other process."""
 
-    def __init__(self, take: Callable[[list[Ask]], None], all: set[Visitor]) -> None:
+    def __init__(self, take: Callable[[list[PendingCall]], None], all: set[IPCConnection]) -> None:
         """`all` are the present connections."""
         self._take, self._all = take, all
         self._loop = asyncio.get_running_loop()
-        self._arriving = Arriving()
+        self._arriving = FrameBuffer()
         self._answers: list[bytes] = []
         self._flushes_soon = False
         self._due = 0  # the questions without an answer
@@ -170,18 +170,18 @@ class Visitor(asyncio.BufferedProtocol):
             except msgspec.MsgspecError:  # another version of Comitia: it must connect anew
                 self.abort()
                 return
-            asked.append(Ask(way, command, until_s - now_s, partial(self._tell, number)))
+            asked.append(PendingCall(way, command, until_s - now_s, partial(self._tell, number)))
         if asked:
             self._due += len(asked)
             self._take(asked)
         if len(asked) > 1 and way == "query":
             self._flush_soon()  # right behind the step that answers queries, in the same turn
 
-    def _tell(self, number: int, ask: Ask) -> None:
+    def _tell(self, number: int, ask: PendingCall) -> None:
         if type(reply := ask.reply) is bytes:  # as nearly always
             data = encode((number, "done", pack_replies(reply)))
         else:
-            data = encode((number, *fate(reply)))
+            data = encode((number, *encode_outcome(reply)))
         self._answers += LENGTH.pack(len(data)), data
         self._due -= 1
         if not self._due:
@@ -202,7 +202,7 @@ class Visitor(asyncio.BufferedProtocol):
 
     def part(self) -> None:
         """Ask the process to leave when it has all its answers."""
-        data = encode((LAST, "again", b""))
+        data = encode((GOODBYE, "again", b""))
         self._answers += LENGTH.pack(len(data)), data
         self._flush()
 
