@@ -1,9 +1,10 @@
-"""Service by replicas of which some may lie: a reply counts when f + 1 of them have given the same
-one.
+"""Serves clients from a PBFT cluster, in which up to f replicas may be Byzantine.
 
-`messages.py` defines the messages between clients and replicas, `replica_service.py` the replica's
-part, `gateway.py` the client's part, a backend for front doors; `replica_links.py` runs it behind
-a Redis port, and `client.py` inside a program.
+A client accepts a reply once f + 1 replicas have sent the same one.  `gateway.py` is this client
+logic, as a backend for front ends, and `replica_links.py` connects it to the network.
+`replica_service.py` is the replica's side, and `messages.py` defines what the two exchange.
+`client.py` embeds a gateway in a Python program; `comitia.frontends.bft_redis_gateway` runs one
+behind a Redis listener.
 """
 
 from comitia.bft.gateway import Gateway

@@ -1,9 +1,9 @@
-"""A client inside a program: it asks the replicas directly, without a gateway.
+"""A PBFT client for Python programs: it talks to the replicas without a gateway process.
 
     async with BftClient(GatewaySettings(Keyring(Path("keys"), CLIENT), replicas)) as client:
         assert await client.call("INCR", "visits") == 1
 
-It accepts the same answers as a gateway.  Each running client needs a key of its own.
+It verifies replies as a gateway does.  Each running client needs its own key.
 """
 
 from __future__ import annotations
@@ -20,15 +20,15 @@ from comitia.wire.redis import outcomes
 
 
 class CommandFailed(Exception):
-    """The replicas have answered with an error, or not at all: the text is that of Redis.
+    """The replicas answered with an error, or did not answer; the message is the Redis error.
 
-    If they do not talk to this client, the text gives the reason: mostly a key that is missing in a
-    certain file.
+    If the replicas refuse to talk to this client, the message says why: usually it names a missing
+    key and the file that should hold it.
     """
 
 
 class BftClient:
-    """Calls Redis commands in database 0."""
+    """Executes Redis commands in database 0 of a PBFT cluster; use it with `async with`."""
 
     def __init__(self, settings: GatewaySettings) -> None:
         self._settings = settings
@@ -45,17 +45,17 @@ class BftClient:
         await self._links.links.close()
 
     async def call(self, *words: bytes | str | float) -> Reply:
-        """Return the reply to one command.
+        """Execute one command and return its reply.
 
-        Raises Refused; also KeysError, if another client uses this key: then the command was not
-        executed.
+        Raises `CommandFailed`, or `KeysError` if another client uses this key; in that case the
+        command was not executed.
         """
         self._check_key()
         command = [word if isinstance(word, bytes) else str(word).encode() for word in words]
         gateway, answer = self._links.gateway, asyncio.get_running_loop().create_future()
 
         def done(replies: Sequence[Reply] | FailedOutcomes) -> None:
-            if not answer.done():  # the caller may have given up
+            if not answer.done():  # the caller may have been cancelled
                 answer.set_result(replies)
 
         ask = gateway.read if only_reads(command) else gateway.write

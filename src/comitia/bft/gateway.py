@@ -1,14 +1,12 @@
-"""The client's part: PBFT, section 4.1.
+"""The PBFT client (section 4.1): sends batches to all replicas and verifies their replies.
 
-All commands that arrive while a batch is under way form the next one, so a client has one request
-under way, as in the paper.  It goes to every replica; a reply counts when f + 1 replicas have given
-the same one, since one of them is correct, or when a quorum has given it tentatively (section 5.1).
-A client without an answer repeats the request to all.  Commands that only read have no place in the
-order: see `read_only.py`.
+Commands that arrive while a batch is in flight form the next batch, so the client has one request
+in flight, as in the paper.  It accepts a reply when f + 1 replicas have sent the same one, since
+one of them is correct, or when a quorum has sent it tentatively (section 5.1).  If no reply comes,
+it sends the request again.  Read-only commands are not ordered: see `read_only.py`.
 
 **Differs** from the paper in that the request goes to all replicas at once, and not only to the
-primary: its backups wait for it from the beginning.  So a primary that does nothing is replaced
-sooner.
+primary.  The backups therefore start their timers at once, and replace an idle primary sooner.
 """
 
 from __future__ import annotations
@@ -48,7 +46,7 @@ from comitia.service.outcome import FailedOutcomes, NotExecuted, Reason, ReplyCa
 from comitia.service.replicated import BEHIND, UNKNOWN
 
 RETRY_S = 0.2
-"""How long a request waits before it is sent again; doubled each time, up to `MAX_RETRY_S`."""
+"""How long the gateway waits before it resends a request; doubles up to `MAX_RETRY_S`."""
 MAX_RETRY_S = 2.0
 
 TOO_FEW_REPLICAS = NotExecuted(
@@ -63,20 +61,20 @@ class ReplicaTransport(Protocol):
 
     @property
     def connected(self) -> Collection[NodeId]:
-        """Return the replicas that accept messages at present."""
+        """Return the replicas that are connected now."""
 
     @property
     def objection(self) -> str:
-        """Return why replicas do not talk to this client, if f + 1 of them give the same reason."""
+        """Return why the replicas refuse this client, if f + 1 of them give the same reason."""
 
     def request(self, client: NodeId, timestamp: int, operation: bytes) -> Callable[[], None]:
-        """Sign a request; return a function that sends it to all replicas at each call."""
+        """Sign a request; return a function that sends it to all replicas whenever called."""
 
     def ask(self, payload: bytes, one: NodeId = 0) -> None:
-        """Send `payload` to the services of all replicas, or of `one`."""
+        """Send `payload` to the `ReplicaService` of every replica, or only to replica `one`."""
 
     def follow(self, members: Collection[NodeId], newcomers: Collection[ReplicaInfo]) -> None:
-        """Replace the set of replicas; the addresses of `newcomers` were not known before."""
+        """Switch to the replicas `members`; `newcomers` has the addresses of the new ones."""
 
 
 class Gateway:
@@ -91,7 +89,7 @@ class Gateway:
         replicas: ReplicaTransport,
         timeout_ms: int = TIMEOUT_MS,
     ) -> None:
-        """A command is given up after `timeout_ms` and the time that its size needs."""
+        """A command times out after `timeout_ms`, plus a transfer time that grows with its size."""
         self.client, self._replicas = client, replicas
         self._replica_set = ReplicaSet(members)
         self.intake = FlowControl(timeout_ms)
@@ -103,27 +101,26 @@ class Gateway:
         self._reads = ReadOnlyRequests(self._replica_set, replicas.ask, self._answer, self._order)
         self._incarnation, self._sequence = 0, 0
         self._registered = False
-        """Whether the replicas have heard of this incarnation."""
+        """Whether the replicas have acknowledged this incarnation (this run of the client)."""
         self._lapsed: set[NodeId] = set()  # replicas with expired keys
-        self._clocks: dict[NodeId, int] = {}  # how far they are ahead of the monotonic clock
-        self._scheduled = self._heard = (
-            False  # whether a turn is due; whether replicas have answered since the last
-        )
+        self._clocks: dict[NodeId, int] = {}  # offset from the local monotonic clock
+        self._scheduled = False  # `_turn` is scheduled
+        self._heard = False  # replicas have answered since the last `_turn`
         self._retry_timer: asyncio.TimerHandle | None = None
         self._pause_s, self._request_bytes = RETRY_S, 0
-        """How long a request waits before it is repeated, and its bytes, for all replicas."""
+        """The delay before the request is resent, and its size times the number of replicas."""
         self._polling, self._linger = ClientPolling(self.intake), GatewayLinger(self.intake)
         self.answered = self.repeated = self.given_up = 0
 
     @property
     def needed(self) -> int:
-        """Return f + 1: among this many replicas, one is correct."""
+        """Return f + 1: any set of this many replicas contains a correct one."""
         return self._replica_set.needed
 
-    # -- the front door's side: see `Backend` --
+    # -- the `Backend` interface, for front ends --
 
     def write(self, commands: Sequence[Command], size: int, done: ReplyCallback) -> None:
-        """Execute `commands`."""
+        """Queue `commands` for the next ordered request; `done` gets their replies."""
         if not self._waiting or not self._waiting[-1].has_room(size):
             self._waiting.append(PendingBatch(_now_ms(), self.intake.size))
         self._waiting[-1].add(commands, size, done)
@@ -131,25 +128,27 @@ class Gateway:
         self._wake()
 
     def read(self, commands: Sequence[Command], size: int, done: ReplyCallback) -> None:
-        """Execute `commands`, which only read, on all replicas at once."""
+        """Queue read-only `commands`, which all replicas execute without ordering them."""
         self._reads.add(commands, size, done, _now_ms(), self.intake.size)
         self.intake.came(len(commands), size)
         self._wake()
 
     def sync(self, done: ReplyCallback) -> None:
-        """Call `done` soon: every read asks the replicas by itself."""
+        """Call `done` soon: there is no local state that would have to catch up."""
         asyncio.get_running_loop().call_soon(done, ())
 
     def _answer_reader(
         self, done: ReplyCallback, replies: Sequence[Reply] | FailedOutcomes
     ) -> None:
-        """Pass on the outcomes of reads, which may be repeated even if ordered and unknown."""
+        """Deliver the replies of ordered reads.  A failed read is reported as not executed, because
+        it is always safe to retry.
+        """
         if type(replies) is FailedOutcomes:
             replies = FailedOutcomes([self._refusal] * len(replies), self._refusal)
         done(replies)
 
     def facts(self) -> Mapping[str, str | int]:
-        """Return the facts that operators need first."""
+        """Return the gateway's main statistics, for INFO."""
         return {
             "client": f"c{-self.client}",
             "replicas": len(self._replica_set.members),
@@ -162,14 +161,14 @@ class Gateway:
         }
 
     def stored(self) -> Mapping[str, str]:
-        """Return nothing: the replicas store the data."""
+        """Return no storage statistics: only the replicas store data."""
         return {}
 
     # -- batches --
 
     @property
     def _due(self) -> bool:
-        """Return whether there are commands to send, and no others of their kind under way."""
+        """Return whether reads or writes are waiting, and none of the same kind are in flight."""
         return self._reads.due or (self._in_flight is None and bool(self._waiting))
 
     def _wake(self) -> None:
@@ -178,7 +177,7 @@ class Gateway:
             asyncio.get_running_loop().call_soon(self._turn)
 
     def _turn(self) -> None:
-        """Send the gathered commands, once all clients just answered have sent new ones."""
+        """Send the waiting commands, once the clients just answered had time to send more."""
         self._scheduled = False
         if not self._due:
             return
@@ -186,7 +185,7 @@ class Gateway:
         if self._polling.continues(heard):
             self._wake()
             return
-        # With fewer clocks than this, a liar's could be the middle one.
+        # With fewer than 2f + 1 clocks, a Byzantine replica could choose the median.
         if len(self._clocks) >= 2 * self.needed - 1:
             if self._reads.due:
                 self._read()
@@ -204,7 +203,7 @@ class Gateway:
         self._reads.begin(len(self._replicas.connected), self.now_ms())
 
     def _order(self, batch: PendingBatch) -> None:
-        """Give reads a place in the order, without which they could not be answered."""
+        """Queue reads as an ordered request, because the read-only path could not answer them."""
         batch.wrap_callbacks(self._answer_reader)
         self._waiting.append(batch)
         self.intake.waiting += len(batch.commands)
@@ -220,16 +219,16 @@ class Gateway:
             self._begin_incarnation(max(self.now_ms(), self._incarnation + 1))
 
     def _begin_incarnation(self, incarnation: int) -> None:
-        """Begin `incarnation` with an empty request.
+        """Register `incarnation` with the replicas by sending an empty request.
 
-        If a later incarnation is known, begin again with a higher one: no command is executed
-        twice.
+        If they know a later incarnation, the gateway tries again with a higher number, so that no
+        command is executed twice.
         """
         self._incarnation, self._sequence, self._registered = incarnation, 0, False
         self._ask(())
 
     def _ask(self, commands: Sequence[Command]) -> None:
-        """Make the next request."""
+        """Sign and send the next request, which carries `commands`."""
         self._sequence += 1
         replica_set, self._pause_s = self._replica_set, RETRY_S
         self._votes = ReplyQuorum(replica_set.needed, replica_set.quorum, replica_set.epoch)
@@ -252,14 +251,14 @@ class Gateway:
         return timestamp(self._incarnation, self._sequence)
 
     def _repeat_later(self, weight: int) -> None:
-        """Schedule the repetition.  A large request takes long: a second copy would delay it."""
+        """Schedule a retry, later for a large `weight` in bytes: a copy would only add delay."""
         if self._retry_timer is not None:
             self._retry_timer.cancel()
         pause_s = self._pause_s + weight / BYTES_A_MS / 1000
         self._retry_timer = asyncio.get_running_loop().call_later(pause_s, self._repeat)
 
     def _repeat(self) -> None:
-        """There is no answer yet: the request, or its reply, may be lost."""
+        """Retry after a timeout: the request or its reply may have been lost."""
         self.repeated += 1
         self._pause_s = min(2 * self._pause_s, MAX_RETRY_S)
         if self._votes.agreed:
@@ -268,20 +267,21 @@ class Gateway:
             return
         self._send()
         self._replicas.ask(encode(ReplicaQuery(self._timestamp)))
-        self.ask_who()  # other clients may know other members by now, whose votes do not count here
+        # The membership may have changed, and votes of unknown replicas do not count.
+        self.ask_who()
         self._repeat_later(self._request_bytes)
 
     def _fetch(self) -> None:
-        """The digest of the right replies is known: let another replica send them."""
+        """Ask another replica for the full replies, whose digest is already agreed."""
         self._replicas.ask(encode(ReplicaQuery(self._timestamp)), self._votes.next_replier())
         self._repeat_later(self._votes.size)
 
     def on_told(self, src: NodeId, payload: bytes) -> None:
-        """Handle a message of replica `src`."""
+        """Handle an encoded `ReplicaReply` from replica `src`."""
         try:
             reply: ReplicaReply = decode_reply(payload)
         except msgspec.MsgspecError:
-            return  # an obvious lie
+            return  # malformed, so the sender is Byzantine
         if src not in self._replica_set.members:
             return
         (self._lapsed.add if reply.lapsed else self._lapsed.discard)(src)
@@ -311,17 +311,17 @@ class Gateway:
             self._on_newer_incarnation(max(newest, self._incarnation))
 
     def _on_newer_incarnation(self, newest: int) -> None:
-        """The replicas know of a later incarnation than this, and have forgotten this one."""
+        """Handle the news that the replicas have replaced this incarnation with a later one."""
         if not self._registered:  # the clock was set back since an earlier run of this gateway
             self._begin_incarnation(newest + 1)
             return
-        # Another gateway has begun with the same key: commands under way may have been executed.
+        # Another gateway started with the same key.  The commands in flight may have been executed.
         self._fail_in_flight()
         self._incarnation, self._registered = newest, False
         self._wake()
 
     def ask_who(self) -> None:
-        """Ask whether the members are still the same."""
+        """Ask the replicas for the current membership."""
         self._replicas.ask(encode(ReplicaQuery(MEMBERSHIP_QUERY)))
 
     def _on_members(self, src: NodeId, reply: ReplicaReply) -> None:
@@ -333,8 +333,9 @@ class Gateway:
             self._replicas.follow(members, newcomers)
 
     def _remove_lapsed(self) -> None:
-        """Remove expired keys for which no client asks, by empty requests: no replica can order
-        this by itself.
+        """Send an empty request if f + 1 replicas report expired keys and the gateway is idle.
+
+        Each request removes some expired keys, and no replica can order one by itself.
         """
         if len(self._lapsed) >= self.needed and self._in_flight is None and not self._waiting:
             self._waiting.append(PendingBatch(_now_ms()))
@@ -363,21 +364,20 @@ class Gateway:
     # -- time --
 
     def on_clock(self, src: NodeId, now_ms: int) -> None:
-        """The wall clock of replica `src` shows `now_ms`."""
+        """Record that the wall clock of replica `src` shows `now_ms`."""
         self._clocks[src] = now_ms - _now_ms()
         self._wake()
 
     def now_ms(self) -> int:
         """Return the median of the replicas' clocks, by which keys expire.
 
-        There are too few liars for a false median, unless it lies between the clocks of correct
-        replicas.
+        Byzantine replicas are a minority, so the median lies between the clocks of correct ones.
         """
         ahead = sorted(self._clocks.values())
         return _now_ms() + ahead[(len(ahead) - 1) // 2]
 
     def _fail_in_flight(self) -> None:
-        """Give up the commands under way: they may still be executed until the next request is."""
+        """Fail the commands in flight; replicas may still execute them until the next request."""
         self.given_up += 1
         refusal = self._refusal
         if self._registered:
@@ -387,21 +387,21 @@ class Gateway:
 
     @property
     def _refusal(self) -> NotExecuted:
-        """Return the outcome of commands that were not sent."""
+        """Return the outcome to report for commands that were never sent."""
         if objection := self._replicas.objection:
             return NotExecuted(Reason.NO_QUORUM, objection)
         return TOO_FEW_REPLICAS if len(self._replicas.connected) < self.needed else TIMED_OUT
 
     def end(self) -> None:
-        """Give up everything, including future commands: replicas will not answer any more."""
+        """Fail all waiting and future commands, because the replicas will not answer any more."""
         self.intake.deadline_ms = 0
         self._fail_timed_out()
 
     def _is_late(self, batch: PendingBatch) -> bool:
-        """Return whether `batch` has waited too long.
+        """Return whether `batch` has timed out.
 
-        Its time includes that for its own way to the replicas, with everything before it, and for a
-        long reply back: but not if too few replicas are connected.
+        While a quorum is connected, the timeout grows by the time needed to transfer this batch,
+        the batches before it, and a long reply.
         """
         late_ms = _now_ms() - batch.since_ms - self.intake.deadline_ms
         if late_ms > 0 and len(self._replicas.connected) >= self._replica_set.quorum:
@@ -410,7 +410,7 @@ class Gateway:
         return late_ms > 0
 
     def _fail_timed_out(self) -> None:
-        """Give up the commands that have waited too long."""
+        """Fail the commands that have timed out."""
         if self._in_flight is not None and self._is_late(self._in_flight):
             self._fail_in_flight()
         refusal = self._refusal

@@ -1,8 +1,8 @@
-"""The messages between clients and replicas, beside the requests that the protocol orders.
+"""The messages that clients and replicas exchange outside the PBFT protocol itself.
 
-A request is a batch (`comitia.machines.sessions`) that its client has signed, under a timestamp
-that follows from the batch.  Its reply is REPLY of PBFT's section 4.1.  It needs no signature,
-because it comes by a connection on which the replica has proved its identity.
+A request is a batch (`comitia.machines.sessions`) signed by its client; its timestamp is derived
+from the batch.  `ReplicaReply` is the REPLY of PBFT's section 4.1.  It needs no signature, because
+it arrives on a connection on which the replica has authenticated itself.
 """
 
 from __future__ import annotations
@@ -18,35 +18,33 @@ from comitia.machines.reply import Failure, Reply, least_size, pack_replies
 from comitia.node.transport import frames
 
 LEVEL = 1
-"""Features that replicas and gateways all know: see `comitia.machines.redis.command_spec`."""
+"""The feature level of all replicas and gateways: see `comitia.machines.cluster_state`."""
 SEQUENCE_BITS = 20
-"""This many bits of a timestamp are the batch's sequence; those above are its incarnation."""
+"""The low bits of a timestamp hold the batch's sequence number; the others, its incarnation."""
 
 
 class ReplicaQuery(Record):
-    """A client's question to a replica: what is the result of this request?  Or, with commands,
-    which only read: what is your answer to them?
-    """
+    """Asks a replica to resend the reply to a request, or to execute read-only `commands`."""
 
     timestamp: int
-    """The timestamp of a request; reads are not ordered, and have a negative number."""
+    """The timestamp of the request; negative for read-only commands, which are not ordered."""
     commands: Sequence[Sequence[bytes]] = ()
     time_ms: int = 0
-    """The time for the time to live of keys."""
+    """The time at which read-only commands judge whether keys have expired."""
     epoch: int = 0
-    """The configuration whose members are asked to read."""
+    """The configuration whose members should execute the read-only commands."""
 
 
 MEMBERSHIP_QUERY = 0
-"""The timestamp of the question for the members."""
+"""The timestamp of a query that asks for the current membership."""
 
 
 class ReplicaInfo(Record):
-    """A replica, as others know it."""
+    """The ID, address and certificate of a replica."""
 
     id: NodeId
     at: str
-    """Its address for peers and clients."""
+    """The address at which peers and clients reach the replica."""
     certificate: bytes
 
 
@@ -58,25 +56,26 @@ class Membership(Record):
 
 
 class ReplicaReply(Record):
-    """A replica's answer to a client's request."""
+    """A replica's answer to a client's request or query."""
 
     timestamp: int
     digest: bytes
-    """The digest of the replies.  It is empty when there are none: the request belongs to an ended
-    incarnation, or a read must be ordered like any other command.  After the digest of tentative
-    replies follows a vote: the configuration, the view and the number under which the request has
-    prepared.
+    """The digest of the replies, or empty if there are none: the request's incarnation has ended,
+    or a read must be ordered like a write.  For tentative replies, a vote follows the digest: the
+    configuration, view and sequence number under which the request has prepared.
     """
     replies: bytes | None
-    """If the replies are long, one replica sends them without being asked."""
+    """The encoded replies; None if they are long and another replica is designated to send them."""
     newest: int
-    """The latest known incarnation of this client."""
+    """The latest incarnation of this client that the replica knows."""
     now_ms: int
     """The time of the replica's wall clock."""
     size: int = 0
     """The size of the replies in bytes, even if another replica sends them."""
     lapsed: bool = False
-    """Whether there are expired keys, or were at the last request.  Each request removes some."""
+    """Whether the replica holds expired keys, or did at the last request; each request removes
+    some.
+    """
 
 
 encode = msgspec.msgpack.Encoder().encode
@@ -97,7 +96,7 @@ def batch_of(timestamp: int) -> tuple[int, int]:
 
 
 MAX_REPLY_BYTES = frames.LIMIT - (1 << 16)
-"""The most bytes of all replies to one request: with the other data they fit into a frame."""
+"""The size limit for all replies to one request, so that their message fits into a frame."""
 TOO_LONG = Failure(
     f"ERR executed, and the reply cannot be sent: all that is answered at a time has at most "
     f"{MAX_REPLY_BYTES} bytes; ask for less"
@@ -124,5 +123,5 @@ DIGEST_BYTES = 32
 
 
 def digest(replies: bytes) -> bytes:
-    """Return the digest that represents replies sent by another replica."""
+    """Return the hash of encoded `replies`, by which a client compares the replicas' answers."""
     return blake2b(replies, digest_size=DIGEST_BYTES).digest()

@@ -1,9 +1,9 @@
-"""The client's part of read-only requests: PBFT, section 5.1.
+"""The client's side of PBFT's read-only optimisation (section 5.1).
 
-All reads that arrive while replicas are asked form the next question.  A quorum must give the same
-answer, and not only f + 1 as for ordered commands: `comitia.protocols.pbft.read_only` says why that
-is enough.  If they do not, because of a write or a silent replica, the commands take their place in
-the order like any other.
+Reads that arrive while a query is in flight form the next query.  A quorum must give the same
+answer, not only f + 1 replicas as for ordered commands; `comitia.protocols.pbft.read_only` says why
+that is enough.  If no quorum agrees, because of a concurrent write or a silent replica, the reads
+are ordered like writes.
 """
 
 from __future__ import annotations
@@ -21,11 +21,11 @@ from comitia.service.batching.pending import PendingBatch
 from comitia.service.outcome import ReplyCallback
 
 AGREEMENT_TIMEOUT_S = 0.1
-"""How long replicas may take to agree."""
+"""How long the gateway waits for a quorum of equal answers before it orders the reads."""
 
 
 class ReadOnlyRequests:
-    """The reads of clients, and the replicas' answers."""
+    """Sends batches of reads to all replicas, and collects their answers."""
 
     def __init__(
         self,
@@ -34,7 +34,9 @@ class ReadOnlyRequests:
         answer: Callable[[PendingBatch, Sequence[Reply]], None],
         order: Callable[[PendingBatch], None],
     ) -> None:
-        """`ask` all replicas of `replica_set`; `answer` clients, or `order` their reads."""
+        """`ask` broadcasts a query, `answer` delivers agreed replies, and `order` takes the reads
+        on which no quorum agreed.
+        """
         self._replica_set = replica_set
         self._ask, self._answer, self._order = ask, answer, order
         self.waiting: PendingBatch | None = None
@@ -49,18 +51,18 @@ class ReadOnlyRequests:
     def add(
         self, commands: Sequence[Command], size: int, done: ReplyCallback, now_ms: int, before: int
     ) -> None:
-        """Put `commands` into the next question; this many bytes were under way `before` them."""
+        """Add `commands` to the next query; `before` is the number of bytes already in flight."""
         if self.waiting is None:
             self.waiting = PendingBatch(now_ms, before)
         self.waiting.add(commands, size, done)
 
     @property
     def due(self) -> bool:
-        """Return whether there is a question to send, and none under way."""
+        """Return whether reads are waiting and no query is in flight."""
         return self.waiting is not None and self._asked is None
 
     def begin(self, replicas: int, time_ms: int) -> None:
-        """Ask `replicas`, which are all that are connected."""
+        """Send the waiting reads as a query; `replicas` is the number of connected replicas."""
         assert self.waiting is not None
         self._asked, self.waiting, self._replicas = self.waiting, None, replicas
         if replicas < self._replica_set.quorum:
@@ -78,14 +80,14 @@ class ReadOnlyRequests:
         )
 
     def _wait(self, size: int = 0) -> None:
-        """Give replicas their time, and more while `size` bytes are on their way."""
+        """Restart the timeout, extended by the time needed to transfer `size` bytes."""
         if self._timer is not None:
             self._timer.cancel()
         pause_s = AGREEMENT_TIMEOUT_S + size / BYTES_A_MS / 1000
         self._timer = asyncio.get_running_loop().call_later(pause_s, self._on_timeout)
 
     def on_told(self, src: NodeId, reply: ReplicaReply) -> None:
-        """A replica has sent an answer."""
+        """Count the answer of replica `src`, and finish the query if that decides it."""
         if self._asked is None or reply.timestamp != self._number:
             return
         agreed = self._votes.agreed

@@ -26,8 +26,8 @@ from comitia.protocols.pbft.messages import ClientRequest
 from comitia.system.addresses import Address
 
 MEMBERSHIP_POLL_S = 5.0
-"""How often replicas are asked for the members: a longer time than they need to notice that another
-gateway is gone.
+"""How often the gateway asks for the membership.  This is longer than the replicas need to notice
+that an earlier gateway with the same key is gone.
 """
 
 log = structlog.get_logger("comitia")
@@ -46,8 +46,8 @@ class GatewaySettings:
         tls: str = "",
         password_file: str = "",
     ) -> None:
-        """Clients need `password`, or one of those in `password_file`, which is read again when it
-        changes; they speak TLS if there is a certificate in the folder `tls`.
+        """Clients must give `password` or one of those in `password_file`, which is reloaded when
+        it changes.  They use TLS if `tls` names a directory with a certificate.
 
         Raises CertificateError.
         """
@@ -81,12 +81,12 @@ class ReplicaLinks:
         self.gateway = Gateway(ring.id, self._members, self, settings.timeout_ms)
 
     def start(self) -> None:
-        """Connect to all of them."""
+        """Connect to all replicas."""
         self.links.on_report = self._on_report
         self.links.dial(self)
 
     async def follow_membership(self) -> None:
-        """Regularly ask for the members.  Raises KeysError: another gateway has this key."""
+        """Poll the membership for ever.  Raises KeysError if another gateway uses this key."""
         await asyncio.sleep(MEMBERSHIP_POLL_S)
         while not self.key_in_use:
             self.gateway.ask_who()
@@ -100,17 +100,17 @@ class ReplicaLinks:
 
     @property
     def key_in_use(self) -> bool:
-        """Return whether replicas serve another gateway with this key."""
+        """Return whether the replicas refuse this gateway because another one uses its key."""
         return self._refusal == runs_already(self._ring.id)
 
     @property
     def objection(self) -> str:
-        """Return why replicas and this client do not talk, and the key at fault; or nothing."""
+        """Return why the replicas refuse this client, with its key's path; empty if they don't."""
         return self._refusal and f"{self._refusal} (the key used here is {self._ring.own})"
 
     @property
     def _refusal(self) -> str:
-        """Return the reason that f + 1 replicas give alike, since one of them is correct."""
+        """Return the reason for refusing that f + 1 replicas share, so a correct one gave it."""
         refusals = self.links.refusals
         reasons = {id: refusals[id] for id in self._members if id in refusals}
         alike = {id: reason.replace(name_of(id), "") for id, reason in reasons.items()}
@@ -119,7 +119,7 @@ class ReplicaLinks:
         return reasons.get(next(enough, 0), "")
 
     def follow(self, members: Collection[NodeId], newcomers: Collection[ReplicaInfo]) -> None:
-        """Replace the known members."""
+        """Switch to the replicas `members`: learn the keys and addresses of `newcomers`."""
         self._ring.learn({each.id: each.certificate for each in newcomers})
         came = [AddressEntry(each.id, Address.parse(each.at)) for each in newcomers]
         left = [place for place in self.links.book.places if place.id not in members]
@@ -147,12 +147,12 @@ class ReplicaLinks:
             self.links.send(member, kind, payload)
         self.links.flush()
 
-    # Events of links.
+    # Callbacks of `PeerLinks`.
 
     def on_frame(self, src: NodeId, kind: int, payload: bytes) -> None:
-        """A replica has sent an answer."""
+        """Pass a message from replica `src` to the gateway."""
         self.gateway.on_told(src, payload)
 
     def on_linked(self, peer: NodeId) -> None:
-        """A replica accepts requests."""
+        """Log that the connection to replica `peer` is up."""
         log.info("linked", node=peer)

@@ -1,4 +1,4 @@
-"""A replica's part: it executes clients' signed batches and sends them the results."""
+"""The replica's side: executes the signed batches of clients and sends them the replies."""
 
 from __future__ import annotations
 
@@ -34,17 +34,17 @@ from comitia.service.outcome import NotExecuted, Reason
 from comitia.service.replicated import ReplicatedService
 
 SMALL_REPLY_BYTES = 1 << 10
-"""Replies of up to this many bytes are sent by every replica."""
+"""Every replica sends replies up to this size in full, and not only their digest."""
 MAX_CLOCK_SKEW_MS = 86_400_000
-"""A client's time may be this far ahead of this machine's clock: either of the two may be wrong."""
+"""How far the time in a client's batch may be ahead of this replica's clock."""
 
 
 def is_authorized(client: NodeId, operation: bytes) -> bool:
-    """Return whether `client` may have this batch executed.
+    """Return whether `client` may have the batch in `operation` executed.
 
-    No client may act in the name of another.  The time in the batch is checked as well (PBFT,
-    section 4.6), since the machine's time never goes back: otherwise one client could make all keys
-    expire, or no key ever after.
+    No client may act in the name of another.  The batch's time is checked too (PBFT, section 4.6),
+    because the state machine's time never goes back: with a time far in the future, one client
+    could expire all keys at once, and keep later ones from expiring.
     """
     batch = decode_raw_batch(operation)
     latest_ms = time.time_ns() // 1_000_000 + MAX_CLOCK_SKEW_MS
@@ -52,7 +52,7 @@ def is_authorized(client: NodeId, operation: bytes) -> bool:
 
 
 class TentativeBatch(NamedTuple):
-    """A client's batch that was executed tentatively, when it had prepared."""
+    """A client's batch that was executed tentatively: it has prepared but not yet committed."""
 
     value: bytes
     client: NodeId
@@ -61,8 +61,7 @@ class TentativeBatch(NamedTuple):
 
 
 class ReplicaService(ReplicatedService):
-    """A `ReplicatedService` of one replica, for clients of its own and for those that ask all
-    replicas."""
+    """The service of a PBFT replica; it also answers gateways, which ask all replicas."""
 
     def __init__(
         self,
@@ -71,10 +70,9 @@ class ReplicaService(ReplicatedService):
         deadline_ms: int = TIMEOUT_MS,
     ) -> None:
         super().__init__(machine, reads, deadline_ms)
-        self._new_reads: list[tuple[NodeId, ReplicaQuery]] = []  # the reads of clients in this turn
-        self._pending_reads: dict[
-            int, list[tuple[NodeId, ReplicaQuery]]
-        ] = {}  # asked of the node, by token
+        self._new_reads: list[tuple[NodeId, ReplicaQuery]] = []  # received in this turn
+        # The reads that wait for the node's permission, by the token of their `ReadOnly`.
+        self._pending_reads: dict[int, list[tuple[NodeId, ReplicaQuery]]] = {}
         self._tentative: dict[Slot, TentativeBatch] = {}
 
     # Events of the Redis databases, for programs that embed a replica.
@@ -99,7 +97,7 @@ class ReplicaService(ReplicatedService):
 
     @property
     def events(self) -> str:
-        """Return which changes of keys are published automatically."""
+        """Return the value of `notify-keyspace-events`."""
         return self._databases.events
 
     def attach(self, host: HostAPI) -> None:
@@ -115,7 +113,7 @@ class ReplicaService(ReplicatedService):
         self._reply_to_client(decode_raw_batch(value))
 
     def _reply_to_client(self, batch: RawBatch | None) -> None:
-        """Send the result to the client that has signed `batch` for itself."""
+        """Send the replies to the sender of `batch`, if that is a gateway and not a member."""
         if batch is not None and batch.origin < 0 and self.member:
             self._send_result(
                 batch.origin,
@@ -130,9 +128,9 @@ class ReplicaService(ReplicatedService):
         return bool(self._tentative)
 
     def execute_tentatively(self, slot: Slot, value: bytes, vote: bytes) -> None:
-        """Execute the batch of a client that asks all replicas, and send it the result.
+        """Execute a gateway's batch before it commits, and send the gateway a tentative reply.
 
-        Not while clients of this member alone are served: they only get results of decided batches.
+        This is skipped while the replica serves clients directly, who may only see committed state.
         """
         batch = decode_raw_batch(value)
         watched = self._stale or self.intake.commands or getattr(self.machine, "is_heard", False)
@@ -148,17 +146,17 @@ class ReplicaService(ReplicatedService):
         super().restore(chunks)
 
     def _is_replier(self, number: int) -> bool:
-        """Return whether this replica is to send the whole reply, and not only its digest."""
+        """Return whether this replica must send the full replies to request `number`."""
         return designated_replier(self.host.view.voters, number) == self.member
 
     def application_message(self, src: NodeId, payload: bytes) -> None:
-        """A client asks again.  Messages of other members are ignored here: they may lie."""
+        """Handle a gateway's `ReplicaQuery`.  Other members may be Byzantine, and are ignored."""
         if src > 0 or not self.member:
             return
         try:
             ask: ReplicaQuery = decode_query(payload)
         except msgspec.MsgspecError:
-            return  # nonsense gets no answer
+            return  # a malformed query gets no answer
         if ask.timestamp == MEMBERSHIP_QUERY:
             self._send_membership(src)
         elif ask.commands:
@@ -189,19 +187,20 @@ class ReplicaService(ReplicatedService):
 
     def refused(self, request: Request, reason: str) -> None:
         if isinstance(request, ReadOnly):
-            del self._pending_reads[request.token]  # the others suffice, or the client orders it
+            # Other replicas answer, or the client has the read ordered.
+            del self._pending_reads[request.token]
         else:
             super().refused(request, reason)
 
     def _answer_read(self, client: NodeId, ask: ReplicaQuery) -> None:
-        """Send `client` the answer to its reads; nothing, if they would change the data."""
+        """Execute the reads in `ask` and send the replies; send none if they would change data."""
         machine, packed = self.sessions.machine, b""
         if all(map(only_reads, ask.commands)) and not machine.due(ask.time_ms):
             packed = pack(machine.read(ask.commands, ask.time_ms))
         self._send(client, ask.timestamp, packed, self._is_replier(ask.timestamp), 0)
 
     def _send_membership(self, client: NodeId) -> None:
-        """Send `client` the list of members."""
+        """Send `client` the current `Membership`."""
         members = tuple(ReplicaInfo(*each) for each in self.host.roster)
         configuration = getattr(self.host.node, "configuration", None)
         if configuration is not None and len(members) == len(self.host.view.voters):
@@ -209,7 +208,7 @@ class ReplicaService(ReplicatedService):
             self._send(client, MEMBERSHIP_QUERY, packed, True, 0)
 
     def _send_result(self, client: NodeId, timestamp: int, fully: bool) -> None:
-        """Send `client` the earlier answer to its request, if there was one."""
+        """Send `client` the stored replies to its request, or say that its incarnation ended."""
         incarnation, sequence = batch_of(timestamp)
         newest = self.sessions.incarnation(client)
         replies = self.sessions.replies(client, incarnation, sequence)

@@ -1,10 +1,12 @@
-"""Tracks the present replicas, for clients that were started when there were others.
+"""A client's view of the replicas: who they are, and which of them have failed to reply.
 
-A client regularly asks the replicas that it knows.  An answer that f + 1 of them give alike is
-right: it names the members, and the address and certificate of each new one.
+The membership can change after a client has started, so the client regularly asks the replicas that
+it knows.  It believes an answer that f + 1 of them share; the answer lists the members with their
+addresses and certificates.
 
-For each request, another replica sends the whole reply, and the others its digest (section 5.1).  A
-client that always waited for one that is dead, or lies, would be slow at one reply of four.
+The replicas take turns to send the full reply, while the others send its digest (section 5.1).  A
+client that always waited for a crashed or Byzantine replica would be slow on one reply in four, so
+it suspects such a replica for a while.
 """
 
 from __future__ import annotations
@@ -23,38 +25,38 @@ from comitia.quorums.byzantine import quorum_size
 T = TypeVar("T", bound=Hashable)
 
 SUSPICION_S = 60.0
-"""For this long, clients do not wait for a replica that failed to send replies."""
+"""How long a client stops waiting for a replica that failed to send the full replies."""
 
 
 def designated_replier(members: Sequence[NodeId], number: int) -> NodeId:
-    """Return which of `members` sends the replies to the request with this number."""
+    """Return the member that sends the full replies to the request with this `number`."""
     return members[number % len(members)]
 
 
 class ReplicaSet:
-    """The replicas' answers about the members."""
+    """The current replicas, their quorum sizes, and the suspected ones among them."""
 
     def __init__(self, members: Collection[NodeId]) -> None:
-        """At its start, a client has these `members`."""
+        """`members` are the replicas that the client knows when it starts."""
         self.members = tuple(sorted(members))
         self.epoch = 0
         self._answers: dict[NodeId, Membership] = {}
-        self._suspected: dict[NodeId, float] = {}  # the ends of their times, the latest last
+        self._suspected: dict[NodeId, float] = {}  # when each suspicion ends, in that order
 
     @property
     def needed(self) -> int:
-        """Return f + 1: among this many replicas, one is correct."""
+        """Return f + 1: any set of this many replicas contains a correct one."""
         return (len(self.members) - 1) // 3 + 1
 
     @property
     def quorum(self) -> int:
-        """Return a size at which any two groups of replicas have a correct one in common."""
+        """Return the quorum size: any two sets of this many replicas share a correct one."""
         return quorum_size(len(self.members), self.needed - 1)
 
     def suspect(self, number: int) -> None:
-        """The replies to `number` are known, but not from the replica that was to send them.
+        """Suspect the designated replier of request `number`, which did not send the replies.
 
-        Up to f replicas may fail like this.  If there are more, the network or the load is the
+        At most f replicas are suspected at a time: if more fail, the network or the load is the
         cause.
         """
         who = designated_replier(self.members, number)
@@ -64,12 +66,14 @@ class ReplicaSet:
             del self._suspected[next(iter(self._suspected))]
 
     def is_suspected(self, number: int) -> bool:
-        """Return whether it is useless to wait for the sender of the replies to `number`."""
+        """Return whether the designated replier of request `number` is suspected."""
         return self._suspected.get(designated_replier(self.members, number), 0) > time.monotonic()
 
     def on_told(self, src: NodeId, packed: bytes | None) -> tuple[ReplicaInfo, ...] | None:
-        """Replica `src` names the members.  Return the new ones if the answer is new, and
-        believed.
+        """Record the membership that replica `src` reports.
+
+        Once f + 1 replicas report the same newer one, adopt it and return its new members; until
+        then return None.
         """
         try:
             reply = decode_membership(packed or b"")
@@ -101,5 +105,5 @@ class ReplicaSet:
         return tuple(newcomers)
 
     def _agreed(self, said: Iterable[T]) -> T | None:
-        """Return the answer that enough replicas have given."""
+        """Return the value that occurs at least f + 1 times in `said`, if there is one."""
         return next((what for what, times in Counter(said).items() if times >= self.needed), None)

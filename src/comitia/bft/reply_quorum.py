@@ -1,4 +1,4 @@
-"""The replicas' answers to one question, and when they are believed."""
+"""Counts the replicas' answers to one request, and decides when a reply can be trusted."""
 
 from __future__ import annotations
 
@@ -9,22 +9,22 @@ from comitia.kernel import NodeId
 
 
 class ReplyQuorum:
-    """The replicas' answers to one request."""
+    """The answers to one request that have arrived so far."""
 
     def __init__(self, needed: int, quorum: int = 0, epoch: int = 0) -> None:
-        """This many replicas must have given the same answer; or a `quorum` of the configuration
-        `epoch`, if not all say that the request is committed.
+        """A reply is trusted once `needed` replicas send it as committed, or once a `quorum` of the
+        configuration `epoch` sends it, some of them tentatively.
         """
         self._needed, self._quorum, self._epoch = needed, quorum, b"%d/" % epoch
         self._answers: dict[NodeId, ReplicaReply] = {}
-        self._replies: dict[NodeId, tuple[bytes, bytes]] = {}  # the last of each, with its digest
-        self._right = b""  # the digest of the replies, once they are believed
+        self._replies: dict[NodeId, tuple[bytes, bytes]] = {}  # digest and bytes, by replica
+        self._right = b""  # the digest of the replies, once they are trusted
         self._asked: set[NodeId] = set()
         self.size = 0
-        """The size of the replies in bytes, if their digest is known."""
+        """The size of the replies in bytes, once their digest is agreed."""
 
     def add(self, src: NodeId, reply: ReplicaReply) -> bytes | None:
-        """Return the replies, once as many replicas as needed have given the same."""
+        """Count the answer of `src`; return the encoded replies once they are trusted and known."""
         self._answers[src] = reply
         if reply.replies is not None:
             self._replies[src] = digest(reply.replies), reply.replies
@@ -32,7 +32,7 @@ class ReplyQuorum:
         if not of or not self._is_certified(of):
             return None
         self._right = of
-        # A replica that gives too small a size is only asked too soon.
+        # Take the smallest size: an understated one only makes the client retry sooner.
         self.size = min(
             each.size for each in self._answers.values() if each.digest[:DIGEST_BYTES] == of
         )
@@ -40,11 +40,11 @@ class ReplyQuorum:
 
     @property
     def agreed(self) -> bool:
-        """Return whether the right digest is known; the replies themselves may still be missing."""
+        """Return whether the digest is agreed; the replies themselves may still be missing."""
         return bool(self._right)
 
     def next_replier(self) -> NodeId:
-        """Return a replica that has those replies, and was not asked for them yet; 0: ask all."""
+        """Return a replica that has the agreed replies and was not yet asked; 0 means ask all."""
         for src, reply in self._answers.items():
             has = reply.digest[:DIGEST_BYTES] == self._right and reply.replies is None
             if has and src not in self._asked:
@@ -53,9 +53,11 @@ class ReplyQuorum:
         return 0
 
     def _is_certified(self, of: bytes) -> bool:
-        """Return whether replies with this digest are right.  Of the replicas that say that these
-        are committed one is correct, or all are liars, which may as well have given the vote of the
-        others.
+        """Return whether enough replicas vouch for the replies with the digest `of`.
+
+        Answers that say "committed" also count towards a quorum of tentative votes: either one of
+        their senders is correct, or all are Byzantine and could just as well have sent the
+        tentative vote.
         """
         size = len(of)
         votes = [each.digest[size:] for each in self._answers.values() if each.digest[:size] == of]
@@ -67,13 +69,13 @@ class ReplyQuorum:
 
     @property
     def ended(self) -> int | None:
-        """Return the latest incarnation of the client if this one has ended, else None."""
+        """Return the client's latest incarnation if the replicas say that this one has ended."""
         later = sorted(reply.newest for reply in self._answers.values() if not reply.digest)
-        # A correct replica has heard of this one, or of a later one.
+        # At least one correct replica has seen this incarnation or a later one.
         return later[-self._needed] if len(later) >= self._needed else None
 
     def cannot_agree(self, asked: int) -> bool:
-        """Return whether, of this many replicas asked, too few can still give the same replies."""
+        """Return whether the `asked` replicas can no longer reach agreement."""
         alike = Counter(reply.digest for reply in self._answers.values())
         silent = asked - len(self._answers)
         most = max((count for each, count in alike.items() if each), default=0)

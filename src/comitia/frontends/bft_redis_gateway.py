@@ -19,7 +19,10 @@ log = structlog.get_logger("comitia")
 
 
 async def run(settings: GatewaySettings, redis: Address) -> None:
-    """Serve Redis clients at `redis` until a signal says to stop.  Raises PortTaken, KeysError."""
+    """Serve Redis clients at the address `redis` until a signal stops the process.
+
+    Raises PortTaken or KeysError.
+    """
     listen: socket.socket = listening("redis", str(redis))
     stopped = stop_signal_event()
     replicas = ReplicaLinks(settings)

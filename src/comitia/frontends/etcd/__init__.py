@@ -1,6 +1,7 @@
-"""The front door for etcd's clients: gRPC and JSON on one port (docs/etcd.md).
+"""The etcd front end: gRPC and JSON on one port (docs/etcd.md).
 
-`listener.py` is the port, and `connection.py` a client, which speaks HTTP/2 (`http2.py`) or
-HTTP/1.1 (`http1.py`).  `grpc.py` and `json_gateway.py` turn its requests into calls (`call.py`),
-which `dispatch.py` hands to the machine or to the module of their service.
+`listener.py` accepts clients, and `connection.py` serves one of them over HTTP/2 (`http2.py`) or
+HTTP/1.1 (`http1.py`).  `grpc.py` and `json_gateway.py` decode its requests into calls (`call.py`).
+`dispatch.py` passes each call to the state machine or to the module of its service, such as
+`watches.py`, and hands these modules what they use.
 """

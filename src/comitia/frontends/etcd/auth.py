@@ -32,12 +32,12 @@ def _hashed(password: bytes, salt: bytes) -> bytes:
 
 
 class AuthService:
-    """Serves the methods of Auth that involve a secret."""
+    """Serves the Auth methods that the state machine cannot serve alone, such as Authenticate."""
 
     def __init__(self, etcd: MachineClient, checker: CredentialChecker) -> None:
         self._etcd, self._checker = etcd, checker
         self._throttle = LoginThrottle()
-        self._hashing = asyncio.Semaphore()  # one hash at a time leaves the member its processor
+        self._hashing = asyncio.Semaphore()  # one hash at a time, to limit the CPU load
         self.handlers: dict[str, AsyncHandler] = {
             "AuthEnable": self._enable,
             "Authenticate": self._authenticate,
@@ -55,7 +55,10 @@ class AuthService:
         return await self._etcd.execute(b"AUTHENABLE", call.credentials, request, True)
 
     async def _grant(self, call: RpcCall, request: Values) -> Any:
-        """Refuse an empty range here: the machine accepts one, because old logs may have it."""
+        """Serve RoleGrantPermission, and refuse an empty range of keys.
+
+        The state machine cannot refuse one itself, because old logs may contain it.
+        """
         if (permission := request.get("perm")) is not None:
             key, end = permission.get("key", b""), permission.get("range_end", b"")
             if not key or (end not in (b"", EVERYTHING) and end <= key):

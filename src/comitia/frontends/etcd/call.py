@@ -1,4 +1,4 @@
-"""One call of a client, whether it came by gRPC or as JSON."""
+"""The state of one remote procedure call, whether it arrived as gRPC or as JSON."""
 
 from __future__ import annotations
 
@@ -23,15 +23,15 @@ if TYPE_CHECKING:
     from comitia.frontends.etcd.connection import EtcdConnection
 
 MAX_UNCHECKED_BYTES = 16 << 10
-"""A longer request is not decoded before its credentials are accepted."""
+"""A request with more bytes is decoded only after its credentials have been accepted."""
 CONGESTION_BYTES = 256 << 10
-"""The bytes of a call that may wait for its client before watches and long responses pause."""
+"""Watches and long responses pause while a call has more than this many unread bytes."""
 SLICE_BYTES = 32 << 10
-"""A long response lets others have a turn once it has written this many bytes."""
+"""A long response yields to the event loop after each slice of this many bytes."""
 RENEWAL_BATCH = 2
-"""Renewals go to the backend apart from other writes, so that they can overtake them."""
+"""The batch for lease renewals, which are sent separately so that they can overtake writes."""
 REQUEST_TIMEOUT_S, MIN_BYTES_PER_S = 30.0, 16 << 10
-"""A request may take this long to arrive, and a second more for each `MIN_BYTES_PER_S` bytes."""
+"""A request must arrive within `REQUEST_TIMEOUT_S`, plus a second per `MIN_BYTES_PER_S` bytes."""
 
 DEADLINE_EXCEEDED = GrpcStatus(GrpcCode.DEADLINE_EXCEEDED, "context deadline exceeded")
 REQUEST_TIMED_OUT = GrpcStatus(
@@ -42,7 +42,7 @@ _UNITS_S = dict(zip(b"HMSmun", (3600, 60, 1, 1e-3, 1e-6, 1e-9), strict=True))
 
 
 def timeout_s(header: bytes) -> float | None:
-    """Return the time in a `grpc-timeout`, or None if it is malformed."""
+    """Return the seconds in a `grpc-timeout` header, or None if it is malformed."""
     digits = header[:-1]
     if digits.isdigit() and len(digits) <= 8 and header[-1] in _UNITS_S:
         return int(digits) * _UNITS_S[header[-1]]
@@ -50,71 +50,71 @@ def timeout_s(header: bytes) -> float | None:
 
 
 def new_lease() -> int:
-    """Return the ID for a lease whose client has chosen none."""
+    """Return a random lease ID, for a client that has not chosen one."""
     return secrets.randbits(62) + 1
 
 
 class RpcCall:
-    """A transport derives its own; all methods do nothing once the call is `finished`."""
+    """The base class of gRPC and JSON calls.  Its methods do nothing once it is `finished`."""
 
     client: EtcdConnection
     method: RpcMethod
     request: Values
-    """The request of a Range, whose later pages need it."""
+    """The request, kept only for a Range, whose later pages need it."""
     credentials = b""
-    """See `comitia.machines.etcd.users`."""
+    """Identifies the caller to the state machine: see `comitia.machines.etcd.users`."""
     needs_leader = False
-    """Whether the client wants a stream to end while this member knows of no leader."""
+    """Whether the client has asked that the stream end if this member knows no leader."""
     finished = False
     pending = 0
-    """The number of its commands that await their replies."""
+    """The number of this call's commands that are in flight."""
     complete = False
     """Whether the client has sent its last request."""
     on_request: Callable[[Values], None] | None = None
-    """Takes the requests of a watch."""
+    """On a Watch stream, the callback for each request."""
     on_end: Callable[[], object] | None = None
-    """Called once when the call is over, for whatever reason."""
+    """Called once when the call ends, for whatever reason."""
     deadline_s = inf
-    """When the call ends at the latest, on the monotonic clock."""
+    """The deadline of the call, on the monotonic clock."""
     has_request = False
     """Whether a whole request has arrived."""
     expected = 0
-    """The estimated bytes of its response, while the machine has not made it."""
+    """The estimated size of a large response in bytes, until the state machine has produced it."""
     _partial: bytearray | None = None  # input that is not decoded yet
     _last = False  # no more input follows
-    _awaited_s = inf  # since when a check has found the request unfinished
-    _checking = False  # input stays undecoded until the credentials are judged
+    _awaited_s = inf  # when a check first found the request incomplete
+    _checking = False  # decoding waits for the check of the credentials
 
-    # -- for each transport --
+    # -- implemented by each transport --
 
     def _parse(self) -> None:
-        """Take the whole requests from `_partial`."""
+        """Decode and handle the complete requests in `_partial`."""
         raise NotImplementedError
 
     def send(self, message: bytes) -> None:
-        """Send one response; the call ends with it unless its method has many."""
+        """Send one response; this ends the call unless the server streams its responses."""
         raise NotImplementedError
 
     def _framed(self, parts: Iterable[bytes], size: int) -> Iterator[bytes]:
-        """Yield the bytes for the client of one response that has these `parts`."""
+        """Yield the wire bytes of one response, which consists of `parts` and has `size` bytes."""
         raise NotImplementedError
 
     def _write(self, data: bytes) -> None:
         raise NotImplementedError
 
     def end(self, status: GrpcStatus | None = None) -> None:
-        """End the call, with an error or without."""
+        """End the call, with the error `status` or successfully."""
         raise NotImplementedError
 
     @property
     def congested(self) -> bool:
-        """Return whether the client has so much to read that it should get no more."""
+        """Return whether the call has so much unread output that its sender should pause."""
         raise NotImplementedError
 
     # -- requests --
 
     def identify(self, token: bytes) -> None:
-        """Set the credentials, for a call that has this token or none."""
+        """Set `credentials` from the call's auth `token`, which may be empty."""
         client = self.client
         checker = client.checker
         self.credentials = checker.credentials(client, token)
@@ -122,7 +122,7 @@ class RpcCall:
             client.authenticated = checker.refusal(self.credentials) is None
 
     def _add_input(self, data: bytes, last: bool) -> None:
-        """Add input, and take the requests that it completes."""
+        """Append `data` to the input, and handle the requests that it completes."""
         if self._partial is None:
             self._partial = bytearray()
         self._partial += data
@@ -132,16 +132,19 @@ class RpcCall:
             self._parse()
 
     def _consume(self, size: int) -> None:
-        """Drop the first bytes of the input."""
+        """Drop the first `size` bytes of the input."""
         if self._partial is not None:
             self.client.buffered -= size
             del self._partial[:size]
             self._awaited_s = inf
 
     def _may_decode(self, size: int) -> bool:
-        """Return whether a request of `size` bytes may be decoded; if not, the call waits."""
+        """Return whether a request of `size` bytes may be decoded now.
+
+        A large request with credentials that look invalid waits until this member has caught up.
+        """
         if size > MAX_UNCHECKED_BYTES and self.client.checker.refusal(self.credentials) is not None:
-            self._checking = True  # this member may be behind
+            self._checking = True  # this member may not know the user yet
             self.client.backend.sync(self._recheck_credentials)
         return not self._checking
 
@@ -150,7 +153,7 @@ class RpcCall:
             self.end(NOT_SENT)
         elif (refusal := self.client.checker.refusal(self.credentials)) is not None:
             self.end(refusal)
-        else:  # later, because the backend is in the middle of its reads
+        else:  # not at once: the backend is still executing reads
             asyncio.get_running_loop().call_soon(self._accepted)
 
     def _accepted(self) -> None:
@@ -160,7 +163,7 @@ class RpcCall:
             self.client.submit_batches()
 
     def check(self, now_s: float) -> float:
-        """End the call if its time is over; return when to check again."""
+        """End the call if it has timed out; return the time of the next check."""
         if self.deadline_s <= now_s:
             self.end(DEADLINE_EXCEEDED)
         elif self._last or not (
@@ -180,10 +183,10 @@ class RpcCall:
     # -- long responses --
 
     async def send_parts(self, parts: Iterable[bytes], size: int) -> None:
-        """As `send`, for a response of `size` bytes that is encoded as fast as the client reads.
+        """Like `send`, but encode a response of `size` bytes only as fast as the client reads.
 
-        Each part has whole fields.  Nothing else may be sent meanwhile, and the task must be
-        cancelled if the call ends.
+        Each part must consist of whole protobuf fields.  Nothing else may be sent on the call
+        meanwhile, and the caller must cancel the task if the call ends.
         """
         written = 0
         for data in self._framed(parts, size):
@@ -195,7 +198,7 @@ class RpcCall:
             self.end()
 
     async def send_list(self, first: bytes, pages: list[list[Record]], last: bytes) -> None:
-        """Send the response to a Range, and end the call."""
+        """Send a long Range response (`first`, the records in `pages`, `last`); end the call."""
         size = len(first) + len(last)
         for page in pages:
             size += sum([1 + len(varint(len(each))) + len(each) for each in page])
@@ -203,12 +206,12 @@ class RpcCall:
         await self.send_parts(chain([first], map(partial(repeated_field, 2), pages), [last]), size)
 
     async def yield_turn(self) -> None:
-        """Let others have a turn; only a few calls go on in each."""
+        """Yield to the event loop; only a few long responses continue in each of its turns."""
         async with self.client.writer.turns:
             await asyncio.sleep(0)
 
     async def drain(self) -> None:
-        """Let others have a turn, and wait until the call is not `congested`."""
+        """Yield to the event loop, and wait until the call is no longer `congested`."""
         await self.yield_turn()
         if self.congested:
             freed = asyncio.Event()
@@ -219,7 +222,7 @@ class RpcCall:
     # -- the end --
 
     def ended(self, code: int = call_stats.CANCELED) -> None:
-        """Note that the call is over, with this status code."""
+        """Mark the call as finished, count its status `code`, and release its resources."""
         if not self.finished:
             self.client.stats.ended[self.method.path][code] += 1
         self.finished = True
@@ -235,7 +238,7 @@ class RpcCall:
             on_end()
 
     def keep_open(self, on_end: Callable[[], object]) -> None:
-        """The call lasts until something happens; `on_end` cleans up after it."""
+        """Register the call as long-lived, like a watch; `on_end` runs when it ends."""
         self.on_end = on_end
         self.client.long_calls[self] = None
 

@@ -1,4 +1,4 @@
-"""Counts the calls of this member's clients, by method and by the code with which they ended."""
+"""Counts the etcd calls at this member by method and status code, for metrics and status."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from comitia.machines.etcd.errors import GrpcCode
 from comitia.wire.etcd.messages import METHODS, RpcMethod
 
 OK, CANCELED = 0, 1
-"""The codes of a call without an error, and of one that its client gave up."""
+"""The gRPC codes of a successful call, and of one that its client cancelled."""
 FAILURES = (
     GrpcCode.DEADLINE_EXCEEDED,
     GrpcCode.RESOURCE_EXHAUSTED,
@@ -20,15 +20,15 @@ FAILURES = (
 )
 """The codes of calls that the cluster could not serve."""
 _BLOCKING = ("Watch", "LeaseKeepAlive", "Lock", "Campaign", "Observe")
-"""For these methods, a deadline only says how long the client wanted to wait."""
+"""These methods block on purpose, so an exceeded deadline does not count as a failure."""
 _NAMES = {OK: "OK", CANCELED: "Canceled"} | {c: c.name.title().replace("_", "") for c in GrpcCode}
 _ALWAYS_EXPORTED = ("etcdserverpb.KV", "etcdserverpb.Lease", "etcdserverpb.Watch")
-"""The methods of other services appear once they are called: each line delays the member."""
+"""Methods of other services are exported only once called: each metric makes a scrape slower."""
 _LABELS = ["grpc_service", "grpc_method", "grpc_type"]
 
 
 class CallStats:
-    """A call is counted once, at its end; those that wait are looked up when somebody asks."""
+    """Counts each call once, when it ends; calls in progress are added when metrics are read."""
 
     def __init__(self) -> None:
         self.ended: defaultdict[bytes, defaultdict[int, int]] = defaultdict(
@@ -37,7 +37,7 @@ class CallStats:
         """The number of calls, by the path of the method and by the code."""
 
     def totals(self) -> dict[str, int]:
-        """Return the totals of a `comitia.system.service_reports.Summary`."""
+        """Return the numbers of requests, errors and failures, for `Summary.totals`."""
         totals = {"requests": 0, "errors": 0, "failures": 0}
         for method in METHODS.values():
             for code, count in self.ended[method.path].items():
@@ -49,7 +49,7 @@ class CallStats:
         return totals
 
     def metrics(self, in_progress: Iterable[RpcMethod]) -> Iterator[Metric]:
-        """Yield the metrics of gRPC servers; the `long_calls` calls have started and not ended."""
+        """Yield gRPC's standard server metrics; `in_progress` has the method of each open call."""
         waiting = Counter(method.path for method in in_progress)
         started = CounterMetricFamily("grpc_server_started", "Calls begun", labels=_LABELS)
         handled = CounterMetricFamily(
@@ -60,7 +60,8 @@ class CallStats:
             if not (ended or waiting[method.path] or labels[0] in _ALWAYS_EXPORTED):
                 continue
             started.add_metric(labels, sum(ended.values()) + waiting[method.path])
-            # Zeros are included: Prometheus sees no increase in a first value.
+            # Export zeros too: Prometheus does not count the first value of a series as an
+            # increase.
             for code in sorted({OK, *FAILURES, *ended}):
                 handled.add_metric([*labels, _NAMES[code]], ended.get(code, 0))
         yield from (started, handled)

@@ -1,4 +1,4 @@
-"""Looks after the history, at every member: also at one that has no port for etcd's clients."""
+"""Automatic compaction of etcd's history; it runs on every member, even without an etcd port."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ from comitia.system.periodic import PeriodicTimer
 
 CHECK_S = 1.0
 HISTORY_BYTES, QUOTA_PARTS = 256 << 20, 4
-"""Without a setting, the history may have this size, or one part of the quota if that is less."""
+"""By default the history is limited to `HISTORY_BYTES`, or 1/`QUOTA_PARTS` of the quota if less."""
 
 
 class Compactor:
-    """Puts the leader's retention into the log, and frees compacted records."""
+    """Frees compacted records; on the leader, also proposes the configured retention policy."""
 
     def __init__(self, backend: MachineBackend, machine: Etcd) -> None:
         self._backend, self._machine = backend, machine
@@ -29,7 +29,7 @@ class Compactor:
         self._timer.start()
 
     def stop(self) -> None:
-        """End all work."""
+        """Stop the checks, and stop freeing records."""
         self._timer.stop()
         if self._freeing is not None:
             self._freeing.cancel()

@@ -1,10 +1,12 @@
-"""One connection: its first bytes tell whether the client speaks HTTP/2 or HTTP/1.1.
+"""One etcd connection: its first bytes decide between HTTP/2 and HTTP/1.1.
 
-Calls are independent of each other, so the connection goes on reading while some await replies.
-The commands in one piece of input go to the log together, and their replies leave in one write.
+Calls are independent of each other, so the connection keeps reading while some await replies.  The
+commands from one read of the socket go to the backend together, and their replies leave in one
+write.
 
-A call whose response will be large waits while the client has much to read (backpressure).  Only
-the member's budget disconnects a client for unread responses: see `comitia.service.client_budget`.
+A call whose response will be large waits while the client has much unread output (backpressure).
+Only the member's budget disconnects a client that does not read: see
+`comitia.service.client_budget`.
 """
 
 from __future__ import annotations
@@ -33,23 +35,26 @@ from comitia.wire.etcd.protobuf import Values
 from comitia.wire.http2.connection import PREFACE
 
 MAX_LONG_READS = 8
-"""The number of long lists that are sent to one client at a time."""
+"""The most long reads, such as large ranges, that one connection runs at a time."""
 LARGE_RESPONSE_BYTES, BACKLOG_BYTES = 4 << 10, 8 << 20
-"""A call with a `LARGE_RESPONSE_BYTES` response waits while responses of `BACKLOG_BYTES` bytes are
-due or unread."""
+"""A call whose response exceeds `LARGE_RESPONSE_BYTES` is held back while `BACKLOG_BYTES` of
+responses are expected or unread.
+"""
 MIN_AMPLIFICATION = 16
-"""It waits only if its response is this much longer than its request, which takes memory too."""
+"""A call is held back only if its response is this many times as large as its request, because a
+held request takes memory too.
+"""
 MAX_BUFFERED_BYTES = 2 << 20
-"""A client of HTTP/2 is read until this many bytes wait in the transport, beside the queues."""
+"""An HTTP/2 connection stops reading when the socket's write buffer exceeds this many bytes."""
 CHECK_S, MIN_CHECK_S = 10.0, 0.02
-"""How soon after input a connection looks for unfinished requests, and how often at most."""
+"""The delay between input and the check for incomplete requests; the least delay of any check."""
 _REPLY = (tuple, list)
 
 log = Logger("comitia")
 
 
 class Transport(Protocol):
-    """The protocol of a connection."""
+    """The version of HTTP on a connection: turns bytes into calls, and responses into bytes."""
 
     @property
     def multiplexed(self) -> bool:
@@ -61,26 +66,26 @@ class Transport(Protocol):
 
     @property
     def unread(self) -> int:
-        """Return the bytes of output that the transport does not have yet."""
+        """Return the bytes of output that have not been written to the socket yet."""
 
     @property
     def backlog(self) -> int:
-        """Return the part of `unread` that belongs to calls which the client is reading."""
+        """Return the part of `unread` that is not stalled by the flow control of its stream."""
 
     def feed(self, data: bytes) -> bool:
-        """Handle the client's bytes; return whether there may be something to `flush`."""
+        """Handle input from the client; return whether there may be output to `flush`."""
 
     def flush(self) -> None:
-        """Write what the client can take."""
+        """Write as much output as flow control and the socket allow."""
 
     def check(self, now_s: float) -> float:
-        """End the calls whose time is over; return when to check again."""
+        """End the calls that have timed out; return the time of the next check."""
 
     def leave(self) -> None:
         """Accept no more calls."""
 
     def close(self) -> None:
-        """The connection has ended, and with it all calls."""
+        """End all calls, because the connection has closed."""
 
 
 class RequestHandler(Protocol):
@@ -106,7 +111,7 @@ class RequestHandler(Protocol):
 
 
 class EtcdConnection(ClientConnection):
-    """A connection with its calls."""
+    """Batches the commands of one client's calls, and applies backpressure and timeouts."""
 
     __slots__ = (
         "_batches",
@@ -158,31 +163,32 @@ class EtcdConnection(ClientConnection):
         self.common_name = b""
         """The common name of the client's certificate, if it has shown one."""
         self.authenticated = False
-        """Whether the member has accepted the credentials of any call."""
+        """Whether the credentials of at least one call on this connection were accepted."""
         self.write_paused = False
-        """Whether the transport takes no more responses."""
+        """Whether the socket's write buffer is full."""
         self.buffered = 0
-        """The bytes of requests that calls hold."""
+        """The bytes of requests and postponed responses that this connection's calls hold."""
         self.long_calls: dict[RpcCall, None] = {}
-        """The calls that wait for something other than the reply to a command."""
+        """The long-lived calls, such as watches and locks, and those that run in a task."""
         self.blocked: dict[RpcCall, Callable[[], None]] = {}
-        """The congested calls, each with the function that continues it."""
+        """The congested calls, each with the callback that resumes it."""
         self.answering = False
-        """Whether `flush` follows the responses that are being sent."""
+        """True while `answer` sends a batch of responses; it flushes them itself afterwards."""
         self.long_reads = asyncio.Semaphore(MAX_LONG_READS)
         self._http: Transport | None = None
         self._first = b""
-        # The commands that go to the backend together, and their calls, by whether they write.
+        # The commands for the backend and their calls, by kind: reads, writes and renewals.
         self._batches: dict[int, tuple[list[Command], list[RpcCall]]] = {}
-        self._sizes = [0, 0, 0]  # the bytes of each portion
+        self._sizes = [0, 0, 0]  # the bytes of each batch
         self.pending = 0
-        """The number of portions that await their replies."""
-        self._expected = 0  # the estimated bytes of the large responses that are due
+        """The number of batches in flight."""
+        self._expected = 0  # the estimated bytes of the large responses in flight
         self.to_read = 0
-        """Once the client has read this many bytes, one held call goes on despite the backlog."""
-        self._held: dict[RpcCall, tuple[Values, int]] = {}  # by backpressure: requests, their sizes
+        """The bytes that the client must read before one held call runs despite the backlog."""
+        # The calls that backpressure holds back, each with its request and the request's size.
+        self._held: dict[RpcCall, tuple[Values, int]] = {}
         self._timer: asyncio.TimerHandle | None = None
-        self._check_s = inf  # when it fires
+        self._check_s = inf  # when `_timer` fires
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
@@ -261,10 +267,10 @@ class EtcdConnection(ClientConnection):
 
     def _expect(self, call: RpcCall) -> None:
         self._expected += call.expected
-        self.to_read = 2 * call.expected  # so the backlog shrinks, and no call waits for ever
+        self.to_read = 2 * call.expected  # so the backlog shrinks, yet no call starves
 
     def release_estimate(self, call: RpcCall) -> None:
-        """The response of `call` is no longer `estimate_response`."""
+        """Stop counting `call` for backpressure: its response is ready, or it has ended."""
         if (held := self._held.pop(call, None)) is None:
             self._expected -= call.expected
         else:
@@ -272,7 +278,7 @@ class EtcdConnection(ClientConnection):
         call.expected = 0
 
     def _release(self) -> None:
-        """Serve the calls that were held, as far as the client has read."""
+        """Serve held calls for as long as backpressure allows."""
         while self._held and not self._is_behind():
             call = next(iter(self._held))
             request, size = self._held.pop(call)
@@ -282,9 +288,9 @@ class EtcdConnection(ClientConnection):
         self.submit_batches()
 
     def submit(self, call: RpcCall, command: Command, size: int, writes: int) -> None:
-        """Note a command for `submit_batches`; its reply goes to the client.
+        """Add `command` to a batch for `submit_batches`; its reply becomes the call's response.
 
-        `writes` is False, True or `RENEWS`, and names the portion that the command joins.
+        `writes` selects the batch: False for reads, True for writes, or `RENEWAL_BATCH`.
         """
         call.pending += 1
         if writes in self._batches:
@@ -299,7 +305,7 @@ class EtcdConnection(ClientConnection):
             self.submit_batches()
 
     def submit_batches(self) -> None:
-        """Give the noted commands to the backend."""
+        """Pass all collected batches to the backend."""
         backend = self.backend
         while self._batches:
             writes, (commands, calls) = self._batches.popitem()
@@ -311,7 +317,7 @@ class EtcdConnection(ClientConnection):
                 backend.read(commands, self._sizes[False], done)
 
     def answer(self, calls: list[RpcCall], writes: bool, outcomes: Sequence[Any]) -> None:
-        """Respond to the `calls` of one portion."""
+        """Send each of the `calls` of one batch the response or error for its outcome."""
         handler, self.answering = self.handler, True
         for at, call in enumerate(calls):
             call.pending -= 1
@@ -338,18 +344,18 @@ class EtcdConnection(ClientConnection):
         if self.blocked:
             for call in [call for call in self.blocked if not call.congested]:
                 self.blocked.pop(call)()
-        if self._held and not self._is_behind():  # later: the backend may be giving replies
+        if self._held and not self._is_behind():  # not at once: the backend may be replying
             asyncio.get_running_loop().call_soon(self._release)
 
-    # -- time limits --
+    # -- timeouts --
 
     @property
     def input_held(self) -> bool:
-        """Return whether input waits because of the member, so that its time does not count."""
+        """Return whether this member is holding back input; request timeouts pause meanwhile."""
         return self._kept > 0
 
     def check_at(self, time_s: float) -> None:
-        """Check the deadlines of all calls at this time, or earlier."""
+        """Schedule a check of all deadlines for `time_s`, unless one comes earlier."""
         if time_s < self._check_s:
             if self._timer is not None:
                 self._timer.cancel()
@@ -377,7 +383,7 @@ class EtcdConnection(ClientConnection):
         self.abort()
 
     def left(self) -> None:
-        """End the calls that could last for ever; the others get their replies first."""
+        """End long-lived and held calls as the connection closes; the others get their replies."""
         if self._http is not None:
             self._http.leave()
         for call in list(self.long_calls):

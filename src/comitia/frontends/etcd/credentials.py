@@ -1,9 +1,9 @@
-"""The door's part of authentication: credentials, and the hashes of passwords.
+"""Authenticates etcd calls: derives the credentials that each command carries into the log.
 
-The machine judges the credentials (`comitia.machines.etcd.users`).  A member that has a password of
-its own serves no anonymous client, even while etcd's authentication is disabled: the client shows a
-certificate of the cluster's authority, logs in as root with that password, or logs in as a user of
-the cluster that may use this service.
+The state machine authorizes commands by these credentials (`comitia.machines.etcd.users`).  If the
+cluster has a password, a member serves no anonymous client, even while etcd's authentication is
+disabled.  The client must show a certificate of the cluster's authority, log in as root with that
+password, or log in as a cluster user that may use etcd.
 """
 
 from __future__ import annotations
@@ -20,12 +20,13 @@ from comitia.service.machine_backend import MachineBackend
 from comitia.system.login_throttle import TooManyAttempts
 
 PASSWORD_TOKEN = b"member:"
-"""Begins a token that carries a password of the cluster, which every member can check, and then
-the name of its user.  On a connection that has used it, the token outlives that password.
+"""The prefix of a token that holds a cluster password and user name, which any member can verify.
+
+On a connection that has used such a token, it stays valid after the password has changed.
 """
 SERVICE = "etcd"
 MAX_LOGINS = 64
-"""The most such tokens on one connection."""
+"""The most password tokens that one connection may use."""
 
 
 class Peer(Protocol):
@@ -53,7 +54,7 @@ class CredentialChecker:
         backend.guard.follow_users(self._review)
 
     def credentials(self, client: Peer, token: bytes) -> bytes:
-        """Return the credentials of a call that has this token, or none."""
+        """Return the credentials for a call of `client` with this `token`, which may be empty."""
         if client.common_name and not token:
             return CERTIFIED + client.common_name
         token, guard = token.removeprefix(b"Bearer "), self._backend.guard
@@ -68,7 +69,7 @@ class CredentialChecker:
         return REQUIRED + token if guard.protected else token and TOKEN + token
 
     def refusal(self, credentials: bytes) -> GrpcStatus | None:
-        """Return why this member's copy of the users refuses the credentials of `call`, if so."""
+        """Return the error if this member's state machine rejects `credentials`, else None."""
         try:
             self._machine.rights(credentials)
         except EtcdError as refused:
@@ -76,8 +77,10 @@ class CredentialChecker:
         return None
 
     def user_of(self, client: Peer, token: bytes, anew: bool = False) -> str | None:
-        """Return the user of the cluster that a token proves, if any; unless it is checked `anew`,
-        an earlier proof on this connection counts.  Raises Guessing and ValueError.
+        """Return the cluster user that a password `token` authenticates, or None.
+
+        The result is cached for each connection; `anew` bypasses the cache.  Raises
+        TooManyAttempts, or ValueError for a malformed token.
         """
         if not anew and (known := self._logins.get(client, {}).get(token)) is not None:
             return known
@@ -96,7 +99,7 @@ class CredentialChecker:
         return user
 
     def _review(self) -> None:
-        """Disconnect the clients whose users have other rights now, and so end their watches."""
+        """Disconnect the clients whose users' rights have changed; this ends their watches."""
         guard = self._backend.guard
         changed = {user for user, was in self._rights.items() if guard.right(SERVICE, user) != was}
         for client, logins in [*self._logins.items()]:

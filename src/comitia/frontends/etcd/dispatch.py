@@ -1,4 +1,4 @@
-"""Hands each request to the machine, or to the module of its service, and completes the replies."""
+"""Routes each etcd request to the state machine or to its service, and sends the response."""
 
 from __future__ import annotations
 
@@ -38,10 +38,10 @@ from comitia.wire.http2.connection import PREFACE
 
 CHECK_S = 0.25
 LEADERLESS_S = 2.0
-"""Streams that ask for a leader survive an election that is shorter than this."""
+"""A stream that requires a leader ends once this member has known none for this long."""
 
 _UNAUTHENTICATED = ("Authenticate", "Status", "MemberList", "Watch")
-"""The methods that need no credentials, or judge them by themselves."""
+"""The methods that need no credentials, or check them themselves."""
 _READS = {
     name: name.upper().encode()
     for name in ("AuthStatus", "UserGet", "UserList", "RoleGet", "RoleList")
@@ -60,14 +60,14 @@ _WRITES = {
         )
     },
 }
-"""The methods that are one command of the machine, with its name."""
+"""The writing methods that map to one command of the state machine, and that command's name."""
 _LOGGED = {*_WRITES, "Txn", "LeaseGrant", "LeaseKeepAlive"}
 
 T = TypeVar("T")
 
 
 class Dispatcher:
-    """All services of one member."""
+    """Builds the etcd services of one member, and routes the calls of all its connections."""
 
     def __init__(
         self,
@@ -121,7 +121,8 @@ class Dispatcher:
         name = call.method.name
         judged = call.credentials or (self._machine.users.secret and name in _LOGGED)
         if judged and name not in _UNAUTHENTICATED and self._checker.refusal(call.credentials):
-            # The requests of strangers stay out of the log; but this member may be behind.
+            # Keep unauthenticated requests out of the log.  This member may not know the user yet,
+            # so it catches up before it refuses.
             call.pending += 1
             self._backend.sync(partial(self._recheck_credentials, call, request, size))
         elif (word := _WRITES.get(name)) is not None:
@@ -141,7 +142,7 @@ class Dispatcher:
             call.end(NOT_SENT)
         elif (refusal := self._checker.refusal(call.credentials)) is not None:
             call.end(refusal)
-        elif not call.finished:  # later, because the backend is in the middle of its reads
+        elif not call.finished:  # not at once: the backend is still executing reads
             call.pending += 1
             asyncio.get_running_loop().call_soon(self._handle_late, call, request, size)
 
@@ -152,7 +153,7 @@ class Dispatcher:
             call.client.submit_batches()
 
     def completed(self, call: RpcCall) -> None:
-        """The client has sent the last request of a stream; its watches go on."""
+        """Note that a stream has sent its last request; end it unless work on it remains."""
         call.complete = True
         if not call.pending and call.on_request is None:
             call.end()
@@ -186,7 +187,7 @@ class Dispatcher:
         call.keep_open(task.cancel)
 
     def spawn(self, coroutine: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
-        """Run `coroutine` in a task that ends with the door at the latest."""
+        """Run `coroutine` in a task that is cancelled when the listener closes."""
         task = asyncio.create_task(coroutine)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
@@ -226,7 +227,7 @@ class Dispatcher:
     # -- regular checks, while there are clients --
 
     def welcome(self) -> None:
-        """A client has connected."""
+        """Start the periodic checks, if this is the first client."""
         if not self._checking:
             self._checking, self._leader_seen_s = True, time.monotonic()
             self._timer.start()
@@ -240,7 +241,7 @@ class Dispatcher:
         if view.leader is not None:
             self._leader_seen_s = now_s
         elif now_s - self._leader_seen_s > LEADERLESS_S:
-            # A member that was removed will never hear of events again.
+            # A removed member will never see another event, so all its streams end.
             removed = cluster.excluded
             for client in self._listener.connections.values():
                 for call in [call for call in client.long_calls if call.needs_leader or removed]:
@@ -251,7 +252,7 @@ class Dispatcher:
             self._timer.stop()
 
     async def close(self) -> None:
-        """Stop all work."""
+        """Stop the checks and the watches, and cancel all tasks."""
         self._timer.stop()
         self.watches.close()
         for task in self._tasks:
@@ -260,5 +261,5 @@ class Dispatcher:
 
 
 def _transport_for(client: EtcdConnection, first_bytes: bytes) -> Transport:
-    """Return the HTTP/2 transport if the client has sent its preface, and else HTTP/1.1."""
+    """Return the HTTP/2 transport if the client began with its preface, and otherwise HTTP/1.1."""
     return Http2Transport(client) if first_bytes[:4] == PREFACE[:4] else Http1Transport(client)

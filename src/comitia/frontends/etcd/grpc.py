@@ -1,4 +1,4 @@
-"""gRPC: the calls on streams of HTTP/2, and the standard health service."""
+"""gRPC calls on HTTP/2 streams, and gRPC's standard health service."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from comitia.wire.http2 import hpack
 from comitia.wire.http2.connection import FRAME, Http2Connection, Http2Stream
 
 CONNECTION_CONGESTION_BYTES = 16 << 20
-"""The bytes that may wait in all streams that a client reads before each of them is congested."""
+"""All streams of a connection are congested once its unstalled streams hold this many bytes."""
 CONTENT_TYPE = b"application/grpc"
 HEADERS = hpack.encode((b":status", b"200"), (b"content-type", CONTENT_TYPE))
 OK = hpack.encode((b"grpc-status", b"0"))
@@ -28,7 +28,7 @@ SERVING, SERVICE_UNKNOWN = 1, 3
 
 _BY_PATH = {method.path: method for method in METHODS.values()}
 _PRINTABLE = bytes(range(0x20, 0x7F)).replace(b"%", b"")
-_PREFIX = 5  # a byte that marks compression, and the length
+_PREFIX = 5  # a compression flag and the message's length
 
 
 @lru_cache(64)
@@ -42,7 +42,7 @@ def _undecodable(error: DecodeError) -> GrpcStatus:
 
 
 def congested(session: Http2Connection, stream: Http2Stream) -> bool:
-    """Return whether `stream` should get no more data; streams that nobody reads stop no other."""
+    """Return whether `stream` should pause; stalled streams do not count against the others."""
     return (
         stream.queued > CONGESTION_BYTES
         or session.queued - session.stalled > CONNECTION_CONGESTION_BYTES
@@ -52,7 +52,7 @@ def congested(session: Http2Connection, stream: Http2Stream) -> bool:
 def accept(
     client: EtcdConnection, session: Http2Connection, headers: dict[bytes, bytes]
 ) -> Http2Stream:
-    """Return the stream for a request of gRPC."""
+    """Return the stream that serves a gRPC request with these `headers`."""
     path = headers.get(b":path", b"")
     if (method := _BY_PATH.get(path)) is not None:
         call = GrpcCall()
@@ -77,7 +77,7 @@ def accept(
 
 
 class RejectedStream(Http2Stream):
-    """A call whose headers decide that it fails."""
+    """A gRPC call that fails because of its headers alone, such as an unknown method."""
 
     def __init__(self, session: Http2Connection, status: GrpcStatus) -> None:
         self._session, self._status = session, status
@@ -86,24 +86,24 @@ class RejectedStream(Http2Stream):
         self._session.end(self, HEADERS + _trailers(self._status))
 
     def check(self, now_s: float) -> float:
-        """As `RpcCall.check`: the client has sent nothing but the headers."""
+        """Send the error now, although the client has sent only the headers."""
         self.received(b"", False)
         return inf
 
 
 class GrpcCall(Http2Stream, RpcCall):
-    """A call by gRPC."""
+    """A gRPC call on one HTTP/2 stream."""
 
     session: Http2Connection
-    _begun = False  # the headers of the response have left
-    _wanted = 0  # the bytes of the message whose prefix has been checked, with that prefix
+    _begun = False  # the response headers were sent
+    _wanted = 0  # the size, with prefix, of the message whose prefix was accepted
 
     def received(self, data: bytes, last: bool) -> None:
         if self.finished:
             return
         whole = last and self._partial is None and not self.method.many_requests
         if whole and int.from_bytes(data[:_PREFIX]) == len(data) - _PREFIX:  # the usual request
-            self._request(data[_PREFIX:])  # one frame, and so `SMALL`
+            self._request(data[_PREFIX:])  # one frame, so it is small enough to decode unchecked
         elif self.method.many_requests or not self.has_request:
             self._add_input(data, last)
 
@@ -124,7 +124,7 @@ class GrpcCall(Http2Stream, RpcCall):
             self.client.handler.completed(self)
 
     def _admits(self, compressed: int, size: int) -> bool:
-        """Judge a message by its prefix; return whether it may be decoded once it is whole."""
+        """Check a message's prefix; return whether the message may be decoded once complete."""
         if (refusal := self.client.limits.too_large(self.method, size)) is not None:
             self.end(refusal)
         elif compressed:
@@ -144,7 +144,7 @@ class GrpcCall(Http2Stream, RpcCall):
         else:
             if len(self.session.streams) > 1:
                 self.client.begin(self, request, len(message))
-            else:  # no other response is due or unread
+            else:  # the only stream, so backpressure cannot apply
                 self.client.handler.handle(self, request, len(message))
 
     def check(self, now_s: float) -> float:
@@ -164,7 +164,7 @@ class GrpcCall(Http2Stream, RpcCall):
     def send(self, message: bytes) -> None:
         if self.finished:
             return
-        if (size := len(message)) > FRAME:  # its queue refers to the message, without a copy
+        if (size := len(message)) > FRAME:  # queue the message without copying it
             for data in self._framed([message], size):
                 self._write(data)
             if not self.method.many_responses:
@@ -201,7 +201,9 @@ class GrpcCall(Http2Stream, RpcCall):
 
 
 class HealthCall(GrpcCall):
-    """As in etcd, a member is SERVING while it runs, even without a leader, and tells anybody."""
+    """A call of grpc.health.v1.  As in etcd, it needs no credentials, and a running member is
+    SERVING even without a leader.
+    """
 
     def _request(self, message: bytes) -> None:
         self.has_request = True

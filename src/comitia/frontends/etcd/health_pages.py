@@ -1,4 +1,4 @@
-"""The pages of etcd 3.5: /version, /metrics, and the health checks /health, /livez and /readyz."""
+"""etcd 3.5's HTTP endpoints: /version, /metrics, and the checks /health, /livez and /readyz."""
 
 from __future__ import annotations
 
@@ -22,20 +22,20 @@ CHECKS = {
 """The checks of each probe.  etcd has no `disk_space`: its process ends when the disk is full."""
 
 SendPage = Callable[[int, bytes, str], None]
-"""Sends a page: the status, the body and its type."""
+"""Sends an HTTP response, given its status code, body and content type."""
 Query = dict[str, list[str]]
 
 _json = msgspec.json.encode
 
 
 class HealthPages:
-    """The pages of one member; they need no credentials, and show no keys."""
+    """Serves the HTTP endpoints of one member; they need no credentials and reveal no keys."""
 
     def __init__(self, etcd: MachineClient, cluster: ClusterInfo, spawn: Spawn) -> None:
         self._etcd, self._cluster, self._spawn = etcd, cluster, spawn
 
     def serve(self, path: str, query: str, answer: SendPage) -> None:
-        """Answer a request for anything but a method, at once or later."""
+        """Answer an HTTP request for `path` by calling `answer`, at once or later."""
         options = parse_qs(query, keep_blank_values=True)
         if path == "/version":
             answer(200, _json({"etcdserver": VERSION, "etcdcluster": CLUSTER_VERSION}), JSON)
@@ -84,12 +84,12 @@ class HealthPages:
                 for _, kind in alarms(self._cluster, self._etcd.machine)
             )
             return "alarm activated: CORRUPT" if corrupt else None
-        if check == "disk_space":  # the reason has paths, and is for `comitia status`
+        if check == "disk_space":  # the full reason has paths: see `comitia status`
             return None if self._cluster.full_disk is None else "the disk takes no writes"
         return errors.STOPPED.text if self._cluster.stopped else None
 
     async def _read_failure(self) -> str | None:
-        if self._cluster.view.leader is None:  # a probe would give up before the read does
+        if self._cluster.view.leader is None:  # a probe would time out before the read fails
             return errors.NO_LEADER.text
         try:
             await self._etcd.sync()

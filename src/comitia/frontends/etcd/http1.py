@@ -1,4 +1,4 @@
-"""A connection of HTTP/1.1: one call by JSON, or one request for a page, at a time."""
+"""The HTTP/1.1 transport: serves JSON calls and health endpoints, one request at a time."""
 
 from __future__ import annotations
 
@@ -16,18 +16,18 @@ from comitia.service.connection import BUDGETED_BYTES
 
 
 class Http1Transport(HttpExchange):
-    """The `Speech` of a connection that began with a request of HTTP/1."""
+    """The `Transport` of a connection that speaks HTTP/1.1."""
 
     multiplexed = False
-    backlog = 0  # the next request is not read before the client has read
+    backlog = 0  # no request is read while responses are unread
 
     def __init__(self, client: EtcdConnection) -> None:
         self.client = client
         self.http = h11.Connection(h11.SERVER)
         self.unread = 0
         self._out: list[bytes] = []
-        self._ahead = 0  # bytes that came since the present request was complete
-        self._unnoted = 0  # bytes that came since the budget was told
+        self._ahead = 0  # bytes received since the current request was complete
+        self._unnoted = 0  # bytes received since the last report to the budget
         self._stalled = False  # the next request waits until the client has read
 
     @property
@@ -53,7 +53,7 @@ class Http1Transport(HttpExchange):
         http = self.http
         while not self.client.closing:
             if http.our_state is http.their_state is h11.DONE:
-                if self.congested:  # a client that sends ahead must read, too
+                if self.congested:  # a pipelining client must read its responses
                     self._stalled = True
                     return
                 http.start_next_cycle()

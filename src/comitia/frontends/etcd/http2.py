@@ -1,7 +1,8 @@
-"""A connection of HTTP/2: each stream is a call by gRPC, a call by JSON, or a request for a page.
+"""The HTTP/2 transport: each stream is a gRPC call, a JSON call or a request for a health page.
 
-With the extension, a plain Put or Range of one key that arrives *alone* goes straight to the
-backend.  It becomes a `GrpcCall` only if more input comes before its reply, or if that is unusual.
+With the C extension there is a fast path for a *lone call*: an anonymous Put or Range of one key
+that arrives by itself goes straight to the backend.  It gets a `GrpcCall` object only if more input
+arrives before its reply, or if the reply is unusual.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ from comitia.wire.http2 import hpack
 from comitia.wire.http2.connection import Http2Connection, Http2Error, Http2Stream
 
 WRITES_PER_TURN = 8
-"""The most writes to one client in a turn."""
+"""The most socket writes for one connection in a turn of the event loop."""
 
 _FRAMING = 27 + len(HEADERS) + len(OK)  # the bytes of a response besides its data
 _PUT, _RANGE = METHODS["Put"].path, METHODS["Range"].path
@@ -33,7 +34,10 @@ _ALSO_GRPC = (CONTENT_TYPE + b"+proto", CONTENT_TYPE + b";")
 
 
 def _plain(headers: dict[bytes, bytes]) -> tuple[bool | None, float | None]:
-    """Return whether an anonymous Put or Range writes, and its timeout; None for other requests."""
+    """Return whether the request is a Put (True) or a Range (False), and its timeout.
+
+    Return (None, None) if the headers rule out the fast path, for example by carrying a token.
+    """
     if (
         headers.get(b"content-type") != CONTENT_TYPE
         or headers.get(b":method") != b"POST"
@@ -48,7 +52,7 @@ def _plain(headers: dict[bytes, bytes]) -> tuple[bool | None, float | None]:
 
 
 class Http2Transport:
-    """The `Speech` of a connection that began with the preface of HTTP/2."""
+    """The `Transport` of a connection that speaks HTTP/2."""
 
     __slots__ = (
         "__weakref__",
@@ -66,11 +70,11 @@ class Http2Transport:
     def __init__(self, client: EtcdConnection) -> None:
         self.client = client
         self.session = Http2Connection(self._accept)
-        self._lone_stream = 0  # the stream of a call that has arrived alone, until its reply comes
-        self._writes = False  # whether it is a Put
+        self._lone_stream = 0  # the stream ID of the lone call in flight, or 0
+        self._writes = False  # whether the lone call is a Put
         self._deadline_s = inf
-        self._call: GrpcCall | None = None  # its object, once it has one
-        self._headers: dict[bytes, bytes] = {}  # of the last request that has arrived alone
+        self._call: GrpcCall | None = None  # the lone call's object, if it needed one
+        self._headers: dict[bytes, bytes] = {}  # the headers of the last lone call
         self._plain = _plain(self._headers)
 
     @property
@@ -112,7 +116,7 @@ class Http2Transport:
         return unwritten
 
     def _take_lone_call(self, id: int, headers: dict[bytes, bytes], body: bytes) -> bool:
-        """Begin a call that the session has admitted; return whether there may be output."""
+        """Serve a lone call, by the fast path if possible; return whether there may be output."""
         client = self.client
         if headers is not self._headers:  # the decoder returns the same object for the same block
             self._headers, self._plain = headers, _plain(headers)
@@ -140,7 +144,7 @@ class Http2Transport:
         return False
 
     def _lone_call(self) -> GrpcCall:
-        """Return the object for the call that has arrived alone."""
+        """Return the `GrpcCall` of the lone call in flight, creating it if necessary."""
         if (call := self._call) is None:
             call = self._call = GrpcCall()
             call.session, call.client, call.request = self.session, self.client, {}
@@ -207,11 +211,11 @@ class Http2Transport:
         if self._lone_stream:
             self._lone_call()
         self.session.close()
-        del self.session  # they refer to each other, and a member collects no old garbage
+        del self.session  # break the reference cycle: members do not collect old objects
 
 
 class HttpStream(Http2Stream, HttpExchange):
-    """A request that is no call of gRPC."""
+    """An HTTP/2 stream that is not gRPC: a JSON call, or a request for a health page."""
 
     def __init__(
         self, client: EtcdConnection, session: Http2Connection, headers: dict[bytes, bytes]
@@ -232,7 +236,7 @@ class HttpStream(Http2Stream, HttpExchange):
             self.call.received(data, last)
 
     def check(self, now_s: float) -> float:
-        """As `RpcCall.check`."""
+        """End the JSON call if it has timed out; return the time of the next check."""
         self._route()
         return inf if self.call is None else self.call.check(now_s)
 

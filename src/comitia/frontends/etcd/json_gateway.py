@@ -1,4 +1,4 @@
-"""JSON as etcd's gateway speaks it, over either version of HTTP."""
+"""etcd's JSON gateway (/v3/kv/put and so on), over HTTP/1.1 or HTTP/2."""
 
 from __future__ import annotations
 
@@ -51,15 +51,15 @@ _encode = msgspec.json.Encoder().encode
 
 
 class HttpExchange:
-    """A request that is no call of gRPC, and its response; each version of HTTP derives its own."""
+    """An HTTP request other than gRPC, and its response; each HTTP version has a subclass."""
 
     client: EtcdConnection
     call: JsonCall | None = None
-    """Takes the body of the request, until the call is over."""
+    """The JSON call that receives the request's body, until that call ends."""
     _bodiless = False  # the request is a HEAD
 
     def head(self, code: int, kind: str, size: int | None = None) -> None:
-        """Begin the response, whose body has `size` bytes if that is known."""
+        """Send the status and headers; `size` is the length of the body, if known."""
         raise NotImplementedError
 
     def body(self, data: bytes, last: bool = False) -> None:
@@ -67,19 +67,19 @@ class HttpExchange:
         raise NotImplementedError
 
     def cut_off(self) -> None:
-        """End a response that has begun, so that it does not look complete."""
+        """Abort a response that has begun, so that the client cannot mistake it for complete."""
         raise NotImplementedError
 
     @property
     def congested(self) -> bool:
-        """Return whether the client has so much to read that it should get no more."""
+        """Return whether there is so much unread output that the sender should pause."""
         raise NotImplementedError
 
     def route(self, verb: bytes, target: bytes, headers: dict[bytes, bytes]) -> None:
-        """Begin to serve a request."""
+        """Route a request to a JSON call or a health page, or refuse it."""
         path, _, query = target.decode("latin-1").partition("?")
         self._bodiless = verb == b"HEAD"
-        if b"origin" in headers:  # any page that a browser on this machine shows could send it
+        if b"origin" in headers:  # a browser sent it, possibly for a hostile web page
             self.refuse(_CROSS_ORIGIN)
         elif target in _GRPC_PATHS:
             self.refuse(_NO_GRPC, 415 if verb == b"POST" else 405)
@@ -107,12 +107,12 @@ class JsonCall(RpcCall):
 
     def __init__(self, exchange: HttpExchange, method: RpcMethod) -> None:
         self._exchange, self.client, self.method = exchange, exchange.client, method
-        self._begun = False  # the head of the response has left
-        self._mid_response = False  # a part of a long response has left
+        self._begun = False  # the response headers were sent
+        self._mid_response = False  # a long response is partly sent
         self._closing = False  # a brace has arrived since the last attempt to parse
 
     def open(self, headers: dict[bytes, bytes]) -> None:
-        """Take the headers of the request."""
+        """Take the credentials, the timeout and other options from the request's headers."""
         self.identify(headers.get(b"authorization") or headers.get(b"grpc-metadata-token", b""))
         self.needs_leader = headers.get(b"grpc-metadata-hasleader") == b"true"
         if (timeout := headers.get(b"grpc-timeout")) is None:
@@ -124,7 +124,7 @@ class JsonCall(RpcCall):
             self.client.check_at(self.deadline_s)
 
     def received(self, data: bytes, last: bool) -> None:
-        """The client has sent a part of the body, which for a stream may hold many requests."""
+        """Handle a part of the body; the body of a streaming call may hold many requests."""
         if len(self._partial or b"") + len(data) > (most := self.client.limits.json_bytes):
             self.end(GrpcStatus(GrpcCode.RESOURCE_EXHAUSTED, f"the request exceeds {most} bytes"))
         elif not self.finished:
@@ -215,7 +215,7 @@ class JsonCall(RpcCall):
             self._write(_encode({"error": error}) + b"\n", last=True)
 
     def ended(self, code: int = call_stats.CANCELED) -> None:
-        self._exchange.call = None  # they refer to each other
+        self._exchange.call = None  # break the reference cycle
         super().ended(code)
 
     @property

@@ -1,4 +1,4 @@
-"""The port for etcd's clients.  Everything behind it is only imported when a client comes."""
+"""The etcd listener.  It imports the rest of the front end only when the first client connects."""
 
 from __future__ import annotations
 
@@ -21,11 +21,13 @@ if TYPE_CHECKING:
     from comitia.frontends.etcd.dispatch import Dispatcher
 
 ALPN_PROTOCOLS = ["h2", "http/1.1"]
-"""For TLS, by preference: a proxy offers both, and only HTTP/2 carries every kind of request."""
+"""The protocols offered in TLS.  HTTP/2 comes first because a proxy offers both, and only HTTP/2
+carries gRPC.
+"""
 
 
 class EtcdListener(Listener["EtcdConnection"]):
-    """Accepts the clients of one member."""
+    """Accepts the etcd clients of one member, and runs compaction and the quota."""
 
     def __init__(self, backend: MachineBackend, machine: Etcd) -> None:
         super().__init__(backend.intake)

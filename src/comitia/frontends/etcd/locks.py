@@ -1,8 +1,8 @@
-"""The services Lock and Election, with the same keys as in etcd's client library.
+"""etcd's Lock and Election services, with the same keys as etcd's client library uses.
 
-A contender puts a key with its lease below the name; the key with the lowest create_revision holds
-the lock.  A contender waits for the key before its own, as this member's copy shows them, and is
-only answered after a linearizable read has found its key first.
+A contender puts a key with its lease under the lock's name; the key with the lowest create_revision
+holds the lock.  Each contender waits for the deletion of the key before its own, as seen in this
+member's state.  It gets the lock only after a linearizable read has found its key to be the first.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from comitia.wire.etcd.messages import MESSAGES
 from comitia.wire.etcd.protobuf import Values
 
 SESSION_S = 60
-"""The time to live of the lease for a contender that brings none."""
+"""The time to live of the lease that is granted to a contender that has none."""
 BY_CREATION = 2
 
 EXPIRED = GrpcStatus(GrpcCode.UNKNOWN, "mutex: session is expired")
@@ -38,7 +38,7 @@ NO_LEADER_KEY = GrpcStatus(GrpcCode.UNKNOWN, '"leader" field must be provided')
 
 
 class LockService:
-    """Serves both services."""
+    """Serves the methods of the Lock and Election services."""
 
     def __init__(
         self,
@@ -74,7 +74,7 @@ class LockService:
         return revision, delimited(2, leader + number(3, created) + number(4, lease))
 
     async def _contend(self, call: RpcCall, request: Values) -> tuple[int, bytes, int, int]:
-        """Wait for the lock; return the revision, and the key with its creation and lease."""
+        """Acquire the lock; return the revision, the key, its create_revision and its lease."""
         prefix = request.get("name", b"") + b"/"
         lease = request.get("lease", 0)
         if not lease:
@@ -93,7 +93,7 @@ class LockService:
     async def _enqueue(self, call: RpcCall, prefix: bytes, put: Values) -> tuple[int, int]:
         """Put a contender's key; return its mod_revision and its create_revision.
 
-        A lock that is taken again keeps its value, whereas a campaign brings a new one.
+        If the key exists, Lock keeps its value, whereas Campaign replaces it.
         """
         again = put | {"prev_kv": True, "ignore_value": call.method.name == "Lock"}
         # A client that may not read the queue must not join it.
@@ -111,9 +111,10 @@ class LockService:
     async def _withdraw(
         self, call: RpcCall, key: bytes, queueing: Awaitable[tuple[int, int]]
     ) -> None:
-        """Delete the key of a contender that has given up, if this call has created it.
+        """Delete the key of a contender whose call was cancelled or failed, if this call created
+        it.
 
-        A repeated call, perhaps at another member, puts the key again, and so keeps it.
+        A retry, perhaps at another member, changes the key's mod_revision and so keeps the key.
         """
         with contextlib.suppress(EtcdError):  # then the key ends with its lease
             revision, created = await queueing
@@ -122,7 +123,7 @@ class LockService:
                 await self._if(call, unchanged, {"request_delete_range": {"key": key}})
 
     async def _wait(self, call: RpcCall, prefix: bytes, key: bytes, created: int) -> int:
-        """Return the revision of a read that has found `key` first below `prefix`."""
+        """Wait until a linearizable read finds `key` first under `prefix`; return that revision."""
         earlier = {"sort_order": DESCEND, "max_create_revision": created - 1 or -1}
         while self._exists(key, created):
             _, ahead = await self._first(call, prefix, serializable=True, **earlier)
@@ -137,13 +138,14 @@ class LockService:
         raise EtcdError(EXPIRED)
 
     def _exists(self, key: bytes, created: int) -> bool:
-        """Return whether this member's copy has the key that was created at this revision."""
+        """Return whether this member's state holds `key` with the create_revision `created`."""
         record = self._machine.store.live.get(key)
         return record is not None and numbers_of(record)[0] == created
 
     async def _first(self, call: RpcCall, prefix: bytes, **how: int) -> tuple[int, Record | None]:
-        """Return the revision and the oldest key below `prefix`, by a linearizable read, unless
-        other fields of the request say `how`.
+        """Return the revision and the record of the oldest key under `prefix`.
+
+        `how` overrides fields of the Range request, which is linearizable by default.
         """
         span = {"key": prefix, "range_end": prefix_end(prefix)}
         read = span | {"sort_target": BY_CREATION, "sort_order": ASCEND, "limit": 1} | how
@@ -151,7 +153,7 @@ class LockService:
         return revision, records[0] if records else None
 
     async def _if(self, call: RpcCall, compare: Values, step: Values) -> tuple[int, bool]:
-        """Take `step` if the comparison holds; return the revision, and whether it did."""
+        """Execute `step` if `compare` holds; return the revision and whether it held."""
         txn = {"compare": [compare], "success": [step]}
         revision, response = await self._etcd.execute(b"TXN", call.credentials, txn, True)
         return revision, MESSAGES["TxnResponse"].decode(response).get("succeeded", False)
@@ -176,7 +178,7 @@ class LockService:
         return revision, delimited(2, first)
 
     async def _observe(self, call: RpcCall, request: Values) -> Any:
-        """Send every value of every leader, from the history: only a compaction drops some."""
+        """Stream every value of every leader from the history; only a compaction skips any."""
         prefix = request.get("name", b"") + b"/"
         revision, leader = await self._first(call, prefix)
         end = prefix_end(prefix)
@@ -199,7 +201,7 @@ class LockService:
 
 
 def _is_leader_compare(request: Values) -> Values:
-    """Return the comparison that holds while the client's key exists."""
+    """Return the Txn comparison that holds as long as the request's leader key exists."""
     if "leader" not in request:
         raise EtcdError(NO_LEADER_KEY)
     leader = request["leader"]

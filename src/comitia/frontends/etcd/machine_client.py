@@ -36,7 +36,7 @@ _PERMANENT = {Reason.DISK_FULL: errors.NO_SPACE, Reason.OUTDATED: errors.NOT_CAP
 
 
 def status_of(outcome: Failure | NotExecuted | Unknown, writes: bool) -> GrpcStatus:
-    """Return the error for a command that failed or was given up."""
+    """Return the gRPC error for a command that failed, was refused or timed out."""
     if isinstance(outcome, Failure):
         return GrpcStatus.of(outcome)
     if isinstance(outcome, Unknown):
@@ -51,7 +51,7 @@ class MachineClient:
         self.backend, self.machine = backend, machine
 
     async def execute(self, word: bytes, credentials: bytes, request: Values, writes: bool) -> Any:
-        """Return the machine's reply to one command.  Raises Refused."""
+        """Execute the command `word` and return the state machine's reply.  Raises EtcdError."""
         command = [word, credentials, encode(request)]
         answers: asyncio.Queue[Sequence[Any]] = asyncio.Queue()
         act = self.backend.write if writes else self.backend.read
@@ -62,7 +62,7 @@ class MachineClient:
         return outcome
 
     async def sync(self) -> None:
-        """Wait until this member has all that was decided before.  Raises Refused."""
+        """Wait until this member has applied all earlier writes.  Raises EtcdError."""
         answers: asyncio.Queue[object] = asyncio.Queue()
         self.backend.sync(answers.put_nowait)
         if type(await answers.get()) is FailedOutcomes:

@@ -1,4 +1,4 @@
-"""The services Cluster and Maintenance."""
+"""etcd's Cluster and Maintenance services: members, status, alarms, snapshots and so on."""
 
 from __future__ import annotations
 
@@ -26,8 +26,8 @@ from comitia.wire.etcd.messages import MESSAGES
 from comitia.wire.etcd.protobuf import Values
 
 ATTEMPTS, ATTEMPT_S = 4, 2.0
-"""How often a successor is asked to lead, and how long it has each time.  Writes wait for a part of
-that time, so it is not asked without a pause.
+"""MoveLeader makes this many attempts, each with this timeout.  An attempt blocks writes for part
+of that time, so attempts must not follow each other faster.
 """
 BLOB_BYTES = 32 << 10
 """The bytes of a snapshot in each response, as in etcd."""
@@ -38,7 +38,7 @@ MEMBERSHIP_REFUSED = GrpcStatus(
 
 
 class MaintenanceService:
-    """Tells clients about the cluster, in the words of etcd."""
+    """Serves the methods of the Cluster and Maintenance services."""
 
     def __init__(
         self,
@@ -62,8 +62,8 @@ class MaintenanceService:
             "Snapshot": self._snapshot,
             **dict.fromkeys(changes, _change_members),
         }
-        self._saving = asyncio.Lock()  # each snapshot needs a copy of the process
-        self._addresses: dict[int, str] = {}  # a member that is down keeps its last one
+        self._saving = asyncio.Lock()  # one at a time: each snapshot forks the process
+        self._addresses: dict[int, str] = {}  # a member that is down keeps its last address
 
     def _response(self, name: str, values: Values) -> tuple[int, bytes]:
         return self._etcd.machine.store.revision, MESSAGES[name].encode(values)
@@ -91,7 +91,7 @@ class MaintenanceService:
 
     async def _status(self, call: RpcCall, request: Values) -> tuple[int, bytes]:
         view = self._cluster.view
-        size = self._etcd.backend.quota.size + 1  # tools divide by it
+        size = self._etcd.backend.quota.size + 1  # never 0: tools divide by it
         raised = alarms(self._cluster, self._etcd.machine)
         troubles = [f"memberID:{id} alarm:{alarm_name(kind)} " for id, kind in raised]
         status = {
@@ -110,7 +110,8 @@ class MaintenanceService:
     async def _alarm(self, call: RpcCall, request: Values) -> Any:
         if request.get("action", GET) != GET:
             return await self._etcd.execute(b"ALARM", call.credentials, request, True)
-        await self._etcd.execute(b"ALARMS", call.credentials, request, False)  # judges the client
+        # Only to check the credentials.
+        await self._etcd.execute(b"ALARMS", call.credentials, request, False)
         listed = [
             {"memberID": id, "alarm": kind}
             for id, kind in alarms(self._cluster, self._etcd.machine)
@@ -122,13 +123,13 @@ class MaintenanceService:
         await self._etcd.execute(b"ISROOT", call.credentials, {}, False)
 
     async def _defragment(self, call: RpcCall, request: Values) -> tuple[int, bytes]:
-        """Free all compacted records; there is no file that could have gaps."""
+        """Serve Defragment by freeing all compacted records; there is no file to defragment."""
         await self._as_root(call)
         await self._reclaim_space()
         return self._response("DefragmentResponse", {})
 
     async def _hash(self, call: RpcCall, request: Values) -> tuple[int, bytes]:
-        """Hash the keys at a revision: the result compares members, but not with etcd's."""
+        """Hash the keys at a revision; the result is comparable among members, not with etcd."""
         await self._as_root(call)
         steps = long_reads.checksum(self._etcd.machine, request.get("revision", 0))
         newest, compacted, crc = await self._sliced_reads.run(steps)
@@ -154,7 +155,7 @@ class MaintenanceService:
         call.end()
 
     def _save(self, path: str) -> bytes:
-        """Write the file, in a copy of this process; return its revision."""
+        """Write the snapshot to `path` and return its revision; this runs in a forked process."""
         store, held = self._etcd.machine.store, self._etcd.machine.leases.held
         with open(path, "r+b") as file:
             leases = {id: lease.ttl_s for id, lease in held.items()}

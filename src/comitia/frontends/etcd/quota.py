@@ -1,6 +1,7 @@
-"""Writes to a store that is out of quota: as in etcd, the first one raises the alarm NOSPACE.
+"""Enforces etcd's storage quota: the first write that exceeds it raises the NOSPACE alarm.
 
-Until an operator disarms it, puts, transactions with puts, and new leases are refused.
+As in etcd, puts, transactions with puts, and new leases are then refused until an operator disarms
+the alarm.
 """
 
 from __future__ import annotations
@@ -22,11 +23,12 @@ from comitia.service.machine_backend import MachineBackend
 from comitia.service.outcome import FailedOutcomes, ReplyCallback
 
 PINNED_S, POLL_S = 5.0, 0.05
-"""How long a member waits for compacted records that a snapshot or a list still reads."""
+"""How long `reclaim` waits for records that a snapshot or read still uses, and how it polls."""
 MAX_RETAINED_BYTES: Final = 64 << 10
-"""A compaction keeps the events of its own revision for watches, with the values that they have
-replaced.  After a large deletion that is the very space which the operator wants back, so events
-that take more than this are given up when space is asked for.
+"""`reclaim` drops the events of the compaction's own revision if they take more bytes than this.
+
+A compaction keeps those events for watches, with the values that they replaced.  After a large
+deletion, that is exactly the space that the operator wants back.
 """
 
 _NO_SPACE: Final = errors.NO_SPACE.failure()
@@ -44,7 +46,7 @@ def needs_space(command: Command) -> bool:
 
 
 class QuotaEnforcer:
-    """Takes the writes of one member's clients while the quota is full, and makes room."""
+    """Filters the writes of this member's clients while the quota is full, and reclaims memory."""
 
     def __init__(self, backend: MachineBackend, machine: Etcd) -> None:
         self._backend, self._machine = backend, machine
@@ -63,14 +65,17 @@ class QuotaEnforcer:
         task.add_done_callback(self._tasks.discard)
 
     def stop(self) -> None:
-        """The clients have gone."""
+        """Cancel the writes that are being checked, because the listener has closed."""
         for task in self._tasks:
             task.cancel()
 
     async def _serve(
         self, commands: Sequence[Command], needy: list[bool], size: int, done: ReplyCallback
     ) -> None:
-        """Calls are independent of each other, so a renewal does not wait for a put before it."""
+        """Execute the commands that need no space at once, and check the `needy` ones meanwhile.
+
+        Calls are independent, so a lease renewal need not wait for an earlier put.
+        """
         parts = await asyncio.gather(
             self._execute([*compress(commands, map(not_, needy))]),
             self._execute_if_space([*compress(commands, needy)], size),
@@ -83,9 +88,9 @@ class QuotaEnforcer:
     async def _execute_if_space(
         self, commands: Sequence[Command], size: int
     ) -> Sequence[Reply] | FailedOutcomes:
-        """Refuse commands that need space, unless there is some again."""
+        """Execute `commands` if there is space again, and otherwise refuse them with NOSPACE."""
         try:
-            # The operator may just have made room, through a member that is ahead of this one.
+            # Catch up first: the operator may just have freed space through another member.
             synced: asyncio.Queue[Sequence[Reply] | FailedOutcomes] = asyncio.Queue()
             self._backend.sync(synced.put_nowait)
             if isinstance(outcome := await synced.get(), FailedOutcomes):
@@ -108,14 +113,15 @@ class QuotaEnforcer:
             return False
         member = self._backend.facts()["member"]
         alarm = {"action": ACTIVATE, "memberID": member, "alarm": NOSPACE}
-        await self._execute([[b"ALARM", OPERATOR, encode(alarm)]])  # if it fails, the next tries
+        # If this fails, the next write tries again.
+        await self._execute([[b"ALARM", OPERATOR, encode(alarm)]])
         return True
 
     async def reclaim(self) -> None:
-        """Free all memory that compactions have made needless."""
+        """Free the memory of all compacted records, and measure the quota again."""
         machine, waited_s = self._machine, 0.0
         if self._backend.usable >= 3 and machine.store.retains(MAX_RETAINED_BYTES):
-            await self._execute([[b"TRIM", OPERATOR, encode({})]])  # if it fails, they stay
+            await self._execute([[b"TRIM", OPERATOR, encode({})]])  # if this fails, the events stay
         while machine.store.unfreed and waited_s < PINNED_S:
             pause_s = 0 if machine.store.free() else POLL_S
             waited_s += pause_s

@@ -1,5 +1,5 @@
-"""Serves reads.  A short one is a command of the machine; a long one runs in slices, between which
-the member serves its other clients and its peers.
+"""Serves etcd's reads.  A short read is one command of the state machine.  A long read runs in
+slices, between which the member serves its other clients and its peers.
 """
 
 from __future__ import annotations
@@ -28,13 +28,13 @@ _SCANS = (
     "revision", "sort_order", "sort_target",
     "min_mod_revision", "max_mod_revision", "min_create_revision", "max_create_revision",
 )  # fmt: skip
-"""With any of these fields, a limit does not bound the cost of a range."""
+"""With any of these fields, a Range may scan all its keys, whatever its `limit`."""
 
 T = TypeVar("T")
 
 
 class ReadService:
-    """The reads of all clients of one member."""
+    """Serves Range, read-only Txn, LeaseTimeToLive and LeaseLeases for one member."""
 
     def __init__(
         self,
@@ -50,7 +50,7 @@ class ReadService:
         self._start, self._respond = start, respond
 
     async def run(self, steps: SlicedWork[T]) -> T:
-        """Return the result of `steps`, which take turns with those of all other long reads."""
+        """Run `steps` in slices, taking turns with all other long reads; return their result."""
         return await self._sliced_reads.run(steps)
 
     # -- ranges --
@@ -64,7 +64,7 @@ class ReadService:
             self._short(call, b"RANGE", request, size, request.get("serializable", False))
 
     def _is_long(self, request: Values) -> bool:
-        """Return whether a range needs more than one slice, going by this member's copy."""
+        """Return whether a Range needs more than one slice, judging by this member's state."""
         if not any(map(request.get, _SCANS)) and (
             request.get("count_only") or 0 < request.get("limit", 0) <= PAGE
         ):
@@ -81,7 +81,7 @@ class ReadService:
             self._respond(call, reply)
 
     async def select(self, credentials: bytes, request: Values) -> tuple[int, list[Record], bytes]:
-        """Return the revision, the records of a range, and the last fields of the response."""
+        """Run a Range in slices; return the revision, the records, and the fields after them."""
         if not request.get("serializable"):
             await self._sync()
         wanted = msgspec.convert(request, requests.Range)
@@ -94,8 +94,8 @@ class ReadService:
     async def finish_range(
         self, call: RpcCall, revision: int, last: bytes, records: list[Record], missing: int
     ) -> None:
-        """Send a range whose records the machine has not copied into its reply."""
-        if missing:  # it has grown since `_is_long`
+        """Send the response for a `LongRangeReply`, whose records are not encoded yet."""
+        if missing:  # the range has grown since `_is_long` judged it
             await self._long_range(call)
             return
         async with call.client.long_reads:
@@ -166,7 +166,7 @@ def only_reads(txn: Values) -> bool:
 
 
 def _has_ranges(txn: Values) -> bool:
-    """Return whether any part of a transaction that only reads has more than one key."""
+    """Return whether a read-only transaction reads or compares a range of keys, at any depth."""
     for step in _steps(txn):
         if step.get("request_range", {}).get("range_end") or _has_ranges(
             step.get("request_txn", {})

@@ -1,4 +1,4 @@
-"""The checks of a request before it reaches the log: its size, and that of its response."""
+"""Checks the size of requests before they reach the log, and estimates that of responses."""
 
 from __future__ import annotations
 
@@ -18,17 +18,19 @@ _TXN, _LOAD = METHODS["Txn"], METHODS["Load"]
 
 
 class RequestLimits:
-    """Decodes requests within the settings of this member."""
+    """Decodes requests, and enforces this member's limits on their size and their operations."""
 
     def __init__(self, backend: MachineBackend) -> None:
         self._backend = backend
         self.request_bytes = backend.settings.etcd_max_request_bytes
         self.txn_ops = backend.settings.etcd_max_txn_ops
-        self._uncounted = 2 * min(self.txn_ops, MOST_OPERATIONS)  # each has two bytes or more
+        # A Txn of up to this many bytes cannot have too many operations: each takes two bytes or
+        # more.
+        self._uncounted = 2 * min(self.txn_ops, MOST_OPERATIONS)
         usual = DEFAULT_SETTINGS.etcd_max_request_bytes
         self._load_bytes = max(self.request_bytes, usual) + OVERHEAD
         self.json_bytes = 2 * self._load_bytes
-        """The most bytes of a request as JSON: base64 takes more room."""
+        """The size limit for a JSON request, which is larger because of base64."""
 
     def too_large(self, method: RpcMethod, size: int) -> GrpcStatus | None:
         """Return the error for a request of `size` bytes, if it is too large."""
@@ -39,7 +41,7 @@ class RequestLimits:
         return errors.TOO_LARGE if size > self.request_bytes and method is not _LOAD else None
 
     def decode(self, method: RpcMethod, message: bytes) -> Values:
-        """Return the request in `message`.  Raises Malformed or Refused."""
+        """Decode the protobuf request in `message`.  Raises DecodeError or EtcdError."""
         if len(message) > self.request_bytes:
             self._check_size(method, len(message))
         if method is not _TXN:
@@ -51,7 +53,7 @@ class RequestLimits:
         return txn if len(message) <= self._uncounted else self._counted(txn)
 
     def from_json(self, method: RpcMethod, given: object) -> tuple[Values, int]:
-        """Return a request that came as JSON, and its size.  Raises Malformed or Refused."""
+        """Return a JSON request and its size as protobuf.  Raises DecodeError or EtcdError."""
         try:
             request = method.request.from_json(given, self.txn_ops if method is _TXN else ANY)
         except TooManyElements:
@@ -64,7 +66,10 @@ class RequestLimits:
             raise EtcdError(refusal)
 
     def _counted(self, txn: Values) -> Values:
-        """Return `txn` as all members will accept it, whatever their settings.  Raises Refused."""
+        """Check the number of operations in `txn`, and return it.  Raises EtcdError.
+
+        A limit above the default is put into the request, so that all members apply the same one.
+        """
         count = _operations(txn)
         if count > self.txn_ops:
             raise EtcdError(errors.TOO_MANY_OPERATIONS)
@@ -76,7 +81,7 @@ class RequestLimits:
 
 
 def _operations(txn: Values) -> int:
-    """Count as etcd does: the longest list of a transaction, plus its largest nested one."""
+    """Return the operations of `txn` as etcd counts: longest list plus largest nested Txn."""
     longest, nested = len(txn.get("compare", ())), 0
     for branch in (txn.get("success", ()), txn.get("failure", ())):
         if len(branch) > longest:
@@ -88,7 +93,7 @@ def _operations(txn: Values) -> int:
 
 
 def estimate_response(store: MvccStore, name: str, request: Values) -> int:
-    """Estimate the bytes of records that the machine will copy into the reply to `request`."""
+    """Estimate the bytes of records that the state machine copies into its reply to `request`."""
     if name == "Range":  # a longer reply refers to its records, and is encoded as it is read
         return LONG if "range_end" in request else min(_stored(store, request), LONG)
     if name != "Txn":
@@ -105,7 +110,7 @@ def estimate_response(store: MvccStore, name: str, request: Values) -> int:
 
 
 def _stored(store: MvccStore, request: Values) -> int:
-    """Return the size of one key's record; for a range, assume records of the average size."""
+    """Return the stored bytes of the key in `request`; for a range, return an estimate."""
     if not request.get("range_end"):
         return len(store.live.get(request.get("key", b""), b""))
     count = store.count(request.get("key", b""), request["range_end"])

@@ -29,14 +29,14 @@ class ResponseWriter:
         self._revision = 0
 
     def header(self, revision: int) -> bytes:
-        """Return the first field of every response."""
+        """Return the encoded `ResponseHeader` for `revision`, the first field of every response."""
         if revision != self._revision:
             self._revision, who, last = revision, self.header_fields, varint(revision)
             self._header = b"\n%c%b\x18%b" % (len(who) + 1 + len(last), who, last)
         return self._header
 
     def flush_soon(self, client: ClientConnection) -> None:
-        """`client` has responses to write: at the end of this turn, unless it flushes before."""
+        """Flush the output of `client` at the end of this turn of the event loop, at the latest."""
         self._unflushed[client] = None
         if not self._flushing:
             self._flushing = True
@@ -47,6 +47,6 @@ class ResponseWriter:
         self.flush()
 
     def flush(self) -> None:
-        """Write all responses."""
+        """Flush every connection that has output now."""
         while self._unflushed:
             self._unflushed.popitem()[0].flush()

@@ -1,4 +1,4 @@
-"""The figures, alarms, metrics and excerpts of the etcd service, for operators."""
+"""What operators see of the etcd service: statistics, alarms, metrics and samples of keys."""
 
 from __future__ import annotations
 
@@ -26,7 +26,9 @@ from comitia.system.service_reports import (
 )
 
 VERSION, CLUSTER_VERSION = "3.5.21", "3.5.0"
-"""Clients choose features by it: Kubernetes only asks for progress from 3.5.13 on."""
+"""The versions reported to clients, which choose features by them: Kubernetes requests watch
+progress only from 3.5.13 on.
+"""
 ADVICE = {
     "NOSPACE": "puts are refused: delete keys and compact, then etcdctl alarm disarm",
     "CORRUPT": "a client has raised it: compare etcdctl endpoint hashkv, then etcdctl alarm disarm",
@@ -40,16 +42,16 @@ def alarm_name(kind: int) -> str:
 
 
 def alarms(cluster: ClusterInfo, machine: Etcd) -> list[tuple[int, int]]:
-    """Return member and kind of the stored alarms, and NOSPACE while a full disk refuses puts.
+    """Return the active alarms as pairs of member and kind.
 
-    That one cannot be written to the log, and ends by itself.
+    A full disk adds NOSPACE.  That alarm cannot be written to the log, and clears by itself.
     """
     member = cluster.full_disk
     return sorted(machine.alarms | (set() if member is None else {(member, NOSPACE)}))
 
 
 def add_to_summary(summary: Summary, machine: Etcd, watches: int) -> None:
-    """Add the figures of etcd to those of its port; `services` exist once a client has come."""
+    """Add the numbers of watches, keys and leases, and the alarms, to `summary`."""
     summary.local["watches"] = watches
     summary.stored = {"keys": len(machine.store.live), "leases": len(machine.leases.held)}
     names = sorted({alarm_name(kind) for _, kind in machine.alarms})
@@ -59,7 +61,7 @@ def add_to_summary(summary: Summary, machine: Etcd, watches: int) -> None:
 def metrics(
     cluster: ClusterInfo, backend: MachineBackend, store: MvccStore, watches: int
 ) -> Iterator[Metric]:
-    """Yield the metrics of etcd that have a meaning here, except those that every node has."""
+    """Yield those of etcd's metrics that apply here and that the node does not export itself."""
     quota = backend.quota
     learns = cluster.id in cluster.view.learners
     for name, text, value in (
@@ -73,7 +75,7 @@ def metrics(
         ("server_is_learner", "Whether this member is a learner", learns),
     ):
         yield GaugeMetricFamily(f"etcd_{name}", text, value)
-    if quota.limit:  # alerts divide by it
+    if quota.limit:  # never export 0: alerts divide by it
         yield GaugeMetricFamily("etcd_server_quota_backend_bytes", "The quota", quota.limit)
     for label, version in (
         ("server_id", f"{cluster.id:x}"),
@@ -86,7 +88,11 @@ def metrics(
 
 
 def excerpt(machine: Etcd, prefix: bytes, protected: bool) -> Excerpt:
-    """Return keys and locks, unless etcd's own users protect them from a nameless operator."""
+    """Return a sample of keys under `prefix`, and of locks, for the dashboard.
+
+    Return an error instead if etcd's authentication is enabled and the cluster is not `protected`
+    by a password, because the operator is then anonymous.
+    """
     try:
         machine.users.require_root(OPERATOR if protected else b"")
     except EtcdError:
@@ -98,7 +104,7 @@ def excerpt(machine: Etcd, prefix: bytes, protected: bool) -> Excerpt:
 
 
 def _locks(store: MvccStore) -> list[HeldLock]:
-    """Return locks and elections: their contenders have keys that end in their own leases."""
+    """Return the locks and elections, recognised by keys that end in the ID of their lease."""
     queues: dict[bytes, list[bytes]] = {}
     leased = ((lease, key) for lease, keys in store.attached.items() for key in keys)
     for lease, key in islice(leased, EXAMINED):
@@ -106,7 +112,7 @@ def _locks(store: MvccStore) -> list[HeldLock]:
             queues.setdefault(key.rpartition(b"/")[0], []).append(key)
     held = []
     for lock, keys in sorted(queues.items())[:EXCERPT_ITEMS]:
-        # With other keys, or with some that were not examined, the holder is not known.
+        # The holder is known only if all keys under the name were examined and are contenders.
         if store.count(lock + b"/", lock + b"0") == len(keys):
             token, first = min((numbers_of(store.live[key])[0], key) for key in keys)
             holder = beginning(value_of(store.live[first]) or first[len(lock) + 1 :])

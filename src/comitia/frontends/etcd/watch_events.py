@@ -1,4 +1,4 @@
-"""Finds the events of watches, and encodes them.
+"""Matches events to watches, and encodes them.
 
 Watches that select the same events form a group, which shares the search and the encoding.  Events
 refer to the store's records until they are sent, so a large revision is never copied as a whole.
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from comitia.frontends.etcd.watches import WatchStream
 
 MAX_RESPONSE_BYTES = 512 << 10
-"""The most bytes of a response that is encoded at once, unless it has only one event."""
+"""The size limit for a response that is encoded in one piece; a single event may exceed it."""
 NOPUT, NODELETE = 0, 1
 
 Selection = tuple[bytes, bytes, bool, frozenset[int]]
@@ -34,7 +34,7 @@ def prefix_end(prefix: bytes) -> bytes:
 
 
 def _stem(key: bytes, end: bytes) -> bytes:
-    """Return a prefix of all keys in a range: the longest one, within reason."""
+    """Return the longest common prefix of all keys in a range, searching at most 256 bytes."""
     if not end or end == prefix_end(key):
         return key
     size, most = 0, 0 if end == EVERYTHING else min(len(key), len(end), 256)
@@ -44,7 +44,7 @@ def _stem(key: bytes, end: bytes) -> bytes:
 
 
 def _encoded(record: Record, before: Record | None) -> bytes:
-    """Return an event as a field of a response."""
+    """Return one event, encoded as an `events` field of a WatchResponse."""
     kind = b"\x08\x01" if is_deletion(record) else b""
     head = b"%b\x12%b" % (kind, varint(len(record)))
     behind = b"\x1a%b" % varint(len(before)) if before else b""
@@ -53,7 +53,7 @@ def _encoded(record: Record, before: Record | None) -> bytes:
 
 
 def _size(record: Record, before: Record | None) -> int:
-    """Return the length of `_encoded`."""
+    """Return the length of `_encoded(record, before)` without encoding it."""
     size = (3 if is_deletion(record) else 1) + len(varint(len(record))) + len(record)
     if before:
         size += 1 + len(varint(len(before))) + len(before)
@@ -68,13 +68,13 @@ class Watch:
         self.key: bytes = request.get("key") or b"\0"
         self.end: bytes = request.get("range_end", b"")
         self.next: int = request.get("start_revision") or revision + 1
-        """The watch wants no event before this revision."""
+        """The first revision whose events the watch still has to get."""
         filters = frozenset(request.get("filters", ()))
         self.selection: Selection = self.key, self.end, request.get("prev_kv", False), filters
         self.fragment = request.get("fragment", False)
         self.notify = request.get("progress_notify", False)
         self.quiet = True
-        """Whether it had no event since the last regular notice of progress."""
+        """Whether the watch has had no event since the last periodic progress notification."""
 
 
 class WatchGroup:
@@ -88,7 +88,7 @@ class WatchGroup:
 
 
 class EventBatch:
-    """The events that were found for a group, in order."""
+    """The events that matched one `WatchGroup`, in order of revision."""
 
     __slots__ = ("_events", "_first", "_prev_kv", "_response", "revisions")
 
@@ -97,7 +97,7 @@ class EventBatch:
         """The revision of each event."""
         self._events: list[Event] = []
         self._prev_kv = prev_kv
-        self._first, self._response = -1, (0, b"")  # the next watch probably wants the same
+        self._first, self._response = -1, (0, b"")  # cached for the group's next watch
 
     def add(self, revision: int, event: Event) -> None:
         """Append an event."""
@@ -105,7 +105,9 @@ class EventBatch:
         self._events.append(event)
 
     def _page(self, first: int, end: int, most: int) -> list[bytes]:
-        """Encode the `first` event, and those before `end` that fit a page and `most` bytes."""
+        """Encode events from index `first` up to `end`: at least one, at most a page or `most`
+        bytes.
+        """
         parts: list[bytes] = []
         for _, record, before in self._events[first : end if end < first + PAGE else first + PAGE]:
             part = _encoded(record, before if self._prev_kv else None)
@@ -117,15 +119,17 @@ class EventBatch:
     def pages(
         self, first: int, end: int, most: int = MAX_RESPONSE_BYTES
     ) -> Iterator[tuple[int, bytes]]:
-        """Yield the end and the bytes of each page from `first` on and before `end`."""
+        """Encode the events from `first` up to `end` in pages; yield each page's end index and
+        bytes.
+        """
         while first < end:
             first += len(parts := self._page(first, end, most))
             yield first, b"".join(parts)
 
     def response(self, first: int) -> tuple[int, bytes]:
-        """Encode the whole revisions on the page from `first` on; return their end, and them.
+        """Encode as many whole revisions from index `first` on as fit a page; return end and bytes.
 
-        There are none if the first revision is longer than a page.
+        The bytes are empty if the first revision alone is longer than a page.
         """
         if first != self._first:
             revisions = self.revisions
@@ -136,7 +140,7 @@ class EventBatch:
         return self._response
 
     def size(self, first: int, end: int) -> int:
-        """Return the bytes that the events from `first` on and before `end` have when encoded."""
+        """Return the encoded size of the events from index `first` up to `end`."""
         events, full = self._events[first:end], self._prev_kv
         return sum([_size(record, before if full else None) for _, record, before in events])
 
@@ -145,17 +149,17 @@ EventsByGroup = dict[WatchGroup, EventBatch]
 
 
 class WatchIndex:
-    """Finds the watches of a key with one look-up, and one for each length of stem in use.
+    """Finds the watches of a key, with one look-up for exact watches and one per length of stem.
 
-    The *stem* of a range is a prefix of all its keys.  Ranges with the same stem overlap, unless
-    they differ in the byte that follows it, so `find` looks at few ranges in vain.
+    The *stem* of a range is the common prefix of its keys.  Ranges with the same stem overlap
+    unless they differ in the byte after it, so `find` examines few ranges that do not match.
     """
 
     def __init__(self) -> None:
         self.all: dict[Watch, None] = {}
         self._exact: dict[bytes, dict[Selection, WatchGroup]] = {}
         self._ranges: dict[bytes, dict[Selection, WatchGroup]] = {}  # by stem
-        self._lengths: Counter[int] = Counter()  # of the stems, once for each watch
+        self._lengths: Counter[int] = Counter()  # how many watches have a stem of each length
 
     def add(self, watch: Watch) -> None:
         """Add a watch."""
@@ -195,7 +199,9 @@ class WatchIndex:
         return found
 
     def collect(self, revision: int, events: Iterable[Event], found: EventsByGroup) -> int:
-        """Add `events` to those that were `found` for each group; return how often."""
+        """Add each of `events` to the batches in `found` of its groups; return the number of
+        matches.
+        """
         count = 0
         for event in events:
             for group in self.find(event[0]):

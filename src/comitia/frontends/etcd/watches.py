@@ -1,12 +1,13 @@
-"""Watches, which live on the member that their client talks to.
+"""etcd's Watch service.  Only the member that a client is connected to knows its watches.
 
-A watch is either *current*, and gets the events of each batch as the machine reports them, or
-*behind*, and gets them from a pass over the history that all such watches share.  It falls behind
-if it begins in the past, if its client does not read, or if this member installs a snapshot.  So a
-slow client costs no memory, and no client misses an event without being told "compacted".
+A watch is either *current* or *behind* (etcd says synced and unsynced).  A current watch gets the
+events of each batch as the state machine reports them.  Watches that are behind share one pass over
+the history.  A watch falls behind if it starts in the past, if its client does not read, or if this
+member installs a snapshot.  So a slow client costs no memory, and no client misses an event without
+getting the error "compacted".
 
-Current watches get their events in the turn that applies them, unless that is more than a slice of
-work.  A revision that is too long to encode at once is sent as the client reads it.
+Current watches get their events in the turn that applies them, unless that takes more than one time
+slice.  A revision that is too large to encode at once is sent as fast as the client reads it.
 """
 
 from __future__ import annotations
@@ -33,11 +34,13 @@ from comitia.service.machine_backend import MachineBackend
 from comitia.wire.etcd.protobuf import Values
 
 PROGRESS_S = 5.0
-"""How often a quiet watch with `progress_notify` is told the revision."""
+"""How often an idle watch with `progress_notify` is sent the current revision."""
 SLICE_S = 0.004
-"""How long current watches, and those that are behind, may each work in a turn."""
+"""The time slice in each turn for current watches, and again for those that are behind."""
 EVENT_S, LONGEST_SLICE_S = 5e-6, 0.05
-"""Each new event lengthens the next slice, so that watches keep up with busy writers."""
+"""Each new event adds `EVENT_S` to the next slice, up to `LONGEST_SLICE_S`, so that watches keep up
+with busy writers.
+"""
 MAX_WATCHES = 100_000
 """The most watches of one stream."""
 NO_WATCH = -1
@@ -45,11 +48,11 @@ _CREATED, _CANCELED, _FRAGMENT = number(3, True), number(4, True), number(7, Tru
 _events = itemgetter(1)
 
 Steps = Iterator[int]
-"""Work that yields after each step, with its cost: about the number of events."""
+"""A generator that yields the cost of each step of its work, roughly a number of events."""
 
 
 def _advance(steps: Steps, for_s: float) -> Steps | None:
-    """Take steps for this long, and for a page at least; return those that are left."""
+    """Run `steps` for `for_s` seconds, and at least a page; return them, or None when done."""
     until_s, cost = perf_counter() + for_s, 0
     for step in steps:
         if (cost := cost + step) >= PAGE:
@@ -60,7 +63,7 @@ def _advance(steps: Steps, for_s: float) -> Steps | None:
 
 
 class WatchStream:
-    """The watches of one call."""
+    """One Watch call: the gRPC stream on which a client creates and cancels its watches."""
 
     def __init__(self, watches: WatchService, call: RpcCall) -> None:
         self.call, self._watches = call, watches
@@ -68,8 +71,8 @@ class WatchStream:
         self.lagging: dict[Watch, None] = {}
         """The watches that have fallen behind, and wait until the stream is not `congested`."""
         self.sending: asyncio.Task[None] | None = None
-        """Sends a long revision, which no other response may interrupt."""
-        self._later: list[bytes] = []  # the responses to requests that came meanwhile
+        """The task that is sending a large revision, which no other response may interrupt."""
+        self._later: list[bytes] = []  # responses that wait until `sending` is done
         self._next_id = 0
         self._held: list[Values] | None = None
         call.on_request = self._handle
@@ -126,7 +129,7 @@ class WatchStream:
         self._watches.add(watch)
 
     def cancel(self, watch: Watch, fields: bytes = b"") -> None:
-        """End one watch, and tell the client."""
+        """End one watch, and notify the client; `fields` are added to the response."""
         del self.watches[watch.id]
         self._watches.count -= 1
         self._watches.discard(watch)
@@ -134,7 +137,7 @@ class WatchStream:
         self._watches.answer_progress()
 
     def send(self, id: int, fields: bytes = b"", revision: int = 0) -> None:
-        """Send a response; its header has `revision`, or else the newest."""
+        """Send a response for the watch `id`; its header has `revision`, by default the newest."""
         message = self._head(id, revision) + fields
         if self.sending is None:
             self.call.send(message)
@@ -148,14 +151,14 @@ class WatchStream:
 
     @property
     def congested(self) -> bool:
-        """Return whether the stream takes no events now."""
+        """Return whether the stream cannot take more events now."""
         return self.sending is not None or self.call.congested
 
     def send_events(self, watch: Watch, events: EventBatch, until: int) -> int:
-        """Send `watch` its `events` up to the revision `until`, and return the cost.
+        """Send `watch` its `events` up to the revision `until`; return the cost of that work.
 
-        If the client is too slow for some, the watch falls behind.  The events of a revision share
-        a response, unless the watch wants fragments.
+        If the stream is congested, the watch falls behind.  All events of a revision go into one
+        response, unless the watch has asked for fragments.
         """
         revisions, cost = events.revisions, 1
         at = bisect_left(revisions, watch.next)
@@ -179,7 +182,7 @@ class WatchStream:
         return cost
 
     async def _send_long(self, watch: Watch, events: EventBatch, first: int, end: int) -> None:
-        """Send the events of one revision as the client reads them."""
+        """Send the events of one large revision, only as fast as the client reads."""
         call, revision = self.call, events.revisions[first]
         head = self._head(watch.id, revision)
         await call.yield_turn()
@@ -209,7 +212,7 @@ class WatchStream:
         return later
 
     def _await_client(self) -> None:
-        """Let the lagging watches go on once the client has read."""
+        """Arrange for the lagging watches to resume once the client has read its output."""
         if self.lagging and self.sending is None:
             self.call.client.blocked[self.call] = self._resume
             self._watches.writer.flush_soon(self.call.client)
@@ -232,41 +235,41 @@ class WatchStream:
 
 
 class WatchService:
-    """All watches of this member."""
+    """Delivers events to all watches of this member."""
 
     def __init__(
         self, backend: MachineBackend, machine: Etcd, writer: ResponseWriter, spawn: Spawn
     ) -> None:
         self.backend, self.machine, self.writer, self.spawn = backend, machine, writer, spawn
         self.progress_requests: dict[WatchStream, None] = {}
-        """The streams whose request for progress waits until their watches are current."""
+        """The streams whose progress request waits until all their watches are current."""
         self.count = 0
         """The number of watches, for operators."""
         self.current = WatchIndex()
-        self._behind: dict[Watch, None] = {}  # wait for a pass over the history
+        self._behind: dict[Watch, None] = {}  # these wait for the next pass over the history
         self._in_pass = WatchIndex()
         self._pass: Steps | None = None
         self._waiting: dict[bytes, dict[asyncio.Future[None], None]] = {}  # see `changed`
         self._waiting_for_any: dict[asyncio.Future[None], bytes] = {}
         self._delivered = machine.store.revision  # current watches have all events up to here
-        self._reported = self._delivered  # the machine has reported all changes up to here
+        self._reported = self._delivered  # the state machine has reported all changes up to here
         self._undelivered: list[Change] = []
         self._delivery: Steps | None = None
-        self._slice_s = SLICE_S  # of the next step of the pass
+        self._slice_s = SLICE_S  # the time slice for the next step of the pass
         self._working = False
         self._notified_s = 0.0
         self._changes = ChangeStream(machine)
         self._changes.read(self._changed)
 
     def handle(self, call: RpcCall, request: Values, size: int) -> None:
-        """Handle a request of a stream."""
+        """Handle a request on a Watch call: create, cancel or progress."""
         if call.on_request is None:
             WatchStream(self, call)
         assert call.on_request is not None
         call.on_request(request)
 
     def add(self, watch: Watch) -> None:
-        """Serve a watch from its `next` revision on."""
+        """Start sending `watch` its events, from its `next` revision on."""
         if watch.next > self.machine.store.revision:
             self.current.add(watch)
         else:
@@ -274,14 +277,14 @@ class WatchService:
             self._work_soon()
 
     def discard(self, watch: Watch) -> None:
-        """Serve a watch no more."""
+        """Stop sending events to `watch`."""
         self.current.discard(watch)
         self._in_pass.discard(watch)
         self._behind.pop(watch, None)
         watch.stream.lagging.pop(watch, None)
 
     def close(self) -> None:
-        """Follow the machine no more."""
+        """Stop following the state machine's changes."""
         self._changes.leave(self._changed)
         self._delivery = self._pass = None
         self._behind.clear()
@@ -292,7 +295,7 @@ class WatchService:
             asyncio.get_running_loop().call_soon(self._work)
 
     def _work(self) -> None:
-        """Take a slice of each kind of work, and free a page of compacted records."""
+        """Run one slice of delivery and one of catching up, and free some compacted records."""
         self._working = False
         if self._delivery is not None:
             self._delivery = _advance(self._delivery, SLICE_S)
@@ -342,7 +345,9 @@ class WatchService:
         self.writer.flush()
 
     def _deliver_changes(self) -> Steps:
-        """Tell current watches of all reported changes; those that come meanwhile go together."""
+        """Send all reported changes to the current watches; later ones are batched for the next
+        round.
+        """
         while self._undelivered:
             changes, self._undelivered, until = self._undelivered, [], self._reported
             found: EventsByGroup = {}
@@ -355,7 +360,7 @@ class WatchService:
             yield from self._deliver(found, until)
             self._delivered = until
             if not all(map(_events, changes)):
-                # A client that knows this revision can reconnect after the compaction.
+                # After a compaction, send progress: a client needs a newer revision to reconnect.
                 self._notify(lambda watch: True)
 
     # -- watches that are behind --
@@ -367,7 +372,7 @@ class WatchService:
         while joining or index.all:
             store = self.machine.store
             if index.all and not store.first_event <= revision + 1 <= store.revision:
-                # They are current, or the next pass tells them of the compaction.
+                # These watches are current now, or were compacted, which the next pass reports.
                 for watch in (leaving := list(islice(index.all, PAGE))):
                     index.discard(watch)
                     watch.next = max(watch.next, revision + 1)
@@ -411,14 +416,14 @@ class WatchService:
         yield from self._deliver(found, revision)
         return revision
 
-    # -- progress, which promises that all events up to its revision were sent --
+    # -- progress notifications: all events up to their revision have been sent --
 
     def _is_caught_up(self, watch: Watch) -> bool:
-        # A watch that begins in the future comes from a member that is ahead of this one.
+        # A watch starts in the future if its client comes from a member that is ahead of this one.
         return watch in self.current.all and watch.next <= self._delivered + 1
 
     def answer_progress(self) -> None:
-        """Answer the requests for progress whose streams have caught up."""
+        """Answer the progress requests of the streams that have caught up."""
         if self._delivery is not None:
             return
         idle = [stream for stream in self.progress_requests if stream.sending is None]
@@ -427,7 +432,7 @@ class WatchService:
             stream.send(NO_WATCH)
 
     def notify_progress(self, now_s: float) -> None:
-        """Tell quiet watches the revision, if it is time."""
+        """Send idle watches a progress notification, at most every `PROGRESS_S`."""
         if now_s - self._notified_s >= PROGRESS_S:
             self._notified_s = now_s
             self._notify(lambda watch: watch.quiet)
@@ -442,9 +447,7 @@ class WatchService:
     # -- for locks and elections --
 
     async def changed(self, keys: Iterable[bytes] = (), prefix: bytes | None = None) -> None:
-        """Wait for the next change of one of `keys`, or of any key with `prefix`; it may also
-        return without one.
-        """
+        """Wait until one of `keys`, or any key with `prefix`, changes.  May wake up spuriously."""
         future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         keys = set(keys)
         for key in keys:
@@ -461,7 +464,7 @@ class WatchService:
                     del self._waiting[key]
 
     def _wake_for(self, changes: Sequence[Change]) -> None:
-        if max(map(len, map(_events, changes))) > 10 * PAGE:  # cheaper than a look at each key
+        if max(map(len, map(_events, changes))) > 10 * PAGE:  # cheaper than checking each key
             self._wake_all()
             return
         keys = [key for _, events in changes for key, _, _ in events]

@@ -1,9 +1,8 @@
-"""The Redis front door: `listener.py` listens, `connection.py` serves one client, `frontend.py`
-assembles everything.
+"""The Redis front end, which behaves like redis-server 7.0.
 
-Data commands go to the backend; `commands/client.py`, `commands/server.py` and
-`commands/transaction.py` declare the commands that a member answers by itself.  The reference is
-redis-server 7.0.
+`frontend.py` assembles it, `listener.py` accepts clients, and `connection.py` serves one of them.
+Data commands go to the backend.  The commands in `commands/` are answered by the member itself;
+they work on `client_state.py` and `shared_state.py`.
 """
 
 from comitia.frontends.redis.frontend import RedisFrontend

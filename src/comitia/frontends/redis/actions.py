@@ -1,4 +1,4 @@
-"""The possible answers to a client's command: a reply, a question to the backend, or silence."""
+"""The actions that a command can result in: a reply, a command for the backend, or no reply."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from comitia.machines.reply import Reply
 from comitia.service.outcome import FailedOutcomes
 
 ResultCallback = Callable[[Reply | FailedOutcomes], None]
-"""Called with the reply to one command, or with the fact that it was given up."""
+"""Called with the reply to one command, or with its outcome if it timed out or was refused."""
 
 
 class BackendCommand:
-    """A command that only the backend can answer."""
+    """A command to pass to the backend, whose reply then goes to the client."""
 
     __slots__ = ("args", "finish", "last", "size", "writes")
 
@@ -32,11 +32,11 @@ class BackendCommand:
         self.size = size
         """The bytes of `args`, if known."""
         self.last = last
-        """Whether later commands of the client depend on the reply."""
+        """Whether this command ends its batch, because later commands depend on its reply."""
 
 
 class BlockingCommand(BackendCommand):
-    """A command that waits for its keys to be filled, for `ms`: see `blocked_clients.py`."""
+    """A command such as BLPOP, which blocks for up to `ms`: see `blocked_clients.py`."""
 
     __slots__ = ("command", "ms")
 
@@ -46,20 +46,20 @@ class BlockingCommand(BackendCommand):
 
 
 class DeferredReply(BackendCommand):
-    """A command that this member answers by itself, but not at once."""
+    """A command that this member answers itself, but asynchronously."""
 
     __slots__ = ("begin", "now")
 
     def __init__(self, begin: Callable[[ResultCallback], None], now: Reply) -> None:
         super().__init__((), False, last=True)
         self.begin = begin
-        """Starts the work; it receives the callback for the reply."""
+        """Starts the work; its argument is the callback for the reply."""
         self.now = now
-        """The reply if waiting is not allowed, as in a transaction."""
+        """The reply to give where waiting is not allowed, as in a transaction."""
 
 
 class NoReply:
-    """The client asked for no reply."""
+    """The action for a command that gets no reply, such as CLIENT REPLY OFF."""
 
 
 NO_REPLY: Final = NoReply()

@@ -1,15 +1,15 @@
-"""Clients that wait until a key is filled, as with BLPOP.
+"""Blocking commands such as BLPOP: their clients wait until a key has elements.
 
-Only a client's own member knows that it waits.  Whenever one of its keys was filled, the member
-tries its command again, through the log if it removes an element: for as many clients at a time as
-there are elements, in the order of their arrival.  A client that comes too late, because one of
-another member was faster, keeps its place.  So each element is delivered once, and never to a
-client that has gone, unless it left while its command was under way.
+Only a client's own member knows that it is blocked.  When one of its keys gets elements, the member
+retries the command, through the log if the command removes an element.  It retries for as many
+clients as there are elements, in order of arrival.  A client that loses the race against one at
+another member keeps its place.  So each element is delivered once, and never to a client that has
+disconnected, unless its command was already in flight.
 
-A client may only be told that there is no element if that is true: when its command arrives, and
-this member sees no element, the cluster is asked.  Clients do not notice a change of leader:
-commands that were certainly not executed are tried again.  A member that is cut off disconnects its
-waiting clients, as it does subscribers, so that they can wait at a member that gets elements.
+A member's state may be stale, so it confirms with a linearizable read (AWAIT) that there is no
+element before it says so.  Clients do not notice a change of leader: commands that were certainly
+not executed are retried.  A member that is cut off from the cluster disconnects its blocked
+clients, as it does its subscribers, so that they can wait at another member.
 """
 
 from __future__ import annotations
@@ -31,41 +31,41 @@ from comitia.service.command_stats import CommandStats
 from comitia.service.outcome import FailedOutcomes, NotExecuted, Reason
 
 RETRY_S = 0.1
-"""The pause before the cluster is asked again: it had no leader, or served another client."""
+"""The delay before a retry, when there was no leader or another client got the element."""
 CHECK_S = 5.0
-"""How often the cluster is asked for a waiting client: the node may have been removed."""
+"""How often a member with blocked clients contacts the cluster, to notice if it was removed."""
 CUT_OFF_S = 10.0
-"""How long the cluster may leave all questions unanswered before waiting clients must leave."""
+"""Blocked clients are disconnected when the cluster has not answered for this long."""
 POLL_S = 0.25
-"""How often all commands are tried, if the backend does not report which keys were filled."""
+"""How often all blocked commands are retried if the backend does not report changed keys."""
 
 Replies = Sequence[Reply] | FailedOutcomes
 UnblockCallback = Callable[[Replies | None], None]
-"""Called with the reply; None if there is none, because the client was to leave."""
+"""Called with the blocked command's replies, or with None if the connection is to close instead."""
 
 
 class BlockingOwner(Protocol):
-    """The interface to the port whose clients wait."""
+    """The part of the listener that `BlockedClients` uses."""
 
     @property
     def backend(self) -> Backend:
-        """Return the backend that executes their commands."""
+        """Return the backend that executes commands."""
 
     @property
     def db_events(self) -> DatabaseEvents | None:
-        """Return the source of changes, if there is one."""
+        """Return the source of key changes; None if the backend does not report them."""
 
     @property
     def level(self) -> int:
-        """The feature level that the backend has been seen to execute."""
+        """Return the highest feature level known to be recorded in the log."""
 
     @property
     def stats(self) -> CommandStats:
-        """Return the figures about clients' commands."""
+        """Return the statistics of executed commands."""
 
 
 class BlockedClient:
-    """A waiting client, and its command."""
+    """A blocked client's command, its keys, and the state of its retries."""
 
     __slots__ = (
         "answered",
@@ -92,48 +92,47 @@ class BlockedClient:
         self.number, self.answered = number, answered
         self.writes = command.writes
         self.needs_level = False
-        """Whether the log does not say yet that all members know the command; the next write
-        will.
-        """
+        """Whether the log lacks the command's feature level; the next write records it."""
         self.places = list(dict.fromkeys((number, key) for key in command.waits.keys(args)))
         self.rivals = command.waits.contention_group(args)
         self.timer: asyncio.TimerHandle | None = None
         self.busy = self.executing = False
-        """Whether the cluster is being asked about the command, and whether it is to execute it."""
+        """`busy`: a command for this client is in flight.  `executing`: it is the client's own
+        command, and not only an AWAIT.
+        """
         self.confirmed_empty = False
-        """Whether the cluster has said that there is no element."""
+        """Whether a linearizable read has confirmed that there is no element."""
         self.end: Replies | None = None
-        """The answer if there is still no element when its time is up."""
+        """Once the wait is to end: the replies to give unless there is an element after all."""
         self.ended = False
 
 
 class BlockedClients:
-    """The waiting clients of a port."""
+    """The blocked clients of one listener, queued by key."""
 
     def __init__(self, server: BlockingOwner) -> None:
         self._server = server
         self._backend = server.backend
         self._db_events = server.db_events
         self._pause_s = POLL_S if self._db_events is None else CHECK_S
-        self._waiters: dict[BlockedClient, None] = {}  # in order of arrival, as in all below
-        # By key: groups of clients that compete for its elements.
+        self._waiters: dict[BlockedClient, None] = {}  # in order of arrival, like the queues
+        # For each key, the queues of clients that compete for the same elements.
         self._queues: dict[DatabaseKey, dict[Hashable, dict[BlockedClient, None]]] = {}
         self._new: list[BlockedClient] = []
-        self._marked: dict[DatabaseKey, None] = {}  # the places to check
+        self._marked: dict[DatabaseKey, None] = {}  # the keys to check
         self._serve_scheduled = self._checking = False  # whether a check is scheduled
-        self._unanswered_s: float | None = None  # since when the cluster has answered no question
+        self._unanswered_s: float | None = None  # when the cluster stopped answering
 
     def __len__(self) -> int:
-        """Return how many clients wait, without those whose first question is still open."""
+        """Return the number of blocked clients whose keys are confirmed to be empty."""
         return sum([waiter.confirmed_empty for waiter in self._waiters])
 
     def enter(
         self, command: Command, args: Args, number: int, ms: int, answered: UnblockCallback
     ) -> BlockedClient:
-        """Execute a command of database `number`, or wait for `ms` until that is possible; 0: for
-        ever.
+        """Execute a command in database `number`, blocking for up to `ms`; 0 means for ever.
 
-        `answered` is not called before this returns.
+        `answered` gets the result, but never before this method returns.
         """
         waiter = BlockedClient(command, args, number, answered)
         waiter.needs_level = self._server.level < command.level
@@ -153,7 +152,7 @@ class BlockedClients:
         return waiter
 
     def end(self, waiter: BlockedClient, reply: Replies) -> None:
-        """End the wait: answer `reply`, unless there is an element for the client after all."""
+        """Unblock `waiter` with `reply`, unless there is an element for it after all."""
         waiter.end = reply
         if waiter.confirmed_empty and not waiter.busy:
             self._finish(waiter, reply)
@@ -161,7 +160,7 @@ class BlockedClients:
             self._ask(waiter)
 
     def leave(self, waiter: BlockedClient) -> None:
-        """The client has gone, or must go: only a command under way is still answered."""
+        """Remove a disconnecting client; if its command is in flight, wait for the reply."""
         waiter.end = []
         if not waiter.executing:
             self._finish(waiter, [])
@@ -187,7 +186,7 @@ class BlockedClients:
     # -- events --
 
     def _on_batch(self, news: BatchEvents) -> None:
-        """A batch is over."""
+        """Mark the keys that a batch has changed, if clients are blocked on them."""
         queues = self._queues
         if news.missed:
             self._mark(queues)
@@ -196,7 +195,7 @@ class BlockedClients:
             self._mark(place for place in queues if place[0] in news.replaced)
 
     def _check(self) -> None:
-        """Check on the clients that wait."""
+        """Periodically poll all keys if there are no events; otherwise probe the cluster."""
         self._checking = bool(self._waiters)
         if not self._checking:
             return
@@ -207,7 +206,7 @@ class BlockedClients:
         asyncio.get_running_loop().call_later(self._pause_s, self._check)
 
     def _mark(self, places: Iterable[DatabaseKey]) -> None:
-        """Check `places`, and new clients, once no batch is being executed."""
+        """Schedule a check of the keys `places` and of new clients, outside the current batch."""
         self._marked.update(dict.fromkeys(places))
         if not self._serve_scheduled and (self._marked or self._new):
             self._serve_scheduled = True
@@ -224,7 +223,7 @@ class BlockedClients:
             self._ask(waiter)
 
     def _serve(self, queue: dict[BlockedClient, None]) -> None:
-        """Try as many commands as there are elements."""
+        """Retry the commands in `queue`, as many as there are elements."""
         trying = 0
         refused: list[tuple[BlockedClient, Failure]] = []
         for waiter in queue:
@@ -242,18 +241,18 @@ class BlockedClients:
                 break
         for waiter, failure in refused:
             name = waiter.args[0]
-            self._server.stats.count(name, 1, 0.0)  # the backend does not know the keys
+            self._server.stats.count(name, 1, 0.0)  # the backend never sees this command
             self._server.stats.failed(name, failure)
             self._finish(waiter, [failure])
 
     def _available(self, waiter: BlockedClient) -> int | Failure:
-        """Return how many clients with this question could be served, as far as is known here."""
+        """Return how many clients like `waiter` could be served, judging by this member's state."""
         if self._db_events is None:
             return len(self._waiters)
         reply = self._db_events.read_local(_await_command(waiter))
         return reply if isinstance(reply, Failure) else cast(list[int], reply)[0]
 
-    # -- questions to the cluster, which may answer while a batch is executed --
+    # -- commands to the backend, whose callbacks may run while a batch is executed --
 
     def _try(self, waiter: BlockedClient) -> None:
         """Execute the client's command."""
@@ -269,10 +268,12 @@ class BlockedClients:
             self._on_empty(waiter)
         else:
             self._finish(waiter, replies)
-            self._mark(waiter.places)  # others may have waited for this client's turn to end
+            self._mark(waiter.places)  # other clients may have queued behind this one
 
     def _ask(self, waiter: BlockedClient) -> None:
-        """Ask whether the client has to wait, unless a question is under way."""
+        """Read linearizably whether there is an element for `waiter`, unless a command is in
+        flight.
+        """
         if not (waiter.busy or waiter.ended):
             waiter.busy = True
             self._submit(waiter, _await_command(waiter), False, self._asked)
@@ -317,7 +318,7 @@ class BlockedClients:
         act([command], sum(map(len, command)), partial(done, waiter))
 
     def _ask_later(self, waiter: BlockedClient, replies: Replies) -> None:
-        """There was no leader."""
+        """Handle a temporary failure such as a missing leader: retry, or end the wait."""
         if self._unanswered_s is None:
             self._unanswered_s = monotonic()
         if waiter.end is not None:
@@ -330,7 +331,7 @@ class BlockedClients:
             asyncio.get_running_loop().call_later(RETRY_S, self._ask, waiter)
 
     def _on_empty(self, waiter: BlockedClient) -> None:
-        """The cluster said that there is no element for the client."""
+        """Note that the cluster has no element for `waiter`; end the wait if its time is up."""
         waiter.confirmed_empty, self._unanswered_s = True, None
         if waiter.end is not None:
             self._finish(waiter, waiter.end)

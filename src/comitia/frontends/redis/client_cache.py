@@ -1,13 +1,13 @@
-"""Client-side caching: clients keep copies of values, and learn when these are out of date.
+"""Client-side caching (CLIENT TRACKING): sends clients invalidations for keys that they cache.
 
-Only a client's own member knows of its copies.  A copy is recorded when the command that reads it
-is sent, so no change is missed.  If another client changes the key at the same member, it gets its
-reply after the messages are written.  Changes while a client's own command is under way are
-reported behind the reply.
+Only a client's own member tracks its keys.  A key is tracked from the moment that the read is sent,
+so no change is missed.  If another client changes the key at the same member, it gets its reply
+after the invalidations are written.  A change during a client's own command is reported after that
+command's reply.
 
-Other members answer their clients whether or not this one has applied the change; mostly it does so
-within milliseconds.  To notice a longer delay, this member regularly asks the cluster, and
-disconnects the clients with copies if there is no answer.
+Other members answer their clients whether or not this one has applied the change; usually it does
+within milliseconds.  To notice a longer delay, this member regularly makes a linearizable read, and
+disconnects its tracking clients if that gets no answer.
 """
 
 from __future__ import annotations
@@ -35,44 +35,44 @@ from comitia.wire.redis.encoder import ENCODERS
 INVALIDATE = b"__redis__:invalidate"
 """The channel of invalidations for clients that use RESP2."""
 MAX_TRACKED = 1_000_000
-"""The most copies that are recorded."""
+"""The default limit on tracked pairs of key and client."""
 CHECK_S = 0.5
 """How often this member checks that the cluster still answers it."""
 MAX_UNCONFIRMED_S = 3.0
-"""How long that may be in doubt."""
+"""Tracking clients are disconnected when the cluster has not answered for this long."""
 
 
 @dataclass(eq=False, slots=True)
 class TrackingOptions:
-    """The invalidations that one client wants."""
+    """One client's options of CLIENT TRACKING, and the keys that it is reading."""
 
     redirect: int = 0
-    """The connection that gets the messages instead, if not 0."""
+    """The ID of the connection that gets the invalidations instead, or 0."""
     bcast: bool = False
-    """Whether it hears of every key with one of the `prefixes`, whichever client read it."""
+    """Whether the client gets invalidations for all keys with its `prefixes`, read or not."""
     prefixes: tuple[bytes, ...] = ()
     optin: bool = False
-    """Whether it only keeps values that it reads right after CLIENT CACHING YES."""
+    """Whether only keys that are read right after CLIENT CACHING YES are tracked."""
     optout: bool = False
-    """Whether it keeps all values except those that it reads right after CLIENT CACHING NO."""
+    """Whether keys that are read right after CLIENT CACHING NO are not tracked."""
     noloop: bool = False
-    """Whether it needs no messages about its own changes."""
+    """Whether the client wants no invalidations for its own writes."""
     caching: bool = False
     """Whether the previous command was CLIENT CACHING."""
     broken: bool = False
-    """Whether the other connection has gone."""
+    """Whether the connection in `redirect` has closed."""
     reading: dict[bytes, bool] = field(default_factory=dict)
-    """The keys read by the commands under way, and whether they were changed meanwhile."""
+    """The keys that commands in flight are reading, and whether each has changed meanwhile."""
 
 
 class TransactionFlag(Protocol):
-    """A client's transaction."""
+    """Says whether a client is inside MULTI."""
 
     open: bool
 
 
 class TrackingClient(Protocol):
-    """A client that keeps copies, or may do so."""
+    """The part of a connection that `TrackingTable` uses."""
 
     id: int
     version: int
@@ -91,14 +91,14 @@ class TrackingClient(Protocol):
         """Return the client's transaction."""
 
     def push(self, messages: bytes) -> None:
-        """Write the messages."""
+        """Send encoded push messages to the client."""
 
     def close(self) -> None:
         """Disconnect."""
 
 
 class TrackingOwner(Protocol):
-    """The interface to the port whose clients keep copies."""
+    """The part of the listener that `TrackingTable` uses."""
 
     loading: bool
 
@@ -108,45 +108,44 @@ class TrackingOwner(Protocol):
 
     @property
     def backend(self) -> Backend:
-        """Return the backend that executes them."""
+        """Return the backend that executes commands."""
 
     @property
     def db_events(self) -> DatabaseEvents | None:
-        """Return the source of changes, if there is one."""
+        """Return the source of key changes; None if the backend does not report them."""
 
     @property
     def connections(self) -> Mapping[int, TrackingClient]:
-        """Return all clients, by number."""
+        """Return all clients, by ID."""
 
 
 class TrackingTable:
-    """Records which clients have copies of which keys."""
+    """Records which clients cache which keys, and sends the invalidations."""
 
     def __init__(self, server: TrackingOwner) -> None:
         self._server = server
         self.db_events = server.db_events
-        """The source of changes; None if there is none."""
+        """The source of key changes; None if the backend does not report them."""
         self.most: int = MAX_TRACKED
-        """The most copies to record, 0 for any number."""
+        """The limit on `items`; 0 means no limit."""
         self.items = 0
-        """The number of copies recorded at present."""
-        self._clients: dict[int, TrackingOptions] = {}  # by the number of the connection
-        self._reading: dict[
-            int, TrackingOptions
-        ] = {}  # the clients of these that are reading at present
-        self._broadcast: dict[int, TrackingOptions] = {}  # the clients that hear of all keys
-        # By key: the clients, one or several, that have read it since its last change; the oldest
-        # key first.
+        """The number of tracked pairs of key and client."""
+        self._clients: dict[int, TrackingOptions] = {}  # by client ID
+        # The tracking clients that have a read in flight.
+        self._reading: dict[int, TrackingOptions] = {}
+        self._broadcast: dict[int, TrackingOptions] = {}  # the clients in BCAST mode
+        # For each key, the IDs of the clients that have read it since its last change.  The oldest
+        # key comes first.
         self._readers: OrderedDict[bytes, int | set[int]] = OrderedDict()
-        self._timer: asyncio.TimerHandle | None = None  # while any client keeps copies
-        self._confirmed_s = 0.0  # the times of the last question to the cluster, and of its answer
+        self._timer: asyncio.TimerHandle | None = None  # runs while any client is tracking
+        self._confirmed_s = 0.0  # when the last probe that the cluster answered was sent
 
     def __len__(self) -> int:
-        """Return how many clients keep copies."""
+        """Return how many clients have tracking enabled."""
         return len(self._clients)
 
     def begin(self, connection: TrackingClient, options: TrackingOptions) -> None:
-        """`connection` keeps copies from this moment, or changes its way of doing so."""
+        """Enable tracking for `connection`, or change its options."""
         connection.tracking = self._clients[connection.id] = options
         if options.bcast:
             self._broadcast[connection.id] = options
@@ -157,7 +156,7 @@ class TrackingTable:
             self._timer = asyncio.get_running_loop().call_later(CHECK_S, self._check)
 
     def end(self, connection: TrackingClient) -> None:
-        """The connection keeps no copies any more."""
+        """Disable tracking for `connection`."""
         connection.tracking = None
         self._reading.pop(connection.id, None)
         self._broadcast.pop(connection.id, None)
@@ -169,7 +168,7 @@ class TrackingTable:
             self._forget_all()
 
     def facts(self) -> dict[str, object]:
-        """Return the facts for INFO."""
+        """Return the tracking statistics for INFO."""
         return {
             "tracking_total_keys": len(self._readers),
             "tracking_total_items": self.items,
@@ -179,7 +178,7 @@ class TrackingTable:
     # -- readers of keys --
 
     def sent(self, connection: TrackingClient, args: Sequence[bytes], answer: Action) -> None:
-        """`connection`, which keeps copies, sent a command with this `answer`."""
+        """Note the keys that a tracking client's command reads; `answer` is its action."""
         options, name = connection.tracking, args[0].upper()
         assert options is not None
         if (
@@ -204,7 +203,7 @@ class TrackingTable:
         return ()
 
     def answered(self, connection: TrackingClient) -> None:
-        """`connection` has the replies to all its commands."""
+        """Track the keys that `connection` has just read, and invalidate those already changed."""
         options = self._reading.pop(connection.id, None)
         if options is None:
             return
@@ -230,7 +229,7 @@ class TrackingTable:
         self.items += 1
 
     def _forget(self, key: bytes) -> Sequence[int]:
-        """Return the clients that have a copy of `key`, and forget them."""
+        """Stop tracking `key`, and return the IDs of the clients that had read it."""
         readers = self._readers.pop(key, None)
         if readers is None:
             return ()
@@ -243,7 +242,7 @@ class TrackingTable:
         self.items = 0
 
     def limit(self) -> None:
-        """Invalidate the oldest copies if there are too many to record."""
+        """Invalidate the oldest keys until the table is within its limit."""
         while self.items > self.most > 0:
             key = next(iter(self._readers))
             for reader in self._forget(key):
@@ -252,7 +251,7 @@ class TrackingTable:
     # -- changes of keys --
 
     def _on_changes(self, changes: ChangedKeys) -> None:
-        """A batch was executed, and its clients have no replies yet."""
+        """Send the invalidations for a batch's `changes`, before its clients get their replies."""
         if changes.everything:
             self._forget_all()
             for options in self._reading.values():
@@ -264,7 +263,7 @@ class TrackingTable:
         senders = self.db_events.senders
 
         def others(client: int, options: TrackingOptions, key: bytes) -> bool:
-            """Return whether any other client changed `key`, or this one wants its changes, too."""
+            """Return whether `client` wants this invalidation: NOLOOP omits its own writes."""
             return not options.noloop or any(
                 not 0 <= by < len(senders) or getattr(senders[by], "id", 0) != client
                 for by in changes.keys[key]
@@ -285,7 +284,7 @@ class TrackingTable:
                     self._invalidate(client, wanted)
 
     def _invalidate(self, client: int, keys: list[bytes] | None) -> None:
-        """Tell a client that its copies of `keys` are out of date; None: all its copies."""
+        """Send `client` an invalidation for `keys`; None invalidates all its keys."""
         connections = self._server.connections
         options, to = self._clients.get(client), connections.get(client)
         if options is None or to is None:
@@ -306,7 +305,7 @@ class TrackingTable:
         else:
             to.push(encoded)
 
-    # -- gaps --
+    # -- noticing missed changes --
 
     def _check(self) -> None:
         now_s = time.monotonic()
@@ -325,7 +324,7 @@ class TrackingTable:
             self.close()
 
     def close(self) -> None:
-        """Disconnect all clients with copies, which may be out of date."""
+        """Disconnect all tracking clients, because their caches may be stale."""
         for client, options in [*self._clients.items()]:
             for number in (client, options.redirect):
                 if (connection := self._server.connections.get(number)) is not None:

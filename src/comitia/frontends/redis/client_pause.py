@@ -1,4 +1,4 @@
-"""Pauses the commands of one member's clients, or only their writes."""
+"""CLIENT PAUSE: holds back all commands of this member's clients, or only their writes."""
 
 from __future__ import annotations
 
@@ -13,28 +13,28 @@ MAX_PAUSE_S = 1e9
 
 
 class PausedClient(Protocol):
-    """A client that waits."""
+    """A client whose command is held back by a pause."""
 
     def released(self) -> None:
-        """Continue."""
+        """Continue with the held command, because the pause is over."""
 
 
 class ClientPause:
-    """The pause of one door."""
+    """The state of CLIENT PAUSE at one listener, and the clients that it holds back."""
 
     def __init__(self) -> None:
         self.on = False
-        self._all = False  # or only writing clients
+        self._all = False  # False if only writes are paused
         self._until_s = 0.0
         self._timer: asyncio.TimerHandle | None = None
         self._held: dict[PausedClient, None] = {}
 
     def __len__(self) -> int:
-        """Return how many clients wait for its end."""
+        """Return how many clients are held back."""
         return len(self._held)
 
     def begin(self, ms: int, everything: bool) -> None:
-        """Pause clients for this long; a longer present pause stays."""
+        """Pause all commands or only writes for `ms`; a longer or stricter running pause stays."""
         now_s = time.monotonic()
         self._all = everything or (self.on and self._all)
         self._until_s = max(self._until_s if self.on else 0, now_s + min(ms / 1000, MAX_PAUSE_S))
@@ -54,9 +54,9 @@ class ClientPause:
             connection.released()
 
     def holds(self, command: Command, queued: Sequence[Command]) -> bool:
-        """Return whether `command` has to wait.  If it is EXEC, it executes the `queued` commands.
+        """Return whether the pause holds back `command`; for EXEC, the `queued` commands decide.
 
-        In Redis, PFCOUNT counts as a write, too: it stores its result.
+        As in Redis, PFCOUNT counts as a write, because it caches its result.
         """
         if command.name in ("CLIENT|PAUSE", "CLIENT|UNPAUSE"):
             return False
@@ -64,9 +64,9 @@ class ClientPause:
         return self._all or any(each.writes or each.name == "PFCOUNT" for each in executed)
 
     def hold(self, connection: PausedClient) -> None:
-        """Notify `connection` when it may continue."""
+        """Remember `connection`, to call its `released` when the pause ends."""
         self._held[connection] = None
 
     def leave(self, connection: PausedClient) -> bool:
-        """End the wait of `connection`; return whether it was waiting."""
+        """Forget `connection`; return whether the pause was holding it back."""
         return self._held.pop(connection, False) is None

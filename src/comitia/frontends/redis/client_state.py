@@ -52,20 +52,20 @@ class ClientState(ClientConnection):
         self.restricted = False
         """Whether the user lacks any permission."""
         self.plain: PlainCommands = {}
-        """The plain commands for this user: see `permissions.py`."""
+        """The commands that this user may send on the fast path: see `permissions.py`."""
         self.silent = self.silent_once = False
-        """Set by CLIENT REPLY OFF, and SKIP."""
+        """Set by CLIENT REPLY OFF; `silent_once` is set by CLIENT REPLY SKIP."""
         self.transaction = Transaction()
         self.last_command = b""
-        """The client's last command."""
+        """The name of the client's last command."""
         self.waiter: BlockedClient | None = None
-        """The command that waits for a key to be filled: see `blocked_clients.py`."""
+        """The client's blocked command, such as BLPOP: see `blocked_clients.py`."""
         self.subscribed: dict[bytes, dict[bytes, None]] = {}
         """The client's subscriptions, by kind: see `subscriptions.py`."""
         self.subscription_bytes = 0
-        """The approximate bytes of their names."""
+        """The approximate memory that the names in `subscribed` take."""
         self.tracking: TrackingOptions | None = None
-        """Client-side caching: the invalidations that this client wants, see `client_cache.py`."""
+        """The options of CLIENT TRACKING, or None if it is off: see `client_cache.py`."""
         # Replaces the backend while a pipeline is aborted: see `pipeline_abort.py`.
         self._refusing: RefusingBackend | None = None
 
@@ -76,10 +76,10 @@ class ClientState(ClientConnection):
 
     @property
     def nodes(self) -> ReplicationView:
-        """Return the members, with the addresses for clients that use this one."""
+        """Return the members and their Redis addresses, as this client should see them."""
         return self.server.nodes(Address.parse(self.local_address or "127.0.0.1:0"))
 
     def released(self) -> None:
-        """A pause is over: continue."""
+        """Continue with the held command, because CLIENT PAUSE is over."""
         self.busy = False
         self.proceed()

@@ -1,4 +1,4 @@
-"""Tells `comitia.service.command_stats` how to read the commands of the Redis port."""
+"""Finds the name of a logged Redis command, for `comitia.service.command_stats`."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ _DATABASES = frozenset(b"%d" % number for number in range(1, 16))
 
 
 class RedisCommandNaming(CommandNaming):
-    """A command may begin with the number of its database, and with the permissions of a script."""
+    """Strips the prefixes of logged commands: a database number, and a script's permissions."""
 
     prefixes = _DATABASES | {b"AS", b"TIGHT"}
     bundle = b"EXEC"

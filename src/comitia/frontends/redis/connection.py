@@ -41,7 +41,7 @@ from comitia.wire.redis.parser import LARGE_PAYLOAD_COMMANDS, RequestParser
 MAX_UNAUTHENTICATED_BYTES = 64 << 10
 """The longest command of a client that has yet to authenticate, in bytes."""
 REPLIES_PER_CHUNK = 32
-"""The number of replies encoded at a time: large ones leave before the next are made."""
+"""The number of replies encoded at a time, so that large ones are sent before more are encoded."""
 LONG_REPLY = 16 << 10
 """A reply with more bytes or elements is encoded alone."""
 WRITE_BYTES = 1 << 20
@@ -51,7 +51,7 @@ _name, _SIZED = itemgetter(0), (bytes, list)
 
 
 class RedisConnection(ClientState):
-    """A client's state and its place in the event loop."""
+    """Parses one client's commands, submits them in batches, and writes the replies."""
 
     __slots__ = (
         "_batch",
@@ -69,14 +69,15 @@ class RedisConnection(ClientState):
     def __init__(self, server: ServerState) -> None:
         super().__init__(server)
         self._requests = RequestParser()
-        self._packs = server.packs  # and the next byte begins a command
-        self._packed = False  # the latest portion was packed, and so has changed none of the above
-        self._due = 0  # replies to plain commands that went to the backend together
+        self._packs = server.packs  # the C parser may be used: no command is incomplete
+        # The C parser took the last batch, so the client's modes are unchanged.
+        self._packed = False
+        self._due = 0  # replies outstanding for the batch of plain commands
         self._begun = 0  # bytes of an incomplete command
-        self._commands: deque[list[bytes]] = deque()  # parsed, but not begun
+        self._commands: deque[list[bytes]] = deque()  # parsed, but not yet handled
         self._replies: deque[Reply] = deque()  # not yet written: the client reads slowly
-        self._held = 0  # bytes of messages among them
-        self._batch = CommandBatch()  # being answered, if its commands go one by one
+        self._held = 0  # bytes of push messages in `_replies`
+        self._batch = CommandBatch()  # the current batch, unless it took the fast path
         self._refused_s = 0.0  # since when its commands are refused
 
     # -- see `comitia.service.connection` --
@@ -88,7 +89,7 @@ class RedisConnection(ClientState):
         self.transaction.abandon(self.id, self.server.backend)
 
     def left(self) -> None:
-        """The client no longer waits for any key: an element for it would be lost."""
+        """Unblock the client, which has disconnected: an element popped for it would be lost."""
         if self.waiter is not None:
             self.server.blocked.leave(self.waiter)
 
@@ -126,7 +127,7 @@ class RedisConnection(ClientState):
                 [len(each) for each in self._replies if type(each) is EncodedReply]
             )
 
-    # -- portions --
+    # -- batches --
 
     def take(self, data: bytes) -> None:
         server = self.server
@@ -156,12 +157,12 @@ class RedisConnection(ClientState):
                 server.budget.unfinished.note(self)
 
     def _is_ordinary(self) -> bool:
-        """Return whether the client's commands are simply executed and answered."""
+        """Return whether the client is in no special mode, such as MULTI or a subscription."""
         special = self.transaction.open or self.silent or self.silent_once or self.subscribed
         return not special and self.tracking is None
 
     def _submit_plain(self, commands: list[list[bytes]], size: int) -> bool:
-        """Hand plain commands to the backend together; return whether that was possible."""
+        """Submit `commands` on the fast path if all are plain; return whether they were."""
         if size > LARGE_PAYLOAD_BYTES and any(
             args[0] in LARGE_PAYLOAD_COMMANDS for args in commands
         ):
@@ -212,7 +213,7 @@ class RedisConnection(ClientState):
             self.proceed()
 
     def _write(self, replies: Sequence[Reply]) -> None:
-        """Write `replies`; if the client reads too slowly, keep the rest as values."""
+        """Encode and write `replies`; if the client reads too slowly, keep the rest unencoded."""
         if self._refusing is not None:
             self._replies.extend(replies)
             return
@@ -247,7 +248,7 @@ class RedisConnection(ClientState):
             self._replies.append(EncodedReply(messages))
 
     def _submit_batch(self) -> None:
-        """Handle commands one by one, as many as may be answered together, and submit them."""
+        """Take the next batch from the parsed commands, checking each one, and submit it."""
         batch = self._batch = CommandBatch()
         batch.take(self, self._commands)
         if batch.paused:
@@ -305,7 +306,7 @@ class RedisConnection(ClientState):
     # -- refusals: see `pipeline_abort.py` --
 
     def _refuse(self, replies: Sequence[Reply], behind: NotExecuted) -> None:
-        """Some of `replies` report abandoned commands: send them once the client waits."""
+        """Abort the pipeline: hold `replies`, and refuse all later commands with `behind`."""
         self.server.failures += sum(isinstance(reply, Failure) for reply in replies)
         if self._refusing is None:
             self._refusing = RefusingBackend(behind)
@@ -317,7 +318,7 @@ class RedisConnection(ClientState):
         self._write(replies)
 
     def _send_refusals(self) -> None:
-        """Report the refusals, if the client is silent by now."""
+        """Send the held replies once the client is silent; disconnect it if it never is."""
         if self._refusing is None or self._transport is None:
             return
         now_s = time.monotonic()
@@ -339,7 +340,7 @@ class RedisConnection(ClientState):
     # -- the end --
 
     def finish(self) -> None:
-        """Take no more commands, and close once those under way are answered."""
+        """Take no more commands, and close once those in flight are answered."""
         if self.server.pause.leave(self):
             self.busy = False
         super().finish()

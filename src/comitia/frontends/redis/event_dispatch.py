@@ -1,4 +1,4 @@
-"""The events that a port receives from a copy of the databases, besides replies."""
+"""Gives the Redis listener access to the local databases' events, scripts and stale reads."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from comitia.service.replicated import ReplicatedService
 
 
 class DatabaseEvents:
-    """Passes on the events of the databases of `service` after each batch; None ends that."""
+    """Registers callbacks for the events of each applied batch; None unregisters a callback."""
 
     def __init__(self, service: ReplicatedService, databases: Redis) -> None:
         self._service, self._databases = service, databases
@@ -26,7 +26,7 @@ class DatabaseEvents:
         self._databases.listen(hear)
 
     def subscribe(self, deliver: Callable[[Sequence[Publication] | None], None] | None) -> None:
-        """Call `deliver` with the published messages; None if some of them may be missing."""
+        """Call `deliver` with the published messages, or with None if some may have been missed."""
         self._databases.subscribe(deliver)
 
     def track(self, warn: Callable[[ChangedKeys], None] | None) -> None:
@@ -35,41 +35,42 @@ class DatabaseEvents:
 
     @property
     def calls(self) -> ScriptCallStats:
-        """Return the commands that scripts of this member's clients have executed."""
+        """Return the statistics of the commands called by this member's clients' scripts."""
         return self._databases.calls
 
     @property
     def scripts(self) -> int:
-        """Return how many scripts clients may call by their hashes."""
+        """Return the number of cached scripts."""
         return self._databases.scripts
 
     @property
     def keyspace_events(self) -> str:
-        """Return which changes of keys are published automatically, in the letters of Redis."""
+        """Return the value of `notify-keyspace-events`."""
         return self._databases.events
 
     @property
     def senders(self) -> Sequence[object]:
-        """Return the connections that sent the unanswered commands of the present batch; none if it
-        is another member's.
+        """Return the connection that sent each unanswered command of the batch being applied.
+
+        The result is empty if the batch came from another member.
         """
         return self._service.askers
 
     @property
     def peer_queries(self) -> PeerQueries:
-        """Questions between members about their clients."""
+        """Return the channel on which members ask each other about their clients."""
         return self._service.peer_queries
 
     def read_local(self, command: Command) -> Reply:
-        """Return the answer of this member's copy to a read, however old it is.
+        """Execute a read on this member's state, which may be stale.
 
-        Do not call this while a batch is executed, and so not from callbacks for replies.
+        Do not call this while a batch is being applied, for example from a reply callback.
         """
         return self._service.read_local(command)
 
 
 def events_of(backend: Backend) -> DatabaseEvents | None:
-    """Return the events of `backend` besides replies; None if it has no copy of the databases."""
+    """Return the `DatabaseEvents` of `backend`; None if it has no local databases."""
     return (
         DatabaseEvents(backend, databases_of(backend))
         if isinstance(backend, ReplicatedService)
@@ -78,7 +79,7 @@ def events_of(backend: Backend) -> DatabaseEvents | None:
 
 
 def databases_of(service: ReplicatedService) -> Redis:
-    """Return the databases that `service` replicates, alone or beside other machines."""
+    """Return the Redis state machine of `service`, also if it is inside a multiplexer."""
     found = find_machine(service.machine, Redis)
     assert found is not None, service.machine
     return found

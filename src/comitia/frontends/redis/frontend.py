@@ -23,7 +23,7 @@ from comitia.service.server import Server
 def redis_listener(
     service: ReplicatedService | LeaderlessBackend, auth: Authenticator, quotas: QuotaManager | None
 ) -> RedisListener:
-    """Return the Redis listener for `service`, and make the users of ACL those of `auth`."""
+    """Return the Redis listener for `service`, and make its ACL users the user source of `auth`."""
     databases = COUNT if isinstance(service, ReplicatedService) else 1
     listener = RedisListener(service, databases=databases)
     service.idle = lazy_free.free
@@ -40,13 +40,13 @@ def redis_listener(
 
 
 class AclUsers:
-    """The users of ACL as a `UserSource`.  A user with all permissions is an operator."""
+    """Presents Redis' ACL users as a `UserSource`; a user with all permissions is an operator."""
 
     def __init__(self, access: AccessControl) -> None:
         self._access = access
 
     def set_passwords(self, passwords: Sequence[str]) -> None:
-        """Give these passwords to the user default, until ACL changes that user."""
+        """Set the passwords of the user `default`, which hold until ACL changes that user."""
         self._access.set_password(*(password.encode() for password in passwords))
 
     @property
@@ -69,7 +69,7 @@ class AclUsers:
 
 
 class RedisFrontend(Server):
-    """A `Server` with no other front end than Redis."""
+    """A `Server` whose only front end is Redis."""
 
     def __init__(self, application: ReplicatedService | LeaderlessBackend) -> None:
         super().__init__(application)
@@ -81,12 +81,12 @@ class RedisFrontend(Server):
         reads: Literal["lease", "index", "stale"] = "lease",
         timeout_ms: int = DEFAULT_SETTINGS.timeout_ms,
     ) -> RedisFrontend:
-        """Return the server for databases that a log replicates."""
+        """Return a server whose Redis databases are replicated by a log."""
         return cls(ReplicatedService(Redis(), reads, timeout_ms))
 
     @classmethod
     def of_registers(
         cls, registers: RegisterAdapter, timeout_ms: int = DEFAULT_SETTINGS.timeout_ms
     ) -> RedisFrontend:
-        """Return the server for the registers of a protocol without leader and log."""
+        """Return a server for a leaderless protocol, which keeps each key in a register."""
         return cls(LeaderlessBackend(registers, timeout_ms))

@@ -1,4 +1,4 @@
-"""The facts about a member for INFO, under the names that Redis tools expect."""
+"""The sections of INFO, with the field names that Redis tools expect."""
 
 from __future__ import annotations
 
@@ -18,13 +18,13 @@ from comitia.frontends.redis.shared_state import ServerState
 from comitia.system.memory import peak_bytes
 
 ON_REQUEST: Final = ("Commandstats", "Latencystats")
-"""Sections that a client only gets if it asks for them, or for all."""
+"""The sections that INFO returns only if the client names them, or asks for all."""
 
 
 def sections(
     connection: ClientState, wanted: Collection[str] = ()
 ) -> Mapping[str, Mapping[str, object]]:
-    """Return all facts by section, in the order of Redis; `wanted` names some sections."""
+    """Return the fields of all sections, in Redis' order; `wanted` are those the client named."""
     server = connection.server
     return {
         "Server": _server(server),
@@ -132,7 +132,7 @@ def _cpu() -> dict[str, object]:
 
 
 def _commands(server: ServerState) -> dict[str, object]:
-    """Return the figures of each command: calls by scripts count as well, but not their time."""
+    """Return the Commandstats section; calls from scripts are counted, but their time is not."""
     found = {name: (each.calls, each.seconds, each.failed) for name, each in server.stats.by_name()}
     for name, calls in (
         server.db_events.calls.counts.items() if server.db_events is not None else ()

@@ -1,10 +1,9 @@
-"""Key specifications: the positions of a command's keys, and how it uses them.
+"""Key specifications, as in COMMAND INFO: where a command's keys are, and how it uses them.
 
-Clients read them with COMMAND INFO, in the words of Redis.  `SPECIFICATIONS` has a short form:
-flags, then the position of the first key, or `WORD@4` for keys behind a word that is searched from
-the fourth argument on.  If there are several keys, `:` is followed by the last key, the step and
-the limit; `#` means that the command gives their number at that place, and `?` that their place is
-unknown.  A command may have several specifications, with `+` between them.
+`SPECIFICATIONS` lists them in a short form: flags, then the position of the first key, or `WORD@4`
+for keys after a keyword that is searched for from the fourth argument on.  For several keys, `:` is
+followed by the last key, the step and the limit.  `#` means that this argument gives the number of
+keys, and `?` that their position is unknown.  `+` separates the specifications of one command.
 """
 
 from __future__ import annotations
@@ -75,7 +74,7 @@ SPECIFICATIONS: Final = """
 
 @cache
 def _all() -> dict[str, str]:
-    """Return the specifications above, by the name of a command."""
+    """Parse `SPECIFICATIONS` into a table by command name."""
     lines = " ".join(
         line if line.startswith("        ") else f"\n{line}" for line in SPECIFICATIONS.splitlines()
     ).splitlines()

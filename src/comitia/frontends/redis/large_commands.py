@@ -1,7 +1,7 @@
-"""Sends a command that is too long for one log entry in parts; it takes effect with the last.
+"""Sends a command that is too long for one log entry in parts; the last part makes it visible.
 
-Several parts are under way at a time.  The last one is sent alone, when all others are in the log:
-so nothing takes effect if one of them was given up.
+Several parts are in flight at a time.  The last one is sent only when all others are in the log, so
+nothing takes effect if one of them has failed or timed out.
 """
 
 from __future__ import annotations
@@ -17,13 +17,13 @@ from comitia.service.backend import Backend
 from comitia.service.outcome import FailedOutcomes, ReplyCallback
 
 MAX_IN_FLIGHT: Final = 8
-"""The number of parts under way at a time."""
+"""The number of parts in flight at a time."""
 NO_CLIENT: Final = b"0"
-"""The number of a client that watches no keys."""
+"""The client ID for a transaction that watches no keys."""
 
 
 class MultipartWrite:
-    """The parts of one command."""
+    """Writes the parts of one large command, and then the command that completes it."""
 
     def __init__(
         self,
@@ -40,7 +40,7 @@ class MultipartWrite:
         """
         self._backend, self._parts, self._last, self._callback = backend, parts, last, callback
         self._check = check
-        self._waiting = 0  # the number of parts under way
+        self._waiting = 0  # the number of parts in flight
         self._over = False
 
     def begin(self) -> None:

@@ -1,8 +1,8 @@
-"""Redis commands as requests of protocols that have a register for each key and no log.
+"""Redis commands on leaderless protocols, which have one register per key and no log.
 
-With CASPaxos a command becomes a change of its key: the functions for a whole database run, without
-side effects, on a database of this one key.  With ABD only GET and a plain SET are possible,
-because it cannot read, modify and write in one step.
+With CASPaxos, a command becomes a change of its key's register: the ordinary command function runs
+on a scratch database that holds only this key.  ABD supports only GET and a plain SET, because it
+has no atomic read-modify-write.
 """
 
 from __future__ import annotations
@@ -31,17 +31,17 @@ from comitia.protocols.caspaxos.node import CasPaxos
 
 
 class Cell(msgspec.Struct, array_like=True, frozen=True, gc=False):
-    """A key's value, its deadline (0: none), and the latest time at which a member asked for it.
+    """The content of a key's register: its value, its expiry (0: none), and the latest time seen.
 
-    The members' clocks differ slightly: with the time in the cell, a key that one member saw
-    expired never reappears at another.
+    The members' clocks differ slightly.  Because the cell keeps the time, a key that one member saw
+    as expired never reappears at another.
     """
 
     value: bytes
     deadline_ms: int = 0
     time_ms: int = 0
     kind: str = ""
-    """The type of a container, whose pieces are the value; empty for a string."""
+    """The type of a container, whose encoded pieces are in `value`; empty for a string."""
 
 
 class TimedCommand(msgspec.Struct, array_like=True, frozen=True, gc=False):
@@ -55,7 +55,7 @@ _encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder().decode
 _cell = msgspec.msgpack.Decoder(Cell).decode
 _call = msgspec.msgpack.Decoder(TimedCommand).decode
-_database = Databases(LEVEL)[0]  # empty between two calls: making one takes longer than a command
+_database = Databases(LEVEL)[0]  # a scratch database, reused because creating one is slow
 
 _TOO_LARGE = Failure(
     f"ERR not executed: a key takes {MAX_STRING} bytes at most where each is a register, for it is "
@@ -64,7 +64,7 @@ _TOO_LARGE = Failure(
 
 
 def _lua() -> SingleKeyEngine:
-    """Return the interpreter for scripts on a register."""
+    """Return the Lua engine of the scratch database."""
     databases = _database.databases
     if not isinstance(databases.engine, SingleKeyEngine):
         databases.engine = SingleKeyEngine()
@@ -72,7 +72,7 @@ def _lua() -> SingleKeyEngine:
 
 
 def _value_of(cell: Cell) -> Value:
-    """Return the value of a key."""
+    """Decode the string or container that `cell` holds."""
     if not cell.kind:
         return cell.value
     container = KINDS[cell.kind]()
@@ -82,8 +82,7 @@ def _value_of(cell: Cell) -> Value:
 
 
 def redis_cell(value: bytes | None, command: bytes) -> tuple[bytes | None, object]:
-    """The change function: return the `Cell` of a key after `command`, a `TimedCommand`, and the
-    reply."""
+    """CASPaxos' change function: apply a `TimedCommand` to a `Cell`; return new cell and reply."""
     call, db = _call(command), _database
     cell = Cell(b"") if value is None else _cell(value)
     (key,) = keys_of(call.args)
@@ -99,7 +98,7 @@ def redis_cell(value: bytes | None, command: bytes) -> tuple[bytes | None, objec
     db.remove(key)
     if after is None:
         return None, reply
-    # Only cells that can expire keep the time: elsewhere a read leaves the cell unchanged.
+    # Only a cell that can expire keeps the time, so that reads leave other cells unchanged.
     time_ms = db.time_ms if deadline_ms else 0
     if isinstance(after, bytes):
         return _encode(Cell(after, deadline_ms, time_ms)), reply
@@ -116,11 +115,11 @@ def keys_of(args: Sequence[bytes]) -> set[bytes]:
 
 
 GRACE_MS = 10_000
-"""One member removes an expired key, after this time a second member tries, and so on."""
+"""Members take turns to remove an expired key; each waits this much longer than the one before."""
 
 
 class CasPaxosRegisters:
-    """Every command about one key."""
+    """Translates Redis commands on a single key into CASPaxos changes."""
 
     name = "caspaxos"
     supported_level = LEVEL
@@ -130,17 +129,16 @@ class CasPaxosRegisters:
         self._deadlines: list[tuple[int, int, bytes]] = []  # a heap: when to check, deadline, key
         self._scripts = LocalScriptCache()
         self.level = 0
-        """The level of features that registers may need: see
-        `comitia.machines.redis.command_spec`."""
+        """The highest feature level that the registers are known to use."""
 
     def usable(self, known: int) -> int:
-        """Return the feature level for commands when all members have reported `known`."""
+        """Return the feature level that commands may use, if all members support `known`."""
         return max(self.level, known)
 
     def expired(self, node: Node, now_ms: int, most: int) -> list[Command]:
-        """Return commands that remove expired keys, among those that this member holds.
+        """Return up to `most` commands that remove expired keys from this member's registers.
 
-        It is enough to read such a key: the change function removes it if it has expired.
+        A GET is enough: the change function removes a key that has expired.
         """
         assert isinstance(node, CasPaxos)
         _, new = node.registers.difference(self._seen)
@@ -163,7 +161,7 @@ class CasPaxosRegisters:
         return commands
 
     def request(self, token: int, args: Command, now_ms: int) -> Request | Reply:
-        """Return the request for `args`, or the reply if no request is needed."""
+        """Return the CASPaxos request for the command `args`, or its reply if it needs none."""
         command = DATA.find(args)
         if not isinstance(command, Failure) and command.group == "scripting":
             if args[0].upper() == b"SCRIPT":
@@ -196,14 +194,14 @@ def _deadline(register: Register | None) -> int:
 
 
 class AbdRegisters:
-    """GET key, and SET key value."""
+    """Translates GET and plain SET into ABD's reads and writes, and refuses other commands."""
 
     name = "abd"
     supported_level = LEVEL
     level = 0
 
     def usable(self, known: int) -> int:
-        """Return the newest features: commands that need them then learn why they are missing."""
+        """Return the newest level, so that clients get ABD's refusal, not a version error."""
         return LEVEL
 
     def expired(self, node: Node, now_ms: int, most: int) -> list[Command]:

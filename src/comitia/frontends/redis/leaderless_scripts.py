@@ -1,7 +1,7 @@
-"""Scripts where each key is a separate register: they name one key, and use no other.
+"""Lua scripts on leaderless protocols, where a script may use only the one key that it declares.
 
-No log brings the texts of scripts to all members.  So each member remembers the scripts of its own
-clients, and sends the text with each request.
+There is no log that brings scripts to all members.  So each member caches the scripts of its own
+clients, and sends the full text with each request.
 """
 
 from __future__ import annotations
@@ -25,11 +25,11 @@ UNDECLARED_KEY = Failure(
 )
 _BY_NAME = {b"EVALSHA": b"EVAL", b"EVALSHA_RO": b"EVAL_RO"}
 SCRIPTS = frozenset({b"EVAL", b"EVAL_RO"})
-"""The commands for scripts that registers execute."""
+"""The scripting commands that run on a register."""
 
 
 class SingleKeyEngine(LuaEngine):
-    """Runs scripts that may use one key."""
+    """A Lua engine whose scripts may access only `key`."""
 
     def __init__(self) -> None:
         self.key = b""
@@ -66,7 +66,7 @@ class LocalScriptCache:
         return run(self._db, args)
 
     def written_out(self, args: Args) -> Args | None:
-        """Return a script call with the script's text instead of its name; None if unknown."""
+        """Return `args` with the script's text in place of its hash; None if it is unknown."""
         texts, name = self._db.databases.scripts, args[0].upper()
         if name not in _BY_NAME:
             if name == b"EVAL":

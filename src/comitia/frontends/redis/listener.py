@@ -1,4 +1,4 @@
-"""The Redis port of one member: it accepts clients, and knows every command that they may send."""
+"""The Redis listener of a member: joins the shared state, the command table and the connections."""
 
 from __future__ import annotations
 
@@ -22,5 +22,5 @@ class RedisListener(ServerState):
         return RedisConnection(self)
 
     def show(self, asked: Sequence[tuple[Command, object]]) -> None:
-        """Show commands, with their senders, to the clients that monitor."""
+        """Send commands, each paired with its sender, to the clients that run MONITOR."""
         show(self, asked)

@@ -1,10 +1,11 @@
-"""The limit maxmemory: it weighs the stored data, and refuses commands or removes keys.
+"""Enforces `maxmemory`: estimates the size of the data, and refuses writes or evicts keys.
 
-Every member refuses, before they reach the log, its clients' commands that may store no more.  Only
-the leader removes keys: see `comitia.machines.redis.eviction`.
+Each member refuses its own clients' commands that need memory, before they reach the log.  Only the
+leader evicts keys: see `comitia.machines.redis.eviction`.
 
-Without the limit, redis-server takes memory until the system ends it.  Here that would end all
-members together, and their other services.  So a member then refuses those commands shortly before.
+Without a limit, redis-server grows until the system kills it.  Here that would kill all members
+together, with their other services.  So a member also refuses such commands shortly before its
+memory runs out.
 """
 
 from __future__ import annotations
@@ -29,32 +30,31 @@ from comitia.system.periodic import PeriodicTimer
 
 CHECK_S: Final = 0.1
 IDLE_CHECK_S: Final = 0.5
-"""The pause between two checks while there is no limit, and `AMPLE_BYTES` of memory."""
+"""The interval between checks while there is no limit and at least `AMPLE_BYTES` are free."""
 AMPLE_BYTES: Final = 512 << 20
 SLICE_S: Final = 0.002
-"""How long one check may weigh data."""
+"""How long one check may spend measuring data."""
 FIRST_SLICE_S: Final = 0.05
 """How long the first check under a new limit may take."""
 MAX_EVICTIONS: Final = 5000
-"""The most keys removed at a time."""
+"""The most keys that one check evicts."""
 SLACK_BYTES: Final = 16 << 20
-"""While keys are being removed, the data may exceed the limit by this many bytes, and a quarter."""
+"""During eviction, writes are refused once the data exceed 1.25 times the limit plus this."""
 
 log = Logger("comitia")
 
 
 class MemoryLimiter:
-    """The limits of one member."""
+    """Periodically compares the size of the Redis data with `maxmemory` and the free memory."""
 
     def __init__(
         self, service: ReplicatedService, refuse_more: Callable[[bool], None], quotas: QuotaManager
     ) -> None:
-        """`refuse_more` is told whether to refuse commands that need memory."""
+        """Each check calls `refuse_more` with whether commands that need memory must be refused."""
         self._service, self._refuse_more, self._quotas = service, refuse_more, quotas
         self._databases = databases_of(service)
-        self._sizes: dict[
-            int, tuple[int, int]
-        ] = {}  # by group of shards: bytes and keys at the last check
+        # The bytes and keys of each group of shards, when it was last measured.
+        self._sizes: dict[int, tuple[int, int]] = {}
         self._next = 0
         self._removing = False
         self._spare = 0  # the bytes that the data may still take, at the last check
@@ -64,10 +64,10 @@ class MemoryLimiter:
         self.stored = 0
         """The approximate bytes of all keys and values."""
         self.evicted = 0
-        """The number of keys that this member removed."""
+        """The number of keys that this member has evicted."""
 
     def start(self) -> None:
-        """Begin the checks, in the loop of the service."""
+        """Start the periodic checks; call this in the service's event loop."""
         self._check_timer.start()
 
     def stop(self) -> None:
@@ -92,11 +92,11 @@ class MemoryLimiter:
         return cast(tuple[int, str, int, int, int], answer)
 
     def check_soon(self) -> None:
-        """The limit has changed: check it before the next client is served."""
+        """Schedule an immediate check, because the limit has changed."""
         asyncio.get_running_loop().call_soon(self.check, FIRST_SLICE_S)
 
     def check(self, busy_s: float = SLICE_S) -> None:
-        """Weigh some groups of shards, for this long, and react to the result."""
+        """Measure the data for up to `busy_s` seconds; evict keys or refuse writes if necessary."""
         most, policy = self.limit
         if not most:
             self._check_free_memory(busy_s)
@@ -111,14 +111,15 @@ class MemoryLimiter:
         self._refuse_more(over > 0 and (late or not removes))
 
     def _check_free_memory(self, busy_s: float) -> None:
-        """Refuse commands while memory is short, unless the data are too few to be the cause.
+        """Without `maxmemory`: refuse writes while memory is low and Redis' data are the cause.
 
-        So deleting helps even if the process cannot return the memory to the system.
+        Deleting keys thus lifts the refusal, even if the process cannot return memory to the
+        system.
         """
         self._spare = self._quotas.spare()
         if self._spare < 0:
             self._measure_some(busy_s)
-        else:  # nothing is weighed without a reason
+        else:  # measuring costs time, so it is skipped while memory is plentiful
             self._sizes.clear()
             self.stored = 0
         short = 2 * self.stored > capacity(self._quotas.memory)
@@ -129,7 +130,7 @@ class MemoryLimiter:
         self._refuse_more(short)
 
     def _measure_some(self, busy_s: float) -> int:
-        """Bring `stored` up to date; return the number of keys."""
+        """Measure some groups of shards and update the estimate `stored`; return the key count."""
         until_s = perf_counter() + busy_s
         for _ in range(GROUPS):
             _, _, count, weight, keys = self._measure(self._next)
@@ -143,7 +144,7 @@ class MemoryLimiter:
         return count
 
     def _remove(self, count: int) -> bool:
-        """Remove about `count` keys; return whether there are any that may be removed."""
+        """Evict about `count` keys if this member leads; return whether any key is evictable."""
         shard = random.randrange(SHARDS)
         asked = [b"VICTIMS", b"%d" % min(count + 1, MAX_EVICTIONS), b"%d" % shard]
         commands = cast(list[list[bytes]], self._service.read_local(asked))

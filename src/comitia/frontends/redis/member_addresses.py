@@ -1,8 +1,8 @@
 """The addresses of the members and the leader, for ROLE, INFO and SENTINEL.
 
-Every member gives the same answer, in the words of Redis: the leader is the master, the others are
-its replicas.  All of them accept all commands.  If the protocol has no leader, or the leader has
-no Redis port, the first running member with such a port counts as the master.
+Every member gives the same answer, in Redis' terms: the leader is the master, and the others are
+its replicas, although all of them accept all commands.  If the protocol has no leader, or the
+leader has no Redis port, the first running member with such a port counts as the master.
 """
 
 from __future__ import annotations
@@ -15,23 +15,23 @@ from comitia.service.cluster_info import ClusterInfo
 from comitia.system.addresses import Address
 
 ALIAS = "mymaster"
-"""The usual name of the master in applications, besides the cluster's name."""
+"""The master name that applications usually configure; the cluster's name works too."""
 
 
 class ReplicationView:
-    """The members as one of them knows them, for a client that reached it by address `here`."""
+    """The cluster as master and replicas, for a client that reached this member at `here`."""
 
     def __init__(self, cluster: ClusterInfo | None, here: Address) -> None:
-        """Without `cluster`, as at a gateway, only the member that was asked is known."""
+        """Without `cluster`, as at a gateway, the view has only this member, as the master."""
         self.cluster = ALIAS if cluster is None else cluster.name
         self.id: NodeId = 1 if cluster is None else cluster.id
-        """The member that was asked."""
+        """The ID of this member."""
         self.addresses: Mapping[NodeId, Address] = {self.id: here}
-        """The addresses of the running members for clients."""
+        """The Redis address of each running member."""
         self.leader: NodeId | None = self.id
         """The master; None while it is unknown."""
         self.slot = 0 if cluster is None else cluster.applied
-        """How far the member that was asked has come in the log."""
+        """The last log slot that this member has applied; it serves as the replication offset."""
         self.min_replicas = 0
         """The least number of other members that store every acknowledged write."""
         if cluster is None:
@@ -39,7 +39,7 @@ class ReplicationView:
         view, running = cluster.view, cluster.client_addresses("redis")
         self.min_replicas = (view.quorum or len(view.voters) // 2 + 1) - 1
         if running[self.id] is None:
-            return  # clients of this machine have no other
+            return  # this member has no address to announce, so `here` is the only one
         members = {*view.voters, *view.learners, self.id}
         self.addresses = {id: at for id, at in running.items() if id in members and at is not None}
         if view.leader in self.addresses:
@@ -51,37 +51,38 @@ class ReplicationView:
 
     @property
     def leads(self) -> bool:
-        """Return whether the member that was asked is the master."""
+        """Return whether this member is the master."""
         return self.leader == self.id
 
     @property
     def master(self) -> Address | None:
-        """Return the master's address for clients."""
+        """Return the master's Redis address, if there is a master."""
         return None if self.leader is None else self.addresses[self.leader]
 
     @property
     def replicas(self) -> dict[NodeId, Address]:
-        """Return the addresses of the replicas for clients."""
+        """Return the Redis addresses of all members but the master."""
         return {id: at for id, at in self.addresses.items() if id != self.leader}
 
     @property
     def names(self) -> list[str]:
-        """Return the names that clients may use for this cluster."""
+        """Return the master names by which Sentinel clients may ask for this cluster."""
         return list(dict.fromkeys([ALIAS, self.cluster]))
 
     def known_as(self, name: bytes) -> bool:
-        """Return whether `name` is one of them."""
+        """Return whether `name` is one of this cluster's master `names`."""
         return name in [each.encode() for each in self.names]
 
     def run_id(self, id: NodeId) -> str:
-        """Return the identity of a process in the form of Redis: 40 hexadecimal digits."""
+        """Return the Redis run ID of member `id`: 40 hexadecimal digits."""
         return sha1(f"{self.cluster} n{id}".encode(), usedforsecurity=False).hexdigest()
 
     def replication(self, alone: bool = False) -> dict[str, object]:
-        """Return the section of INFO.
+        """Return the Replication section of INFO.
 
-        A client that asks for it `alone` wants to know where to write, which it can do at every
-        member.  If it only knew one address, it would write nothing to a slave.
+        If a client asks for this section `alone`, every member claims to be the master.  Such a
+        client wants to know where it can write, and would not write to a replica even if it knew no
+        other address.
         """
         leads = self.leads or alone
         facts: dict[str, object] = {"role": "master" if leads else "slave"}

@@ -1,4 +1,4 @@
-"""The memory of this process and of its machine, also in the format of Redis for people."""
+"""Measures the memory of this process and its host, and formats sizes as Redis does."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ PAGE: Final = resource.getpagesize()
 
 
 def used_bytes() -> int:
-    """Return the present memory of this process, or its maximum where no system shows that."""
+    """Return the resident memory of this process, or its peak where /proc is not available."""
     try:
         with open("/proc/self/statm", encoding="ascii") as file:
             return int(file.read().split()[1]) * PAGE
@@ -21,12 +21,12 @@ def used_bytes() -> int:
 
 
 def total_bytes() -> int:
-    """Return the size of this machine's memory."""
+    """Return the physical memory of the host."""
     return os.sysconf("SC_PHYS_PAGES") * PAGE
 
 
 def human(size: float) -> str:
-    """Return `size` in the format of Redis for people: 1.50M."""
+    """Return `size` as INFO shows it to people, such as 1.50M."""
     for unit in "BKMG":
         if size < 1024:
             return f"{size:.0f}B" if unit == "B" else f"{size:.2f}{unit}"

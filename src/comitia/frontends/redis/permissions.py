@@ -1,11 +1,11 @@
-"""The users of a door, and their permissions.
+"""Authenticates Redis clients, and checks their commands against ACL.
 
-Users are replicated (`comitia.machines.redis.acl`); each member admits clients by the state that
-it has applied.  Until ACL changes it, the user default has the password in the member's
+Users are replicated (`comitia.machines.redis.acl`); each member judges clients by the state that it
+has applied.  Until ACL changes it, the user `default` has the password from the member's
 configuration, or none.
 
-A client's permissions are looked up when it authenticates: one that may do everything gets the
-table of all plain commands, which need no further check.
+When a client authenticates, it gets the table of *plain* commands that its user may send without
+any further check.  These take the fast path.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ PlainCommands = Mapping[bytes, tuple[bool, int, int]]
 
 
 class AclLogEntry(NamedTuple):
-    """A client that was not admitted, or not allowed a command."""
+    """One entry of ACL LOG: a failed login or a denied command."""
 
     reason: str
     context: str
@@ -54,7 +54,7 @@ class AclLogEntry(NamedTuple):
 
 
 class AclClient(Protocol):
-    """A client, as far as its identity matters."""
+    """The part of a connection that `AccessControl` uses."""
 
     id: int
     user: AclUser | None
@@ -64,7 +64,7 @@ class AclClient(Protocol):
 
     @property
     def waiter(self) -> BlockedClient | None:
-        """Return the command that waits for a key, if any."""
+        """Return the client's blocked command, if any."""
 
     @property
     def subscribed(self) -> Mapping[bytes, Iterable[bytes]]:
@@ -75,15 +75,15 @@ class AclClient(Protocol):
         """Return the client's transaction."""
 
     def finish(self) -> None:
-        """Take no more commands, and close once those under way are answered."""
+        """Take no more commands, and close once those in flight are answered."""
 
 
 class AccessOwner(Protocol):
-    """The interface to the port whose users these are."""
+    """The part of the listener that `AccessControl` uses."""
 
     @property
     def plain(self) -> PlainCommands:
-        """Return the plain commands, which need no further check."""
+        """Return the commands that may take the fast path: see `plain_commands`."""
 
     @property
     def table(self) -> CommandTable:
@@ -91,39 +91,38 @@ class AccessOwner(Protocol):
 
     @property
     def connections(self) -> Mapping[int, AclClient]:
-        """Return all clients, by number."""
+        """Return all clients, by ID."""
 
     @property
     def monitors(self) -> Container[int]:
-        """Return the numbers of the clients that monitor all commands."""
+        """Return the IDs of the clients that run MONITOR."""
 
     @property
     def blocked(self) -> BlockedClients:
-        """Return the room where clients wait for keys to be filled."""
+        """Return the clients that are blocked on keys."""
 
     def note_stranger(self, id: int, strange: bool) -> None:
-        """Note whether this client still has to authenticate."""
+        """Record whether the client `id` still has to authenticate."""
 
 
 class AccessControl:
-    """The users, as one door knows them."""
+    """The ACL users known to one listener: authenticates clients and authorizes their commands."""
 
     def __init__(self, server: AccessOwner) -> None:
         self._server = server
         self._default = DEFAULT_USER
-        self._keys: list[
-            tuple[bytes, bytes]
-        ] = []  # as `AclUser.sasl`, for the configured passwords
+        # The SASL keys of the configured passwords, in the form of `AclUser.sasl`.
+        self._keys: list[tuple[bytes, bytes]] = []
         self.users: Users = {}
-        """The users that ACL has changed."""
+        """The replicated users, which ACL SETUSER has created or changed."""
         self.refused: deque[AclLogEntry] = deque(maxlen=ACL_LOG_LENGTH)
-        """The latest refusals, the newest first."""
+        """The entries of ACL LOG, the newest first."""
         self.protected = False
-        """Whether a client that gives no password may do less than everything."""
+        """Whether a client needs a password to get all permissions."""
         self._throttle = LoginThrottle()
 
     def set_password(self, *passwords: bytes) -> None:
-        """The user default needs one of these passwords, until ACL changes it."""
+        """Require one of `passwords` for the user `default`, until ACL changes that user."""
         self._default = apply_rules(
             DEFAULT_USER, [b"#" + hash_password(password) for password in passwords]
         )
@@ -133,7 +132,7 @@ class AccessControl:
         self._note_protection()
 
     def sasl_keys(self, name: bytes) -> list[bytes]:
-        """Return the keys for SASL of the present passwords of a user that exists."""
+        """Return the SASL keys for the current passwords of the existing user `name`."""
         user = self.all_users[name]
         known = (*user.sasl, *(self._keys if name == DEFAULT else ()))
         return [key for password, key in known if password in user.passwords]
@@ -148,15 +147,18 @@ class AccessControl:
         return dict(sorted({DEFAULT: self._default, **self.users}.items()))
 
     def first_rules(self, name: bytes) -> list[bytes]:
-        """Return the rules that must begin ACL SETUSER, since only this door knows them."""
+        """Return the rules to put before those of ACL SETUSER for the user `name`.
+
+        The first change of `default` must carry its configured passwords, which are not in the log.
+        """
         if name in self.users or name != DEFAULT:
             return []
         return [b"#" + each for each in self._default.passwords]
 
     def authenticate(self, name: bytes, password: bytes, source: str = "") -> AclUser | None:
-        """Return the user of this name, if it is active and the password is right.
+        """Return the user `name` if it is enabled and `password` is right, and otherwise None.
 
-        Raises Guessing after too many wrong passwords from the host `source`.
+        Raises TooManyAttempts after too many wrong passwords from the host `source`.
         """
         self._throttle.check(source, name, password)
         user = self.all_users.get(name)
@@ -168,19 +170,21 @@ class AccessControl:
         return user
 
     def welcome(self, connection: AclClient) -> None:
-        """Make an unauthenticated client the user default, if that needs no password."""
+        """Log a new client in as `default` if that needs no password; else leave it
+        unauthenticated.
+        """
         default = self.all_users[DEFAULT]
         self.admit(connection, default if default.on and default.nopass else None)
 
     def admit(self, connection: AclClient, user: AclUser | None) -> None:
-        """`connection` becomes `user` from this moment."""
+        """Make `user` the user of `connection`; None makes it unauthenticated."""
         connection.user = user
         self._server.note_stranger(connection.id, user is None)
         connection.restricted = user is None or not user.everything
         connection.plain = self._plain(user)
 
     def refresh(self) -> None:
-        """Commands or users have changed: look up all permissions anew."""
+        """Recompute all clients' permissions after a change of users or available commands."""
         users = self.all_users
         for connection in list(self._server.connections.values()):
             if connection.user is None:
@@ -192,7 +196,7 @@ class AccessControl:
                 connection.finish()
 
     def _may_still_receive(self, connection: AclClient, user: AclUser) -> bool:
-        """Return whether the client may still receive its channels, and the commands of others."""
+        """Return whether `user` still permits the client's subscriptions and its MONITOR."""
         monitor = self._server.table.get(b"MONITOR")
         shown = connection.id in self._server.monitors
         if shown and not (monitor and any(rules.runs(monitor) for rules in user.each)):
@@ -203,7 +207,7 @@ class AccessControl:
         )
 
     def _unblock_if_denied(self, connection: AclClient) -> None:
-        """End the client's wait for keys that its user may no longer read."""
+        """End the client's blocked command with an error if its user may no longer run it."""
         waiter = connection.waiter
         if waiter is None or not connection.restricted:
             return
@@ -211,13 +215,13 @@ class AccessControl:
             self._server.blocked.end(waiter, [denial])
 
     def set_users(self, users: Users) -> None:
-        """Replace all users; the user default is added if it is unchanged."""
+        """Replace the replicated users, and apply the new permissions to all clients."""
         self.users = users
         self._note_protection()
         self.refresh()
 
     def _plain(self, user: AclUser | None) -> PlainCommands:
-        """Return the commands of `user` that need a check of their name and length only."""
+        """Return the plain commands that `user` may run on every key and channel."""
         table = self._server.plain
         if user is None or user.keys != (b"*",) or user.channels != (b"*",):
             return {}

@@ -1,4 +1,4 @@
-"""Handles a client's commands one by one, and collects their replies."""
+"""The slow path: checks a client's commands one by one, and collects their replies in order."""
 
 from __future__ import annotations
 
@@ -23,11 +23,13 @@ from comitia.machines.reply import Failure, MultiReply, Reply
 from comitia.wire.redis.parser import MAX_BULK, OversizedCommand
 
 HTTP = frozenset({b"POST", b"HOST:"})
-"""HTTP requests begin so: a browser was tricked into connecting, and its body could be commands."""
+"""Lines of an HTTP request.  A browser may have been tricked into sending commands as a body, so
+the connection is closed.
+"""
 
 
 class CommandBatch:
-    """The commands that are answered together."""
+    """Consecutive commands of one client that are submitted and answered together."""
 
     def __init__(self) -> None:
         # For each command: whether the client wants its reply, and the reply or the pending action.
@@ -37,7 +39,7 @@ class CommandBatch:
         """Whether the next command waits, because of CLIENT PAUSE."""
 
     def take(self, connection: ClientState, commands: deque[list[bytes]]) -> None:
-        """Take commands from the left of `commands` until one must wait for earlier replies."""
+        """Move `commands` into this batch, until one must wait for earlier replies."""
         while commands and not connection.closing:
             answer = self._answer(connection, commands[0])
             if answer is None:
@@ -115,7 +117,7 @@ class CommandBatch:
         return (execute_locally(connection, command, args),)
 
     def replies(self, replies: Sequence[Reply]) -> list[Reply]:
-        """Return the replies for the client, given the next replies to `submitted`."""
+        """Return the client's replies that are now ready, given the backend's next `replies`."""
         rest = deque(replies)
         visible: list[Reply] = []
         while self._slots:
@@ -133,7 +135,7 @@ class CommandBatch:
 
     @property
     def answered(self) -> bool:
-        """Return whether all its replies were returned."""
+        """Return whether every command of the batch has been answered."""
         return not self._slots
 
 
@@ -161,7 +163,7 @@ def _is_oversized_restore(args: Sequence[bytes], in_parts: bool) -> bool:
 
 
 def _timeout_ms(command: Command, args: Sequence[bytes]) -> int | None:
-    """Return for how many ms a command waits; None if it does not, or is invalid."""
+    """Return the timeout of a blocking command; None if it does not block or is invalid."""
     assert command.waits is not None
     try:
         return command.waits.ms(args)
@@ -170,7 +172,7 @@ def _timeout_ms(command: Command, args: Sequence[bytes]) -> int | None:
 
 
 def for_log(connection: ClientState, command: Command, args: Sequence[bytes]) -> list[bytes]:
-    """Return the command in the form of the log: with its database and a script's permissions."""
+    """Return the command as it is logged: prefixed by its database and a script's permissions."""
     addressed = with_database(connection.database, args)
     if command.group != "scripting":
         return addressed
@@ -182,7 +184,7 @@ def for_log(connection: ClientState, command: Command, args: Sequence[bytes]) ->
 
 
 def publish_reply(connection: ClientState, args: Sequence[bytes], reply: Reply) -> Reply:
-    """Return the reply to PUBLISH with this member's subscribers, which the log cannot know."""
+    """Return the reply to PUBLISH: the number of receivers at this member, which no log knows."""
     return (
         reply
         if isinstance(reply, Failure)
@@ -202,7 +204,7 @@ def subscriber_error(connection: ClientState, command: Command) -> Failure | Non
 
 
 def execute_locally(connection: ClientState, command: Command, args: Sequence[bytes]) -> Action:
-    """Return the answer to one of this member's own commands."""
+    """Execute a command that this member answers itself, and record it in the statistics."""
     begun_s = perf_counter()
     try:
         answer: Action = command.function(connection, args)

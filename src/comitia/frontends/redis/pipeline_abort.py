@@ -1,15 +1,15 @@
-"""Ensures that no command behind an abandoned one is executed.
+"""Aborts a pipeline: after a command has failed to reach the cluster, later ones are refused.
 
-A client that pipelines finds an error among its replies and sends all commands again; some clients
-only look at the first reply.  This is safe if the commands behind the error had no effect either.
-So a refusal is sent once the client has been silent for a moment: all commands until then were sent
-without knowledge of it, and are refused as well.  If a client is never silent, because many callers
-share the connection, it gets the refusal soon and is disconnected: such clients connect again and
-repeat their unanswered commands.
+A pipelining client that finds an error among its replies sends all commands again; some clients
+look only at the first reply.  That is safe only if the commands after the error had no effect
+either.  So the member holds the error back until the client has been silent for a moment, and
+refuses all commands until then: they were sent without knowledge of the error.  A client that is
+never silent, because many callers share the connection, soon gets the error and is disconnected.
+Such clients reconnect and repeat their unanswered commands.
 
-This member cannot distinguish a program that pauses in the middle of a pipeline from one that has
-read its answer and continues.  So the moment is as long as the network may pause;
-docs/applications.md covers a program's own pauses.
+A member cannot distinguish a program that pauses in the middle of a pipeline from one that has read
+its reply and continues.  So the silence covers only pauses of the network; docs/applications.md
+deals with a program's own pauses.
 """
 
 from __future__ import annotations
@@ -30,21 +30,21 @@ from comitia.service.outcome import (
 from comitia.wire.redis import outcomes
 
 SILENCE_S = 0.25
-"""If the other side is near, a lost packet is sent again after 0.2 s."""
+"""The shortest silence that ends a pipeline; TCP resends a lost packet after 0.2 s at best."""
 ABORT_TIMEOUT_S = 2.0
-"""A client that has kept sending for this long gets its replies, and is disconnected: before the
-callers that share the connection lose their patience, and after most pipelines have ended.
+"""A client that keeps sending for this long gets its replies and is disconnected.  Most pipelines
+end sooner, and callers that share a connection time out later.
 """
 
 
-_RESEND_US = struct.Struct("8xI")  # from Linux's tcp_info: when this side would repeat a packet
+_RESEND_US = struct.Struct("8xI")  # tcpi_rto of Linux's tcp_info: the retransmission timeout
 
 
 def silence_s(transport: asyncio.Transport) -> float:
-    """Return how long a client must be silent before the network can have no more of its commands.
+    """Return how long a client must be silent until none of its commands can still be in transit.
 
-    This is a little longer than its system waits before it repeats a lost packet, or than a round
-    trip to a distant client, which may send one burst in each.
+    That is a little longer than TCP's retransmission timeout, which also exceeds the round trip
+    between two bursts of a distant client.
     """
     connection = transport.get_extra_info("socket")
     if sys.platform != "linux" or connection is None or connection.family == socket.AF_UNIX:
@@ -70,14 +70,14 @@ CODES = {
 
 
 def error_of(outcome: NotExecuted | Unknown) -> Failure:
-    """Return the Redis error for a command that was given up."""
+    """Return the Redis error for a command that was not executed, or whose outcome is unknown."""
     if isinstance(outcome, Unknown):
         return Failure(outcomes.unknown(outcome.text))
     return Failure(outcomes.not_executed(CODES[outcome.reason], outcome.text))
 
 
 def replies_of(results: Sequence[Outcome]) -> list[Reply]:
-    """Return the Redis replies for commands of which some were given up."""
+    """Return `results` as Redis replies, with an error in place of each failed outcome."""
     return [error_of(each) if isinstance(each, NotExecuted | Unknown) else each for each in results]
 
 

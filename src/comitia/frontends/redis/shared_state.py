@@ -1,4 +1,4 @@
-"""The shared state of a Redis port's connections: the clients, and everything they need."""
+"""The state that all connections of a Redis listener share, like `server` in redis-server."""
 
 from __future__ import annotations
 
@@ -31,54 +31,53 @@ from comitia.system.service_reports import Reporter, Summary
 
 
 class ServerState(Listener[ClientState]):
-    """Accepts Redis clients and passes their commands to `backend`."""
+    """The backend, clients and subsystems of a listener; `RedisListener` adds the commands."""
 
     table: CommandTable
     """Every command that clients may send."""
     plain = plain_commands(0)
-    """The commands that need no further check: see
-    `comitia.frontends.redis.permissions.plain_commands`."""
+    """The commands that may take the fast path: see `permissions.plain_commands`."""
     full = b"-ERR max number of clients reached\r\n"
 
     def __init__(self, backend: Backend, max_clients: int = 10_000, databases: int = COUNT) -> None:
-        """Clients may choose among this many `databases`."""
+        """`databases` is the number of databases that clients can SELECT."""
         super().__init__(backend.intake, max_clients)
         self.backend, self.databases = backend, databases
         self.packs = extension.USED and type(backend) is ReplicatedService
-        """Whether the backend takes packed commands: see `comitia.extension`."""
+        """Whether the backend accepts commands packed by the C parser of `comitia.extension`."""
         self.loading = False
         """Whether the backend is still being restored."""
         self._restored = backend
         self.out_of_memory = False
-        """Whether the stored data exceed the limit."""
+        """Whether commands that need memory are refused at present."""
         self.limiter: MemoryLimiter | None = None
-        """Watches the limit."""
+        """Enforces `maxmemory`; None if the backend has no local databases."""
         self.level = 0
-        """The feature level that the backend has been seen to execute."""
+        """The highest feature level known to be recorded in the log."""
         self.db_events = events_of(backend)
-        """The source of changes; None behind a backend without a copy of the state."""
+        """The source of key changes and messages; None if the backend has no local databases."""
         self.blocked = BlockedClients(self)
-        """The room where clients wait for keys to be filled."""
+        """The clients that are blocked on keys, as by BLPOP."""
         self.subscriptions = Subscriptions(self)
-        """The subscribers of messages."""
+        """The clients' subscriptions to channels and patterns."""
         self.tracking: TrackingTable = TrackingTable(self)
-        """The clients that keep copies."""
+        """The keys that clients cache, for CLIENT TRACKING."""
         self.pause = ClientPause()
-        """The pause of clients, if somebody ordered one."""
+        """The state of CLIENT PAUSE."""
         self.stats: CommandStats = (
             backend.stats if isinstance(backend, BaseService) else CommandStats()
         )
         """Counts the clients' commands, and their durations."""
         self.stats.naming = RedisCommandNaming()
         self.monitors: dict[int, ClientState] = {}
-        """The clients that monitor all commands."""
+        """The clients that run MONITOR, by ID."""
         self.startup_bytes = used_bytes()
         """The memory of this process before there were clients."""
         self.access = AccessControl(self)
         """The users and their permissions."""
 
     async def wait(self, listen: socket.socket) -> None:
-        """Answer -LOADING to clients on `listen` until `open`, whenever the loop is free."""
+        """Accept clients on `listen` while the member starts, and answer them with -LOADING."""
         self.load(True)
         await self.start(listen)
 
@@ -87,7 +86,7 @@ class ServerState(Listener[ClientState]):
             self.limiter.start()
 
     async def serve(self, listen: socket.socket) -> None:
-        """Serve clients, including those that have waited."""
+        """Begin to serve clients, including those that connected during `wait`."""
         if self.loading:
             self.load(False)
         else:
@@ -113,19 +112,21 @@ class ServerState(Listener[ClientState]):
         return {}
 
     def nodes(self, here: Address) -> ReplicationView:
-        """Return the members, for a client that has reached this one at `here`."""
+        """Return the members' Redis addresses, for a client that reached this one at `here`."""
         return ReplicationView(self._cluster, here)
 
     def refuse_more(self, tight: bool) -> None:
-        """Begin or stop refusing the commands that need memory."""
+        """Begin (if `tight`) or stop refusing the commands that need memory."""
         if tight != self.out_of_memory:
             self.out_of_memory = tight
             self.plain = plain_commands(self.level, tight)
             self.access.refresh()
 
     def allows(self, level: int) -> bool:
-        """Return whether all members know the features of `level`.  While this member loads, it
-        cannot tell, and executes nothing.
+        """Return whether all members support the feature `level`.
+
+        While this member is loading, the answer is True: it cannot tell, and executes nothing
+        anyway.
         """
         backend = self._restored
         if level > self.level < backend.level:
@@ -135,18 +136,18 @@ class ServerState(Listener[ClientState]):
         return self.loading or level <= self.level or level <= backend.usable
 
     def load(self, loading: bool) -> None:
-        """Refuse the commands that need the backend while it is `loading`."""
+        """Begin (if `loading`) or stop answering data commands with -LOADING."""
         self.loading = loading
         self.backend = RefusingBackend(NOT_LOADED) if loading else self._restored
 
     def welcome(self, connection: ClientState, transport: asyncio.Transport) -> None:
-        """A client has connected."""
+        """Register a new client, and log it in if no password is needed."""
         super().welcome(connection, transport)
         if connection.id:
             self.access.welcome(connection)
 
     def goodbye(self, connection: ClientState) -> None:
-        """A client has gone."""
+        """Remove a disconnected client from all subsystems."""
         self.subscriptions.leave(connection)
         self.tracking.end(connection)
         self.pause.leave(connection)
@@ -154,7 +155,7 @@ class ServerState(Listener[ClientState]):
         super().goodbye(connection)
 
     def kill(self, connections: Iterable[ClientState], by: ClientState) -> None:
-        """Close connections; the client that asks for it gets its answer first."""
+        """Close `connections` for CLIENT KILL; the calling client `by` gets its reply first."""
         for connection in connections:
             if connection is by:
                 connection.closing = True
@@ -162,7 +163,7 @@ class ServerState(Listener[ClientState]):
                 connection.close()
 
     def hide(self, connection: ClientState) -> None:
-        """Stop showing commands to this client."""
+        """End the MONITOR of `connection`, if it has one."""
         if self.monitors.pop(connection.id, None) and not self.monitors:
             self.stats.monitor = None
             if self.db_events is not None:

@@ -1,4 +1,4 @@
-"""The figures and alarms of Redis and of the locks, which share a port."""
+"""Statistics and alarms for operators: of Redis, and of the lock service that uses its port."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def add_to_summary(
 
 
 class LockReporter(Reporter):
-    """The service behind `comitia.connect`; elections, semaphores and barriers count as locks."""
+    """Reports the locks of `comitia.connect`, including elections, semaphores and barriers."""
 
     def __init__(self, databases: Redis, stats: CommandStats) -> None:
         self._databases, self._measures = databases, stats

@@ -1,10 +1,10 @@
-"""The subscribers of this member, and the messages on their way to them.
+"""Pub/sub: the subscriptions of this member's clients, and the delivery of messages to them.
 
 Messages are published through the log (`machines/redis/commands/publish.py`), so all members see
-them in one order, and each sends them to its own subscribers after the batch.  A connected client
-gets every message that follows the reply to SUBSCRIBE, once.  If some may be missing, because the
-state came as a snapshot, or because this node is no longer a member or is cut off from the others,
-the subscribers are disconnected: a gap is never silent.
+them in one order; each delivers them to its own subscribers after the batch.  A connected client
+gets every message that follows the reply to SUBSCRIBE, exactly once.  A gap is never silent: if
+messages may be missing, because this member installed a snapshot, was removed or is cut off, it
+disconnects its subscribers.
 """
 
 from __future__ import annotations
@@ -28,35 +28,35 @@ from comitia.system.addresses import Address
 from comitia.wire.redis.encoder import ENCODERS
 
 WRITES_PER_TURN = 200
-"""The subscribers that are written to at a time, so that others get their turn, too."""
+"""The most subscribers written to in one turn of the event loop, so that others are served too."""
 CHECK_S = 5.0
 """How often this member checks that the cluster still answers it."""
 LEADER_POLL_S = 0.1
-"""How often this member checks which member leads."""
+"""How often a member with subscribers checks whether the leader has changed."""
 SWITCH_MASTER = b"+switch-master"
 """The channel on which sentinels announce a new leader."""
 PROBE_READ = [b"EXISTS", b""]
-"""A command that only reads; a sufficiently recent state answers it."""
+"""A cheap linearizable read, which shows that this member is up to date and not cut off."""
 
 NAME_OVERHEAD = 64
-"""The approximate bytes that a name takes here, besides its own."""
+"""The approximate memory that a stored name takes beyond its own bytes."""
 
 CHANNEL, PATTERN, SHARD = b"", b"p", b"s"
-"""Kinds of subscriptions, named like the beginnings of their commands and messages."""
+"""The kinds of subscriptions; each is the prefix of its commands, as in PSUBSCRIBE."""
 
 
 class Subscriber(Protocol):
-    """A client that has a subscription, or may have one."""
+    """The part of a connection that `Subscriptions` uses."""
 
     subscribed: dict[bytes, dict[bytes, None]]
-    """Its subscriptions, by kind."""
+    """The names that the client subscribes to, by kind."""
     subscription_bytes: int
-    """The approximate bytes of their names."""
+    """The approximate memory that these names take."""
     version: int
-    """The version of its protocol."""
+    """The client's version of RESP."""
 
     def push(self, messages: bytes) -> None:
-        """Write the messages."""
+        """Send encoded push messages to the client."""
 
     def close(self) -> None:
         """Disconnect."""
@@ -66,7 +66,7 @@ Subscribers = dict[Subscriber, None]
 
 
 class SubscriptionOwner(Protocol):
-    """The interface to the port whose clients subscribe."""
+    """The part of the listener that `Subscriptions` uses."""
 
     port: int
 
@@ -79,11 +79,11 @@ class SubscriptionOwner(Protocol):
         """Return the source of messages, if there is one."""
 
     def nodes(self, here: Address) -> ReplicationView:
-        """Return the members, for a client that has reached this one at `here`."""
+        """Return the members' Redis addresses, for a client that reached this one at `here`."""
 
 
 class SubscriberQuery(msgspec.Struct, array_like=True):
-    """Another member's question about subscribers to `names`, or to all that fit `pattern`."""
+    """A query for the numbers of subscribers to `names`, or to all names that match `pattern`."""
 
     kind: bytes
     names: list[bytes] = []
@@ -95,7 +95,7 @@ _decode_counts = msgspec.msgpack.Decoder(dict[bytes, int]).decode
 
 
 class Subscriptions:
-    """The subscriptions, by kind and name."""
+    """The subscribers of each channel and pattern at this member; delivers their messages."""
 
     def __init__(self, server: SubscriptionOwner) -> None:
         self._server, self._backend = server, server.backend
@@ -113,7 +113,7 @@ class Subscriptions:
         return any(self._all.values())
 
     def add(self, connection: Subscriber, kind: bytes, name: bytes) -> None:
-        """`connection` gets all messages published from this moment."""
+        """Subscribe `connection` to `name`: it gets all messages published from now on."""
         self._all[kind].setdefault(name, {})[connection] = None
         known = connection.subscribed.setdefault(kind, {})
         if name not in known:
@@ -140,7 +140,7 @@ class Subscriptions:
         self._timers = []
 
     def remove(self, connection: Subscriber, kind: bytes, name: bytes) -> None:
-        """The client gets no later messages; send it at once those that are still due."""
+        """Unsubscribe `connection` from `name`, after writing its queued messages."""
         self._write(connection)
         if connection.subscribed.get(kind, {}).pop(name, False) is None:
             connection.subscription_bytes -= len(name) + NAME_OVERHEAD
@@ -163,7 +163,7 @@ class Subscriptions:
     # -- messages --
 
     def _deliver(self, published: Sequence[Publication] | None) -> None:
-        """A batch is over; None: the messages that it published are unknown."""
+        """Queue the messages that a batch `published`; None means that some may be missing."""
         if published is None:
             self.close()
             return
@@ -194,7 +194,7 @@ class Subscriptions:
             connection.push(b"".join(messages))
 
     def facts(self) -> dict[str, object]:
-        """Return the facts for INFO."""
+        """Return the numbers of subscribed channels and patterns, for INFO."""
         names = (
             ("pubsub_channels", CHANNEL),
             ("pubsub_patterns", PATTERN),
@@ -210,10 +210,10 @@ class Subscriptions:
         fitting = [who for name, who in self._all[PATTERN].items() if matcher(name)(channel)]
         return len(self._all[CHANNEL].get(channel, ())) + sum(map(len, fitting))
 
-    # -- gaps --
+    # -- noticing missed messages --
 
     def close(self) -> None:
-        """Disconnect all subscribers, once they have all messages that are due."""
+        """Disconnect all subscribers, after writing their queued messages."""
         found = [who for kind in self._all.values() for who in kind.values()]
         for connection in dict.fromkeys(chain.from_iterable(found)):
             self._write(connection)
@@ -237,7 +237,7 @@ class Subscriptions:
         return self._server.nodes(Address("127.0.0.1", self._server.port))
 
     def _check_leader(self) -> None:
-        """Notify subscribers when another member leads."""
+        """Publish +switch-master to this member's subscribers if the leader has changed."""
         self._timers[1] = asyncio.get_running_loop().call_later(LEADER_POLL_S, self._check_leader)
         nodes = self._nodes()
         before, now = self._master, nodes.master
@@ -262,11 +262,11 @@ class Subscriptions:
         return msgspec.msgpack.encode(self._counts(_decode(question)))
 
     def count(self, question: SubscriberQuery) -> Counter[bytes]:
-        """Return how many clients subscribe on this member."""
+        """Return the number of subscribers at this member for each name that `question` selects."""
         return Counter(self._counts(question))
 
     def count_all(self, question: SubscriberQuery, done: Callable[[Counter[bytes]], None]) -> None:
-        """Call `done` with the number of subscribers on all members together."""
+        """Like `count`, but add up all members, and call `done` with the result."""
 
         def on_answers(answers: list[bytes]) -> None:
             total = self.count(question)

@@ -15,9 +15,9 @@ from comitia.wire.redis.parser import HEADER, MAX_REQUEST
 
 _WATCHED = Failure(f"ERR not executed: keys of more than {MAX_REQUEST} bytes to be watched")
 MAX_QUEUED: Final = 8 * MAX_REQUEST
-"""The most bytes of a transaction that crosses the log in parts..."""
+"""The size limit for a transaction, which above `MAX_REQUEST` goes through the log in parts."""
 MAX_QUEUED_COMMANDS: Final = 100_000
-"""...and the most commands: while they are executed, no other client is served."""
+"""The most commands in such a transaction: no other client is served while they execute."""
 _TOO_LONG = Failure(
     f"ERR a transaction of more than {MAX_QUEUED} bytes, or of {MAX_QUEUED_COMMANDS} commands: "
     "send them in smaller ones, or without MULTI, as `pipeline(transaction=False)` of redis-py does"
@@ -62,11 +62,11 @@ class Transaction:
         return [command for command, _ in self.queued]
 
     def mark_dirty(self) -> None:
-        """A command was invalid: an open transaction must not be executed."""
+        """Make EXEC fail if a transaction is open, because one of its commands was refused."""
         self.dirty = self.open
 
     def queue(self, command: Command, args: Sequence[bytes], in_parts: bool = False) -> Reply:
-        """Queue `args` for EXEC; a long transaction may cross the log `in_parts`."""
+        """Queue `args` for EXEC; `in_parts` allows a transaction longer than one log entry."""
         size = sum(map(len, args)) + HEADER * len(args)
         self.queued_bytes += size
         if size > MAX_REQUEST or (
@@ -84,7 +84,7 @@ class Transaction:
         return "QUEUED"
 
     def watch(self, keys: Sequence[bytes]) -> None:
-        """Watch `keys` as well, which all members remember; refuse too many."""
+        """Count `keys` as watched; raise an error if too many, since every member stores them."""
         if not self.watching:
             self._watched = 0
         size = self._watched + sum(map(len, keys)) + NAME_OVERHEAD * len(keys)
@@ -93,24 +93,24 @@ class Transaction:
         self.watching, self._watched = True, size
 
     def watched(self, reply: Reply) -> Reply:
-        """Take note of the reply to WATCH: without it, the next EXEC must not be executed."""
+        """Return `reply`, the reply to WATCH; if it is an error, the next EXEC will fail."""
         self.watch_failed = self.watch_failed or isinstance(reply, Failure)
         return reply
 
     def refuse(self, client_id: int, failure: Failure) -> Action:
-        """Close the transaction, because EXEC itself was invalid, and return the error."""
+        """Close the transaction because EXEC itself was refused, and return the EXECABORT error."""
         self.close()
         reason = failure.text.removeprefix("ERR ")
         text = f"EXECABORT Transaction discarded because of: {reason}"
         return self.unwatch(client_id, Failure(text))
 
     def discard(self, client_id: int) -> Action:
-        """Close the transaction, and return the answer to DISCARD."""
+        """Close the transaction, and return the action for DISCARD."""
         self.close()
         return self.unwatch(client_id, OK)
 
     def unwatch(self, client_id: int, reply: Reply) -> Action:
-        """Stop watching all keys, and return `reply`."""
+        """Return an action that stops watching all keys and then answers with `reply`."""
         self.watch_failed = False
         if not self.watching:
             return reply
@@ -118,7 +118,7 @@ class Transaction:
         return BackendCommand([b"UNWATCH", b"%d" % client_id], True, lambda _: reply)
 
     def abandon(self, client_id: int, backend: Backend) -> None:
-        """Forget everything: the client has gone, or starts anew."""
+        """Drop the transaction and the watched keys, because the client has left or sent RESET."""
         self.close()
         self.watch_failed = False
         if self.watching:

@@ -1,16 +1,17 @@
-"""The front door for ZooKeeper's clients; its machine is `comitia.machines.zookeeper`.
+"""The ZooKeeper front end; its state machine is `comitia.machines.zookeeper`.
 
-| file | holds |
+| file | job |
 |---|---|
-| `listener.py` | the port, and the changes of the tree on their way to the clients |
-| `connection.py` | one client: its session, and the order of its replies and events |
-| `local_requests.py` | the requests that this member answers by itself |
-| `auth.py` | passwords, SASL, and the identities that they give a client |
-| `import_requests.py` | who may import a tree |
-| `watches.py` | the watches of this member's clients, of which the log knows nothing |
-| `missed_events.py` | the events that a client missed while it had no connection |
+| `listener.py` | accepts clients, and turns changes of the tree into watch events |
+| `connection.py` | serves one client, and keeps its replies and events in order |
+| `client_session.py` | holds a client's session and identities |
+| `local_requests.py` | answers the requests that need no log entry |
+| `auth.py` | checks passwords and SASL, and decides who may import a tree |
+| `watches.py` | holds the watches of this member's clients, which are not replicated |
+| `missed_events.py` | finds the events that a client missed while it was disconnected |
 | `quota.py` | refuses the writes that would make a full tree grow |
 | `session_renewal.py` | keeps the sessions of this member's clients alive |
 | `ensemble_config.py` | keeps the list of members in `/zookeeper/config` up to date |
-| `four_letter_words.py` | the words of four letters, for operators and exporters |
+| `four_letter_words.py` | answers `ruok`, `mntr` and the other four-letter words |
+| `status_report.py` | reports statistics, alarms and metrics to operators |
 """

@@ -1,7 +1,7 @@
-"""A client's logins as a user of the cluster, and its identities for ACLs.
+"""Authenticates ZooKeeper clients as users of the cluster, and gives them identities for ACLs.
 
-A `digest` credential is a login if it has the name and password of a user that may use this
-service.  Any other is an identity of the program's own, as in ZooKeeper, which admits nobody.
+A `digest` credential is a login if it has the name and password of a user that may use ZooKeeper.
+Any other digest is only an identity for ACLs, as in ZooKeeper, and does not admit the client.
 `super` stands for the user `default`, and passes every ACL if that user is an operator.
 """
 
@@ -43,18 +43,20 @@ class ClientAuthenticator:
         self._guard, self._machine, self._clients = guard, machine, clients
         self._on_admitted, self._warn = on_admitted, warn
         self._exchanges: dict[ClientSession, DigestHandshake] = {}
-        self._old: dict[ClientSession, list[Identity]] = {}  # in place of logins, until the upgrade
-        # Every wrong response differs, even for one old password: it must hinder only its user.
+        # Digest identities that stand in for logins until the tree is upgraded.
+        self._old: dict[ClientSession, list[Identity]] = {}
+        # One throttle per user: each SASL response differs even for the same old password, so one
+        # client's retries must not lock out other users.
         self._throttles: defaultdict[bytes, LoginThrottle] = defaultdict(LoginThrottle)
         self._guard.follow_users(self._review)
 
     def _right(self, user: bytes) -> AccessLevel:
         if user == DEFAULT and not self._guard.protected:
-            return AccessLevel.NONE  # it takes any password, and so proves nothing
+            return AccessLevel.NONE  # it accepts any password, so a login proves nothing
         return self._guard.right(SERVICE, user.decode("utf-8", "replace"))
 
     def is_operator(self, client: ClientSession) -> bool:
-        """Return whether `client` may operate the cluster: without a password, everybody may."""
+        """Return whether `client` is an operator; in a cluster without a password, all are."""
         users = [name for scheme, name in client.identities if scheme in (LOGIN, SASL)]
         return not self._guard.protected or AccessLevel.OPERATOR in map(self._right, users)
 
@@ -65,7 +67,7 @@ class ClientAuthenticator:
         return UNIMPLEMENTED if usable_level < 3 else 0
 
     def add_identities(self, client: ClientSession, *identities: Identity) -> None:
-        """`client` has these identities from now on."""
+        """Give `client` these `identities`, and update the credentials that its writes carry."""
         client.identities = [*dict.fromkeys((*client.identities, *identities))]
         shown = client.identities
         if not self._machine.tree.upgraded:  # older members know no users in ACLs
@@ -74,13 +76,13 @@ class ClientAuthenticator:
         client.credentials = acl.encode_identities(shown)
 
     def upgraded(self) -> None:
-        """All members know users in ACLs from now on."""
+        """Switch all clients to user identities, which all members now understand in ACLs."""
         self._old.clear()
         for client in self._clients.values():
             self.add_identities(client)
 
     def forget(self, client: ClientSession) -> None:
-        """`client` has gone."""
+        """Drop the state of a client that has disconnected."""
         self._exchanges.pop(client, None)
         self._old.pop(client, None)
 
@@ -90,7 +92,7 @@ class ClientAuthenticator:
         self.add_identities(client, *identities)
 
     def digest(self, client: ClientSession, secret: bytes) -> None:
-        """`client` has sent `user:password`."""
+        """Handle the digest credential `user:password`: a login, or else a plain identity."""
         name, _, password = secret.partition(b":")
         user = DEFAULT if name == b"super" else name
         right, digest = self._right(user), acl.digest_of(secret)
@@ -110,7 +112,7 @@ class ClientAuthenticator:
         self._admit(client, (LOGIN, user), *[SUPER] * supreme)
 
     def sasl(self, client: ClientSession, token: bytes) -> bytes:
-        """Return the answer to a message of SASL; raises Refused."""
+        """Return the reply to one `token` of the SASL handshake.  Raises KeeperError."""
         exchange = self._exchanges.pop(client, None)
         if exchange is None:
             if token:

@@ -23,15 +23,15 @@ class ClientSession(ClientConnection):
     def __init__(self, listener: ListenerAPI) -> None:
         super().__init__(listener)
         self.session = b""
-        """The name of its session, once it has one."""
+        """The session ID as eight bytes; empty until the client has a session."""
         self.timeout_s = 0.0
         self.identities: list[acl.Identity] = []
         self.credentials = b""
-        """The identities in the form that the machine takes."""
+        """The identities, encoded for the state machine."""
         self.admitted = False
-        """Whether the client has logged in, or need not."""
+        """Whether the client has logged in, or needs no login."""
         self.events_sent_until = 0
-        """No earlier connection of the session was sent an event above this zxid."""
+        """No earlier connection of this session was sent an event above this zxid."""
         self.received = self.sent = 0
 
     @property

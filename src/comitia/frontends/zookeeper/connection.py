@@ -1,17 +1,16 @@
-"""One client: its session, and the order of its replies and events.
+"""One ZooKeeper connection: opens its session, and keeps its replies and events in order.
 
-Requests are answered in the order of their arrival, and each sees the tree at its own moment:
+Requests are answered in order of arrival, and each sees the tree as of its place in that order:
 
-- Reads wait until the cluster has confirmed that this member's tree is recent.
-- Writes go to the log together.  The machine hands out each reply before it executes the next
-  write, and the reads between the two are answered right then.  Reads behind a write need no other
-  confirmation.  Only a single write of a client without watches need not be so prompt: no read and
-  no event can get out of order with it.
+- A read waits until the cluster has confirmed that this member's tree is up to date.
+- Pipelined writes go to the log together.  They are *prompt*: the state machine delivers each reply
+  before it executes the next write, and the reads between the two are answered right then, without
+  another confirmation.  A single write of a client without watches need not be prompt, because no
+  read or event can get out of order with it.
 - A long read runs in slices.  Later requests wait for it, and so do the events of later changes.
 
-Replies and events share one buffer, and an event enters it when its change is made.  So a reply
-that sets a watch leaves before the watch's event, and an event leaves before any reply that shows
-its change.
+Replies and events share one buffer, which an event enters when its change is applied.  So a reply
+that sets a watch precedes the watch's event, and an event precedes any reply that shows its change.
 """
 
 from __future__ import annotations
@@ -66,17 +65,17 @@ if TYPE_CHECKING:
     from comitia.frontends.zookeeper.listener import ZooKeeperListener
 
 LEADERLESS_S: Final = 2.0
-"""A member without a leader holds a new client this long, so that the client does not spin."""
+"""A member without a leader keeps a new client this long, to prevent a tight reconnect loop."""
 HANDSHAKE_TIMEOUT_S: Final = 10.0
 """The time in which a client must ask for a session and, if there is a password, give it."""
 FLUSH_BYTES: Final = 256 << 10
-"""Replies are sent when they reach this many bytes; no more are made unless the client reads."""
+"""Replies are flushed at this many bytes; no more are produced until the client reads."""
 MAX_INTERLEAVED_READS: Final = 32
-"""The most reads between the writes that go to the log together: their replies cannot wait.  There
-are fewer if such replies could exceed `UNREAD` bytes.
+"""The most reads among writes that go to the log together.  Their replies bypass backpressure, so
+the limit is lower if they could exceed `UNREAD` bytes.
 """
 CLEANUP_POLL_S: Final = 0.05
-"""How often a client's ended session is checked for nodes that are left."""
+"""How often a member checks whether the ephemeral nodes of an ended session are gone."""
 NO_SESSION: Final = bytes(8)
 
 _LOGGED: Final = frozenset((*WORDS, CLOSE))
@@ -87,9 +86,9 @@ _WATCHING: Final = {
     records.GET_CHILDREN2: watches.CHILDREN,
 }
 _UNAUTHENTICATED: Final = frozenset((PING, AUTH, SASL, CLOSE))
-"""A client may send these before it is admitted."""
+"""The operations that a client may send before it has logged in."""
 _FATAL_ERRORS: Final = frozenset((records.AUTH_FAILED, records.AUTH_REQUIRED))
-"""The connection ends with these errors."""
+"""The connection closes after a reply with one of these errors."""
 
 log = Logger("comitia")
 
@@ -97,7 +96,8 @@ log = Logger("comitia")
 class ZooKeeperConnection(ClientSession):
     """A connection to a ZooKeeper client."""
 
-    # With all these in its dictionary, each object would need a table of their names.
+    # Slots save memory: with this many attributes, instances would not share the keys of their
+    # dictionaries.
     __slots__ = (
         "_asked_s",
         "_attachment",
@@ -123,20 +123,20 @@ class ZooKeeperConnection(ClientSession):
     def __init__(self, server: ZooKeeperListener) -> None:
         super().__init__(server)
         self.server = server
-        self._first = b""  # the bytes that came before the session
+        self._first = b""  # the bytes received before the session was opened
         self._frames = jute.FrameParser(server.backend.settings.zookeeper_max_request_bytes)
         self._requests: deque[jute.Request] = deque()  # not yet answered
         self._confirmed = False  # the tree is recent enough for all of `_requests`
-        self._awaited = 0  # calls to the backend that have not answered yet
+        self._awaited = 0  # calls to the backend in flight
         self._asked_s = 0.0  # when the reads that wait for confirmation arrived
         self._out: list[bytes] = []
-        self._size = 0  # of `_out`
+        self._size = 0  # the bytes in `_out`
         self._has_reply = False  # `_out` contains a reply
         self._attachment = self._serial = 0  # see `SENDER`
-        self._renewed_s = self._renew_s = self._may_send_until_s = 0.0  # see `renewals`
+        self._renewed_s = self._renew_s = self._may_send_until_s = 0.0  # see `session_renewal.py`
         self._leaving = False  # the client has asked to close its session
         self._timer: asyncio.TimerHandle | None = None
-        self._task: asyncio.Task[None] | None = None  # makes a long reply, or waits for one
+        self._task: asyncio.Task[None] | None = None  # produces a long reply, or waits for one
         self._held_events: list[bytes] | None = None  # the events that wait for a long reply
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -154,9 +154,9 @@ class ZooKeeperConnection(ClientSession):
             self._task.cancel()
             self._task = None
         if not self.admitted and self.session == LONG.pack(self._attachment):
-            # Clients without the password must leave no new sessions behind.
+            # Close the new session of a client that never gave the password.
             self.server.backend.write([[b"CLOSE", self._next_sender(False)]], 64, ignore_replies)
-        elif listens and self.server.machine.tree.upgraded:  # see `missed`
+        elif listens and self.server.machine.tree.upgraded:  # see `missed_events.py`
             left = [b"LEFT", self._next_sender(False), LONG.pack(self.server.machine.tree.zxid)]
             self.server.backend.write([left], 64, ignore_replies)
         self._requests.clear()
@@ -170,7 +170,7 @@ class ZooKeeperConnection(ClientSession):
     # -- the session --
 
     def _begin(self, data: bytes) -> None:
-        """Handle bytes before the session: a word of four letters, or the request for a session."""
+        """Handle the first bytes of a connection: a four-letter word or a connect request."""
         data = self._first = self._first + data
         if (answer := four_letter_words.answer(self.server.info, data[:4])) is not None:
             if isinstance(answer, bytes):
@@ -209,7 +209,7 @@ class ZooKeeperConnection(ClientSession):
             ]
         self.busy, self._awaited, asked_s = True, 1, monotonic()
         self.server.ensemble.before_session()
-        # By the time of the reply, this member has applied all that the client can have seen.
+        # When the reply arrives, this member has applied everything that the client can have seen.
         self.server.backend.write(
             [command], 64, lambda replies: self._attached(connect, asked_s, replies)
         )
@@ -222,7 +222,8 @@ class ZooKeeperConnection(ClientSession):
     ) -> None:
         if not self._answered(replies):
             return
-        assert isinstance(replies[0], bytes)  # a snapshot in place of the reply closes the client
+        # A snapshot instead of the reply closes the connection.
+        assert isinstance(replies[0], bytes)
         session, self._attachment, _ = ATTACHED.unpack(replies[0])
         if session == NO_SESSION:
             self._end_with(
@@ -239,7 +240,7 @@ class ZooKeeperConnection(ClientSession):
         self.renewed(asked_s)
 
     def _wait_for(self, work: Coroutine[Any, Any, None]) -> None:
-        """Take no request until `work` has answered the present one."""
+        """Run `work` in a task, and take no other request until it has answered the current one."""
         self.busy, self._awaited, self._task = True, 1, self.server.start_task(work)
 
     def _send_and_close(self, data: bytes) -> None:
@@ -250,13 +251,14 @@ class ZooKeeperConnection(ClientSession):
     async def _long_word(self, steps: SlicedWork[bytes]) -> None:
         async with self.server.long_replies:
             text = await self.server.budget.sliced_reads.run(steps)
-        if len(text) > FLUSH_BYTES and self._timer is not None:  # it may take as long as it reads
+        # No timeout while the client reads a long text.
+        if len(text) > FLUSH_BYTES and self._timer is not None:
             self._timer.cancel()
             self.server.note_stranger(self.id, False)
         self._send_and_close(text)
 
     def _end_with(self, session: bytes, frame: bytes) -> None:
-        """Tell the client that its session has ended, but only when its nodes are gone."""
+        """Send `frame`, which ends `session`, once its ephemeral nodes are gone; then close."""
         self._awaited = int(self.server.machine.has_orphans(session))
         if self._awaited:
             if self._transport is not None:
@@ -270,7 +272,7 @@ class ZooKeeperConnection(ClientSession):
             self._send_and_close(frame)
 
     def _check(self) -> None:
-        """Disconnect a client that gets no session here, or does not give the password."""
+        """Disconnect a new client if there is no leader, or if its handshake has timed out."""
         if self.session and self.admitted:
             self._timer = None
         elif self._awaited and not self.server.backend.facts()["leader"]:
@@ -281,7 +283,7 @@ class ZooKeeperConnection(ClientSession):
             self._timer = asyncio.get_running_loop().call_later(LEADERLESS_S, self._check)
 
     def renewed(self, asked_s: float) -> None:
-        """The cluster has decided a renewal for which this member asked at `asked_s`."""
+        """Note that the renewal requested at `asked_s` is committed, and send held output."""
         self._renewed_s, self._renew_s = asked_s, asked_s + renew_after_s(self.timeout_s)
         self._may_send_until_s = max(
             self._may_send_until_s, asked_s + may_send_for_s(self.timeout_s)
@@ -291,7 +293,7 @@ class ZooKeeperConnection(ClientSession):
             self.proceed()
 
     def detached(self) -> None:
-        """The session has ended, or another connection has taken it."""
+        """Close the connection: its session has ended or moved to another connection."""
         if not self._leaving:
             self.close()
 
@@ -321,7 +323,7 @@ class ZooKeeperConnection(ClientSession):
         self._confirmed = False
         if not (alone and self.admitted) or self._out:
             self._advance()
-        elif (word := WORDS.get(requests[0][1])) is not None:  # as `_advance` would, but sooner
+        elif (word := WORDS.get(requests[0][1])) is not None:  # a shortcut for what `_advance` does
             self.busy = True
             self._write(word, requests[0][2], self in self.server.watches.held)
         elif requests[0][1] in READS:
@@ -332,7 +334,8 @@ class ZooKeeperConnection(ClientSession):
 
     def _keep(self, data: bytes) -> None:
         if self.session and self.admitted and self.last_s > self._renew_s:
-            self.server.renewals.request(self, urgent=False)  # its ping waits behind a long reply
+            # Its ping is stuck behind a long reply.
+            self.server.renewals.request(self, urgent=False)
         super()._keep(data)
 
     def resume(self) -> bool:
@@ -354,7 +357,7 @@ class ZooKeeperConnection(ClientSession):
         return super().unread + self._size
 
     def _advance(self) -> None:
-        """Answer requests until one has to wait for the cluster, or a piece of replies is full."""
+        """Answer requests until one must wait for the cluster, or `FLUSH_BYTES` are buffered."""
         requests = self._requests
         while requests and self._size < FLUSH_BYTES and not self.closing:
             operation = requests[0][1]
@@ -378,12 +381,12 @@ class ZooKeeperConnection(ClientSession):
         if self._frames.fault and not requests and not self.closing:
             self._disconnect(self._frames.fault)
         elif not self.busy and (requests or self.closing):
-            asyncio.get_running_loop().call_soon(self.proceed)  # other clients have their turn
+            asyncio.get_running_loop().call_soon(self.proceed)  # let other clients run first
 
     def _answered(self, replies: Sequence[Reply] | FailedOutcomes) -> bool:
-        """The backend has answered a call: return whether the connection goes on.
+        """Count a reply of the backend; return whether the connection is still open.
 
-        ZooKeeper has one way to say that a request was given up: the connection is lost.
+        If the call failed, close the connection: ZooKeeper has no other way to report that.
         """
         self._awaited -= 1
         if type(replies) is FailedOutcomes:
@@ -402,14 +405,14 @@ class ZooKeeperConnection(ClientSession):
             self._reply_and_continue(frame)
 
     def _reply_and_continue(self, frame: bytes) -> None:
-        """Send the reply `frame`, and go on: no call to the backend is under way."""
+        """Send the reply `frame` and go on to the next request; no backend call is in flight."""
         now_s = monotonic()
         more = self._requests or self._out or self.closing or self._frames.fault
         if more or now_s >= self._may_send_until_s:
             self._reply(frame)
             self._confirmed = True
             self._advance()
-        else:  # as usual, this reply is all there is to do
+        else:  # the usual case: only this reply has to be sent
             self.received += 1
             self.sent += 1
             self.busy = False
@@ -419,11 +422,11 @@ class ZooKeeperConnection(ClientSession):
             self.proceed()
 
     def _may_wait_for_election(self) -> bool:
-        """Return whether the client had better wait for an election than lose its connection."""
+        """Return whether a failed read may be retried, instead of closing the connection."""
         return not self.closing and monotonic() < self._asked_s + self.timeout_s * TIMEOUT_FRACTION
 
     def _submit(self) -> None:
-        """Hand the next writes to the log, each in a call that is answered at its own moment."""
+        """Submit the next pipelined writes, each with its own callback, to keep them in order."""
         reads = 0
         prompt = len(self._requests) > 1 or self in self.server.watches.held
         for _, operation, request in self._requests:
@@ -441,7 +444,7 @@ class ZooKeeperConnection(ClientSession):
                 return
 
     def _next_sender(self, prompt: bool) -> bytes:
-        """Return the `SENDER` of the next write, whose reply is awaited from now on."""
+        """Return the `SENDER` header for the next write, and count that write as in flight."""
         sender = SENDER.pack(self.session, self._attachment, self._serial, False, prompt)
         self._serial += 1
         self._awaited += 1
@@ -450,13 +453,17 @@ class ZooKeeperConnection(ClientSession):
     def _write(self, word: bytes, request: bytes, prompt: bool) -> None:
         sender = self._next_sender(prompt)
         if word == b"LOAD" and self.server.auth.import_error(self, self.server.backend.usable):
-            self.close()  # as after an unknown operation; the gap in the senders stops later writes
+            # As for an unknown operation; the skipped serial number stops later writes.
+            self.close()
             return
         size = 64 + len(request) + len(self.credentials)
         self.server.backend.write([[word, sender, request, self.credentials]], size, self._written)
 
     def _written(self, replies: Sequence[Reply] | FailedOutcomes) -> None:
-        """The machine has executed a write and, if that was prompt, nothing after it."""
+        """Send the reply to a write, and answer the reads that follow it.
+
+        If the write was prompt, the state machine has executed nothing after it yet.
+        """
         if not self._answered(replies):
             return
         reply = replies[0]
@@ -477,9 +484,9 @@ class ZooKeeperConnection(ClientSession):
             self._reply_and_continue(frame)
 
     def _answer(self, refusal: int = 0) -> bytes:
-        """Take the first request, and return its reply from this member's tree as it is now.
+        """Remove the first queued request, and return its reply from this member's current tree.
 
-        A long read is only begun, and nothing is returned.
+        For a long read, start a task instead and return no bytes.
         """
         body: Answer
         xid, operation, request = self._requests.popleft()
@@ -524,7 +531,7 @@ class ZooKeeperConnection(ClientSession):
         self.proceed()
 
     def _framed(self, xid: int, steps: SlicedWork[bytes], events_first: bool) -> SlicedWork[bytes]:
-        """Return the reply to a long read, with the zxid of its first step."""
+        """Run a long read and return its reply frame, which has the zxid of its first step."""
         zxid, self._held_events = self.server.machine.tree.zxid, None if events_first else []
         try:
             error, body = 0, (yield from steps)
@@ -560,7 +567,7 @@ class ZooKeeperConnection(ClientSession):
         self.received += 1
 
     def notify(self, event: bytes) -> None:
-        """Send an event soon, behind the replies so far."""
+        """Send a watch event soon, after the replies that are queued already."""
         if self._held_events is not None:
             self._held_events.append(event)
             return
@@ -574,7 +581,7 @@ class ZooKeeperConnection(ClientSession):
         self.busy = self._has_reply or self._awaited > 0
 
     def flush(self) -> None:
-        """Send the replies and events, unless the session may have ended: see `renewals`."""
+        """Send the buffered output, unless the session may have expired (`session_renewal.py`)."""
         if not self._out or self._transport is None or self._transport.is_closing():
             return
         now_s = monotonic()
@@ -586,7 +593,7 @@ class ZooKeeperConnection(ClientSession):
                 self.server.latency.add(now_s - self.last_s)
             # With TLS, kazoo overlooks a frame that shares a record with the one before it.
             for piece in frames if self.server.tls else (b"".join(frames),):
-                self.write(piece)  # the member's budget ends a client that does not read
+                self.write(piece)  # the member's budget disconnects a client that does not read
             return
         if self._has_reply or self.last_s > self._renewed_s:  # events alone keep no session alive
             self.server.renewals.request(self, urgent=True)
@@ -594,11 +601,11 @@ class ZooKeeperConnection(ClientSession):
 
 
 _SUPPORTED: Final = frozenset((*READS, *LOCAL))
-"""After any other operation that is no write, ZooKeeper disconnects the client."""
+"""The supported operations other than writes; as in ZooKeeper, others end the connection."""
 _SHORT: Final = frozenset(
     (EXISTS, GET_DATA, PING, records.GET_ACL, records.SYNC, records.ADD_WATCH)
 )
-"""These requests are never long, and so may stand between writes that go to the log together."""
+"""These operations are always quick, so they may be pipelined between writes of one batch."""
 _NO_ERROR: Final = INT.pack(0)
 _LOST: Final = (
     INT.pack(records.CONNECTION_LOSS),

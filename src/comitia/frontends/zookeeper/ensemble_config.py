@@ -1,11 +1,11 @@
 """Keeps `/zookeeper/config` up to date: clients such as Curator find the members there.
 
 The node changes through the log, so it is the same at all members and can be watched.  The leader
-looks after it while there are sessions, even if it has no ZooKeeper port; a cluster without
-ZooKeeper clients writes nothing.  Each member also corrects it before its first session, which must
-not find the node empty or, after a restore, find the members of another cluster in it.
+updates it while there are sessions, even if it has no ZooKeeper port; a cluster without ZooKeeper
+clients writes nothing.  Each member also corrects it before its first session, so that no client
+finds it empty or, after a restore, listing the members of another cluster.
 
-On the same occasions a member upgrades the tree, once all members have feature level 3.
+At the same moments a member upgrades the tree, once all members have feature level 3.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ CHECK_S: Final = 1.0
 
 
 class EnsembleConfig:
-    """Compares the node with the members that this one knows of."""
+    """Rewrites `/zookeeper/config` when it differs from the cluster's current members."""
 
     def __init__(self, backend: MachineBackend, machine: ZooKeeper) -> None:
         self._backend, self._machine = backend, machine
@@ -35,16 +35,16 @@ class EnsembleConfig:
         self._compared = False
 
     def start(self, cluster: ClusterInfo) -> None:
-        """The member serves."""
+        """Start the periodic checks."""
         self._cluster = cluster
         self._timer.start()
 
     def stop(self) -> None:
-        """Stop looking."""
+        """Stop the periodic checks."""
         self._timer.stop()
 
     def before_session(self) -> None:
-        """A client is about to ask for its session."""
+        """Upgrade the tree and correct the node if needed, before a client opens its session."""
         self._upgrade()
         if not self._compared:
             self._compare()
@@ -67,7 +67,7 @@ class EnsembleConfig:
         if new == old or (len(new) == 1 and not old):  # a lone ZooKeeper server lists none either
             self._compared = True
             return
-        # With the version, so that a member that lags behind undoes no later change.
+        # The write is conditional on the version, so that a lagging member undoes no later change.
         version = INT.pack(STAT.unpack(parts.stat)[VERSION])
         servers = "".join(f"{line}\n" for line in new).encode()
         self._backend.write([[b"CONFIG", version, servers]], len(servers), self._written)
@@ -76,7 +76,9 @@ class EnsembleConfig:
         self._compared |= type(replies) is not FailedOutcomes
 
     def _servers(self, old: list[str]) -> list[str]:
-        """Return a line for each member; one that is down keeps its `old` address for clients."""
+        """Return a config line for each member; one that is down keeps its client address from
+        `old`.
+        """
         view, served = self._cluster.view, self._cluster.client_addresses("zookeeper")
         known = {line.partition(";")[0].rpartition(":")[0]: line.partition(";")[2] for line in old}
         lines = []

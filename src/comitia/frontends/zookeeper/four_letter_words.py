@@ -1,6 +1,7 @@
-"""The words of four letters: a connection that begins with one gets some text, and ends.
+"""ZooKeeper's four-letter words, such as `ruok` and `mntr`.
 
-The texts have ZooKeeper's form, which its exporters and health checks parse.
+A connection that begins with such a word gets a text and is closed.  The texts have ZooKeeper's
+format, because exporters and health checks parse them.
 """
 
 from __future__ import annotations
@@ -23,22 +24,22 @@ from comitia.service.listener import Listener
 from comitia.service.machine_backend import MachineBackend
 
 VERSION: Final = "3.9.3-comitia, built on 01/01/1970 00:00 UTC"
-"""Clients choose their requests by the number, and some insist on a date."""
+"""The reported version.  Clients choose their requests by its number, and some require a date."""
 NOT_SERVING: Final = "This ZooKeeper instance is not currently serving requests"
 
 Lines = Iterator[str | None]
-"""None stands for a step of work without a line."""
+"""The lines of an answer; None is a step of work that produced no line."""
 
 
 class LatencyStats:
-    """The times from the arrival of requests to their replies."""
+    """The minimum, mean and maximum time from the arrival of a request to its reply."""
 
     def __init__(self) -> None:
         self._count = 0
         self._least_s = self._sum_s = self._most_s = 0.0
 
     def add(self, took_s: float) -> None:
-        """Count one time."""
+        """Record the latency of one reply."""
         if took_s < self._least_s or not self._count:
             self._least_s = took_s
         if took_s > self._most_s:
@@ -47,7 +48,7 @@ class LatencyStats:
         self._sum_s += took_s
 
     def in_ms(self) -> tuple[int, float, int]:
-        """Return the least, the mean and the longest."""
+        """Return the minimum, mean and maximum in milliseconds."""
         mean_ms = round(1000 * self._sum_s / max(self._count, 1), 4)
         return int(1000 * self._least_s), mean_ms, int(1000 * self._most_s)
 
@@ -83,7 +84,7 @@ def _mode(info: ServerInfo) -> str:
 
 
 def mntr_values(info: ServerInfo) -> dict[str, object]:
-    """Return the figures of `mntr`, without the prefix of their names."""
+    """Return the values of `mntr`, by name without the prefix `zk_`."""
     tree, clients = info.machine.tree, info.listener.connections.values()
     least_ms, mean_ms, most_ms = info.latency.in_ms()
     found: dict[str, object] = {
@@ -113,7 +114,7 @@ def mntr_values(info: ServerInfo) -> dict[str, object]:
 
 
 def _followers(cluster: ClusterInfo) -> dict[str, int]:
-    """Return the figures of a leader, by which alerts and Solr judge the whole ensemble."""
+    """Return the values that only a leader reports; alerts and Solr judge the ensemble by them."""
     voters, learners = {*cluster.view.voters} - {cluster.id}, {*cluster.view.learners}
     synced = {id for id in voters | learners if cluster.is_healthy(id)}
     return {
@@ -227,13 +228,15 @@ _PRIVATE: Final[dict[bytes, Callable[[ServerInfo], Iterable[str | None]]]] = {
     b"wchc": _wchc,
     b"wchp": _wchp,
 }
-"""These words show clients, paths or the machine, and cannot carry a password."""
+"""These words reveal clients, paths or the host.  They cannot carry a password, so a cluster that
+has one refuses them.
+"""
 _LONG: Final = (b"dump", b"wchs", b"wchc", b"wchp")
-"""The cost of these words grows with the data, which may change while they are answered."""
+"""These words run in slices, because their cost grows with the data, which may change meanwhile."""
 
 
 def answer(info: ServerInfo, word: bytes) -> Answer | None:
-    """Return the answer to `word`; None if it is no such word."""
+    """Return the answer to `word`, as bytes or sliced work; None if the word is unknown."""
     if word == b"ruok":
         return b"imok"
     if (lines := _PUBLIC.get(word) or _PRIVATE.get(word)) is None:

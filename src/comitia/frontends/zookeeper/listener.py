@@ -1,4 +1,4 @@
-"""The port for ZooKeeper's clients, and the changes of the tree on their way to them."""
+"""The ZooKeeper listener: accepts clients, and turns changes of the tree into watch events."""
 
 from __future__ import annotations
 
@@ -39,22 +39,24 @@ if TYPE_CHECKING:
     from comitia.frontends.zookeeper.connection import ZooKeeperConnection
 
 WARNING_INTERVAL_S: Final = 10.0
-"""The least time between two lines of the log about a lasting refusal."""
+"""The least time between two warnings in the log about refused clients."""
 MAX_LONG_REPLIES: Final = 4
-"""The most long replies that are made at the same time: each needs a copy of what it lists."""
+"""The most long replies that are built at a time: each needs a copy of what it lists."""
 
 log = Logger("comitia")
 
 
 class ZooKeeperListener(Listener["ZooKeeperConnection"]):
-    """All ZooKeeper clients of one member."""
+    """Accepts the ZooKeeper clients of one member, and holds the state that they share."""
 
     def __init__(self, backend: MachineBackend, machine: ZooKeeper) -> None:
         super().__init__(backend.intake)
         self.backend, self.machine = backend, machine
         backend.when_full = partial(write_when_full, backend, machine)
         self.password_suffix = b""
-        """Ends each password.  A cluster restored from a backup has another name and mark."""
+        """A hash of the cluster's name that ends each session password, so that a cluster restored
+        under another name rejects old sessions.
+        """
         self.watches: WatchTable[ClientSession] = WatchTable()
         self.history = ChangeHistory(machine.tree.zxid)
         self.renewals = SessionRenewer(backend)
@@ -73,9 +75,8 @@ class ZooKeeperListener(Listener["ZooKeeperConnection"]):
         self.errors = 0
         """The number of replies with an error code."""
         self._attached: dict[bytes, ZooKeeperConnection] = {}
-        self._left: dict[
-            bytes, int
-        ] = {}  # by session without a connection: see `ZooKeeperConnection.events_sent_until`
+        # For each session without a connection, its `ClientSession.events_sent_until`.
+        self._left: dict[bytes, int] = {}
         self._taken_over = (0, 0)  # the latest attachment, and its entry of `_left`
         self._unflushed: list[ZooKeeperConnection] = []
         self._tasks: set[asyncio.Task[None]] = set()
@@ -83,7 +84,7 @@ class ZooKeeperListener(Listener["ZooKeeperConnection"]):
         self._warned_s = -WARNING_INTERVAL_S
 
     async def wait(self, listen: socket.socket) -> None:
-        """Follow the tree while the log is replayed: returning clients may have missed that."""
+        """Record changes while the log is replayed: reconnecting clients may have missed them."""
         self._follow()
 
     def start_maintenance(self) -> None:
@@ -102,9 +103,8 @@ class ZooKeeperListener(Listener["ZooKeeperConnection"]):
             task.cancel()
 
     def connection(self) -> ZooKeeperConnection:
-        from comitia.frontends.zookeeper.connection import (
-            ZooKeeperConnection,  # most nodes never need it
-        )
+        # Imported late, because most nodes never have a ZooKeeper client.
+        from comitia.frontends.zookeeper.connection import ZooKeeperConnection
 
         return ZooKeeperConnection(self)
 
@@ -114,7 +114,7 @@ class ZooKeeperListener(Listener["ZooKeeperConnection"]):
         self.note_stranger(connection.id, True)
 
     def attach(self, client: ZooKeeperConnection, attachment: int) -> None:
-        """`client` has taken its session, at the zxid `attachment`."""
+        """Register `client` as its session's connection, attached at the zxid `attachment`."""
         client.events_sent_until = (
             self._taken_over[1] if self._taken_over[0] == attachment else attachment
         )
@@ -140,7 +140,7 @@ class ZooKeeperListener(Listener["ZooKeeperConnection"]):
             run_to_completion(steps)
 
     def start_task(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
-        """Run `work` until it is done, or until the port closes."""
+        """Run `work` in a task that is cancelled when the listener closes."""
         task = asyncio.create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._task_done)
@@ -152,13 +152,13 @@ class ZooKeeperListener(Listener["ZooKeeperConnection"]):
             task.result()  # the loop reports a failure
 
     def refused(self, why: NotExecuted) -> None:
-        """A client loses its connection, and ZooKeeper's protocol cannot tell it the reason."""
+        """Count a refused request, and log a lasting reason, which the client never learns."""
         self.failures += 1
         if not why.reason.passes:
             self.warn(why.text)
 
     def warn(self, reason: str) -> None:
-        """Log why clients are refused, but not too often."""
+        """Log why clients are refused, at most every `WARNING_INTERVAL_S`."""
         if monotonic() > self._warned_s + WARNING_INTERVAL_S:
             self._warned_s = monotonic()
             log.warning("ZooKeeper clients refused", reason=reason)
@@ -185,7 +185,7 @@ class ZooKeeperListener(Listener["ZooKeeperConnection"]):
             self.machine.follow(self._changed)
 
     def _changed(self, changes: Sequence[Change] | None) -> None:
-        if changes is None:  # clients come back with their watches, and learn what they missed
+        if changes is None:  # a snapshot: clients reconnect and learn what they missed
             self.history.reset(self.machine.tree.zxid)
             self._left.clear()
             for client in [*self.connections.values()]:
@@ -212,7 +212,7 @@ class ZooKeeperListener(Listener["ZooKeeperConnection"]):
                         watcher.notify(event)
 
     def flush_soon(self, client: ZooKeeperConnection) -> None:
-        """Send the events of `client` when the present batch has been executed."""
+        """Send the events of `client` once the current batch has been applied."""
         if not self._unflushed:
             asyncio.get_running_loop().call_soon(self._flush)
         self._unflushed.append(client)

@@ -1,7 +1,7 @@
-"""The requests that a member answers by itself, apart from the reads of one path.
+"""The requests that a member answers without the log, other than the reads of one path.
 
-Each returns the bytes of its reply, or raises one of the `FAULTS` of records; a long one returns a
-generator that does so, like the long reads.
+Each handler returns the body of its reply, or raises one of `records.FAULTS`.  For a long request
+it returns a generator instead, which runs in slices.
 """
 
 from __future__ import annotations
@@ -104,7 +104,7 @@ def _check_watches(
 
 
 def _watched(vectors: int, request: bytes) -> Iterator[tuple[int, bytes]]:
-    """Yield the paths of a setWatches, each with the number of its vector."""
+    """Yield each path in a setWatches request, with the index of the list that it is in."""
     at = LONG.size
     for index in range(vectors):
         (count,), at = INT.unpack_from(request, at), at + INT.size
@@ -116,7 +116,7 @@ def _watched(vectors: int, request: bytes) -> Iterator[tuple[int, bytes]]:
 def _set_watches(
     vectors: int, member: RequestContext, client: ClientSession, request: bytes
 ) -> SlicedWork[bytes]:
-    """Set a page of watches in each step, as if the client had sent several requests."""
+    """Serve setWatches, a page of watches per step, as if they came in several requests."""
     (seen,) = LONG.unpack_from(request)
     recovery = WatchRecovery(client, seen, member.machine.tree, member.history, member.watches)
     watched = _watched(vectors, request)

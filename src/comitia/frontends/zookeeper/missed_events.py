@@ -1,13 +1,13 @@
-"""The events that a client missed while it had no connection.
+"""Finds the watch events that a client missed while it was disconnected.
 
-A client that comes back names its watches and the last zxid that it has seen in a reply.  The Stat
-of a node shows whether an ordinary watch has missed its event, as in ZooKeeper.  For persistent
-watches, and for a node that has come and gone, each member keeps the latest changes.
+A reconnecting client names its watches and the last zxid that it has seen in a reply.  As in
+ZooKeeper, a node's Stat shows whether an ordinary watch has missed its event.  For persistent
+watches, and for a node that was created and deleted again, each member keeps the latest changes.
 
-The client's zxid says nothing about the events that it has received since.  So a persistent watch
-gets only the changes that no member can have sent it: those after the earlier connection ended, if
-its member has said so in the log, and otherwise those after the new one took the session.  If the
-member no longer has all of them, the watch gets none, as in ZooKeeper.
+The client's zxid does not show which events it has received since.  So a persistent watch gets only
+the changes that no member can have sent it: those after the earlier connection ended, if its member
+logged that, and otherwise those after the new connection took the session.  If this member no
+longer has all of them, the watch gets none, as in ZooKeeper.
 """
 
 from __future__ import annotations
@@ -34,14 +34,14 @@ from comitia.machines.zookeeper.tree import (
 HISTORY_LENGTH: Final = 65_536
 """The number of changes that a member keeps."""
 FEW_WATCHES: Final = 64
-"""Up to this many watches, a change is first compared with each of their paths."""
+"""With up to this many watches, changes are first filtered by a quick comparison of prefixes."""
 
 
 class ChangeHistory:
     """The latest changes of the tree."""
 
     def __init__(self, zxid: int) -> None:
-        """No change above `zxid` has happened yet."""
+        """The history begins after `zxid`, the tree's current one."""
         self._begins = zxid
         self._changes: deque[Change] = deque(maxlen=HISTORY_LENGTH)
         self.extend = self._changes.extend
@@ -63,7 +63,7 @@ class ChangeHistory:
 
 
 class WatchRecovery:
-    """A client that has seen the zxid `seen` sets its watches again."""
+    """Restores the watches of a reconnected client, whose last reply had the zxid `seen`."""
 
     def __init__(
         self,
@@ -77,9 +77,9 @@ class WatchRecovery:
         self._tree, self._history, self._watches = tree, history, watches
 
     def events(self, paths: Sequence[Sequence[bytes]]) -> list[Change]:
-        """Return the missed events in order, and set the watches that have not ended with one.
+        """Return the missed events in order, and set the watches that did not fire.
 
-        `paths` are those of data, exist, child, persistent and recursive watches.
+        `paths` has five lists: those of data, exist, child, persistent and recursive watches.
         """
         data, exist, child, persistent, recursive = paths
         found = self._of_persistent(persistent, recursive) if persistent or recursive else []
@@ -123,7 +123,7 @@ class WatchRecovery:
                 self._watches.add(self._client, DATA, path)
 
     def _missing_since(self, path: bytes) -> int:
-        """Return the latest zxid at which a node that is missing can have been deleted."""
+        """Return the latest zxid at which the missing node `path` can have been deleted."""
         stat, end = self._stat(b"/"), 0
         while (end := path.find(b"/", end + 1)) > 0 and (deeper := self._stat(path[:end])):
             stat = deeper

@@ -1,7 +1,7 @@
-"""Writes to a tree that is out of quota: those that would make it grow get QUOTAEXCEEDED.
+"""Enforces ZooKeeper's quota: while it is full, writes that grow the tree get QUOTAEXCEEDED.
 
-A client's writes are numbered, and its replies keep their order.  So an empty multi goes through
-the log in the place of a refused write, and its reply is exchanged.
+A client's writes are numbered, and its replies must keep their order.  So an empty multi goes
+through the log in place of a refused write, and its reply is replaced by the error.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ def write_when_full(
     size: int,
     done: ReplyCallback,
 ) -> None:
-    """Execute `commands`, unless they are a client's write that needs more memory."""
+    """Execute `commands` while the quota is full, but refuse a client's write that needs memory."""
     (word, *arguments), *_ = commands  # each write of a client comes alone
     if word in WRITES and (refusal := _refusal(machine.tree, word, arguments[1])):
         commands = [[WORDS[MULTI], arguments[0], NO_MORE_STEPS, b""]]
@@ -48,13 +48,13 @@ def write_when_full(
 
 
 def _refusal(tree: DataTree, word: bytes, request: bytes) -> tuple[int, bytes] | None:
-    """Return the error and the body of the reply to a write that would make the tree grow."""
+    """Return the error code and reply body if the write would grow the tree, and otherwise None."""
     if word == b"LOAD":
         return QUOTA_EXCEEDED, b""
     try:
         operation, fields = _OPERATIONS[word], WRITES[word][0](request, 0)
     except FAULTS:
-        return None  # the machine has an error for that
+        return None  # malformed: the state machine reports that
     if operation != MULTI:
         return (QUOTA_EXCEEDED, b"") if _grows(tree, operation, fields) else None
     steps, changed = fields[0], set()
@@ -69,7 +69,7 @@ def _refusal(tree: DataTree, word: bytes, request: bytes) -> tuple[int, bytes] |
 
 
 def _grows(tree: DataTree, operation: int, fields: Fields) -> bool:
-    """Return whether a step needs more memory; one that is bound to fail needs none."""
+    """Return whether one operation would grow the tree; one that is bound to fail would not."""
     if operation in (CHECK, DELETE):
         return False
     node = tree.get(fields[0])
@@ -84,6 +84,6 @@ def _refuse(
     done: ReplyCallback, error: int, body: bytes, replies: Sequence[Reply] | FailedOutcomes
 ) -> None:
     reply: Any = replies[0]
-    if isinstance(reply, bytes) and not RESULT.unpack_from(reply)[1]:  # the session is in order
+    if isinstance(reply, bytes) and not RESULT.unpack_from(reply)[1]:  # the session is valid
         replies = [RESULT.pack(RESULT.unpack_from(reply)[0], error) + body]
     done(replies)

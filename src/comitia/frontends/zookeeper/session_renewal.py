@@ -1,15 +1,15 @@
-"""Keeps the sessions of this member's clients alive, with one command for many of them.
+"""Keeps the sessions of this member's clients alive, with one log command for many of them.
 
 Let T be a session's timeout, and S the spare time of `comitia.service.lease_deadlines`: T/8, but a
-few seconds at most.  The cluster ends a session T + S after its last renewal at the earliest.  A
-client believes in its session until it has heard nothing for 2/3 T.  Two rules connect these times:
+few seconds at most.  The cluster ends a session no sooner than T + S after its last renewal.  A
+client trusts its session until it has heard nothing for 2/3 T.  Two rules connect these times:
 
 - A member renews a session when it hears from the client and the last renewal is S old.  So the
-  session lasts for T after the client's last word.
-- A member sends a client nothing unless it asked for a renewal less than (T + S)/3 ago, and the
-  cluster has decided that renewal.  So the client stops believing 2/3 S before another can take its
-  locks, even if the member is cut off and knows of nothing.  Idle clients send a ping every T/3,
-  which therefore waits for no renewal.
+  session lasts for T after the client's last message.
+- A member sends a client nothing unless a renewal that it requested less than (T + S)/3 ago is
+  committed.  So the client stops trusting its session 2/3 S before another can take its locks, even
+  if the member is cut off without knowing it.  Idle clients ping every T/3, so their pings never
+  wait for a renewal.
 """
 
 from __future__ import annotations
@@ -26,36 +26,38 @@ from comitia.service.lease_deadlines import spare_ms
 from comitia.service.outcome import FailedOutcomes
 
 BATCH_FRACTION: Final = 1 / 4
-"""A renewal that nothing waits for may wait for others, for this part of the spare time."""
+"""A renewal that is not urgent waits for others to join it, for this fraction of the spare time."""
 TIMEOUT_FRACTION, MIN_TIMEOUT_S = 1 / 4, 2.0
-"""If a renewal takes longer, the member disconnects the client, which can still try another."""
+"""If a renewal takes longer than this fraction of the session's timeout, and than `MIN_TIMEOUT_S`,
+the member disconnects the client, which can still try another member.
+"""
 
 
 def renew_after_s(timeout_s: float) -> float:
-    """Return the age of the last renewal from which a word of the client causes another."""
+    """Return how old the last renewal must be before a client's message causes the next."""
     return spare_ms(round(1000 * timeout_s)) / 1000
 
 
 def may_send_for_s(timeout_s: float) -> float:
-    """Return how long a member may send a client anything after it has asked for a renewal."""
+    """Return how long after requesting a renewal a member may still send to the client."""
     return (timeout_s + renew_after_s(timeout_s)) / 3
 
 
 class SessionConnection(Protocol):
-    """A connection with a session."""
+    """The part of a connection that `SessionRenewer` uses."""
 
     session: bytes
     timeout_s: float
 
     def renewed(self, asked_s: float) -> None:
-        """The cluster has decided a renewal for which this member asked at `asked_s`."""
+        """Note that the renewal requested at `asked_s` is committed."""
 
     def close(self) -> None:
         """Disconnect the client."""
 
 
 class SessionRenewer:
-    """The renewals that this member is about to ask for, and those under way."""
+    """Batches the renewals of sessions into log commands, and disconnects clients if they fail."""
 
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
@@ -65,7 +67,7 @@ class SessionRenewer:
         self._due_s = 0.0
 
     def request(self, connection: SessionConnection, urgent: bool) -> None:
-        """Renew a session soon, or at once if it is `urgent`, unless that is under way."""
+        """Renew a session soon, or at once if `urgent`, unless its renewal is in flight."""
         if connection in self._in_flight:
             return
         self._wanted[connection] = None
@@ -77,7 +79,7 @@ class SessionRenewer:
             self._timer = asyncio.get_running_loop().call_later(wait_s, self._ask)
 
     def stop(self) -> None:
-        """Ask for nothing until a renewal is wanted again."""
+        """Cancel the scheduled renewal; the next `request` schedules another."""
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None

@@ -1,4 +1,4 @@
-"""The figures, alarms, metrics and excerpts of the ZooKeeper service, for operators."""
+"""What operators see of the ZooKeeper service: statistics, alarms, metrics and samples of nodes."""
 
 from __future__ import annotations
 
@@ -27,11 +27,11 @@ from comitia.system.service_reports import (
 FULL = "writes that need memory are refused: delete nodes, or raise zookeeper_quota_bytes"
 
 _CONTENDER = re.compile(rb"[-_/](?:lock|latch)[-_]+(\d{10})\Z")
-"""The end of a node's name in the exclusive locks and elections of Curator and kazoo."""
+"""Matches the node of a contender for an exclusive lock or election of Curator or kazoo."""
 
 
 def add_to_summary(summary: Summary, info: ServerInfo, errors: int) -> None:
-    """Add the figures of ZooKeeper to those of its port."""
+    """Add the numbers of requests, watches, nodes and sessions, and the alarms, to `summary`."""
     received = info.received + sum(each.received for each in info.listener.connections.values())
     summary.local["watches"] = len(info.watches)
     summary.stored = {"keys": len(info.machine.tree), "sessions": len(info.machine.sessions)}
@@ -52,13 +52,13 @@ def metrics(info: ServerInfo) -> Iterator[Metric]:
 
 
 def excerpt(tree: DataTree, prefix: bytes) -> Excerpt:
-    """Return nodes and locks, as far as their ACLs let anyone read them."""
+    """Return a sample of world-readable nodes under `prefix`, and of locks, for the dashboard."""
     keys, more = _nodes(tree, prefix)
     return Excerpt(keys=keys, more=more, held=_locks(tree))
 
 
 def _data(tree: DataTree, path: bytes) -> bytes | None:
-    """Return the data of a node that exists and that anyone may read, with its list of children."""
+    """Return the data of the node at `path`; None if it is missing or not world-readable."""
     node = tree.get(path)
     if node is None or not permissions(acl_of(node), b"") & READ:
         return None
@@ -66,7 +66,7 @@ def _data(tree: DataTree, path: bytes) -> bytes | None:
 
 
 def _nodes(tree: DataTree, prefix: bytes) -> tuple[list[KeyExcerpt], bool]:
-    """Return the highest nodes whose paths begin with `prefix`, and whether there may be more."""
+    """Return the topmost nodes whose paths begin with `prefix`, and whether there may be more."""
     found: dict[bytes, KeyExcerpt] = {}
     parents, left = deque([parent_of(prefix)]), EXAMINED
     while parents and len(found) <= EXCERPT_ITEMS and left:
@@ -97,7 +97,7 @@ def _locks(tree: DataTree) -> list[HeldLock]:
             queues.setdefault(parent_of(path), []).append((contender[1], path, session))
     held = []
     for lock, queue in sorted(queues.items())[:EXCERPT_ITEMS]:
-        # With other children, or with some that were not examined, the holder is not known.
+        # The holder is known only if all children were examined and are contenders.
         if _data(tree, lock) is not None and len(tree.children(lock)) == len(queue):
             _, path, session = min(queue)
             data = _data(tree, path)

@@ -1,7 +1,7 @@
-"""The watches of this member's clients.
+"""The ZooKeeper watches of this member's clients.
 
-A client may have one watch of each mode on a path, and gets one event for a change however many of
-its watches it meets.
+A client may have one watch of each mode on a path.  It gets one event for a change, however many of
+its watches match.
 """
 
 from __future__ import annotations
@@ -16,9 +16,9 @@ from comitia.machines.zookeeper.tree import CHILDREN_CHANGED, DELETED, parent_of
 W = TypeVar("W")
 
 DATA, CHILDREN, PERSISTENT, RECURSIVE = MODES = range(4)
-"""The first two modes end with their first event."""
+"""The modes of watches.  DATA and CHILDREN watches fire only once."""
 MODES_BY_TYPE: Final = {1: (CHILDREN,), 2: (DATA,), 3: MODES, 4: (PERSISTENT,), 5: (RECURSIVE,)}
-"""The modes that checkWatches and removeWatches mean by each number."""
+"""The modes that each watcher type of checkWatches and removeWatches selects."""
 
 
 class WatchTable(Generic[W]):
@@ -42,12 +42,14 @@ class WatchTable(Generic[W]):
         return (mode, path) in self.held.get(watcher, ())
 
     def has_persistent(self, watcher: W) -> bool:
-        """Return whether a client may have a persistent or recursive watch."""
+        """Return whether `watcher` has a persistent or recursive watch, or too many watches to
+        check.
+        """
         held = self.held.get(watcher, ())
         return len(held) > PAGE or any(mode >= PERSISTENT for mode, _ in held)
 
     def covers(self, watcher: W, kind: int, path: bytes) -> bool:
-        """Return whether a persistent or recursive watch of a client meets this change."""
+        """Return whether a persistent or recursive watch of `watcher` matches this change."""
         held = self.held.get(watcher, ())
         if (PERSISTENT, path) in held:
             return True
@@ -81,7 +83,9 @@ class WatchTable(Generic[W]):
                 del self.held[watcher]
 
     def forget(self, watcher: W) -> SlicedWork[None]:
-        """Remove all watches of a client that takes no more events."""
+        """Remove all watches of `watcher`, in slices; it gets no more events from the first step
+        on.
+        """
         held = self.held.pop(watcher, set())
         while held:
             for _ in range(min(len(held), PAGE)):
@@ -89,7 +93,7 @@ class WatchTable(Generic[W]):
             yield
 
     def fire(self, kind: int, path: bytes) -> Collection[W]:
-        """Return the watchers of a change, and remove the watches that end with it."""
+        """Return the watchers of a change, and remove the one-time watches that it triggers."""
         found: dict[W, None] = {}
         for mode in _ENDED.get(kind, (DATA,)):
             if path in self._tables[mode]:

@@ -1,4 +1,4 @@
-"""ACL: commands that create users and set their permissions."""
+"""The ACL command: creates users and sets their permissions."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ from comitia.wire.zookeeper.sasl import keys_of
 commands = CommandTable(local=True)
 Args = Sequence[bytes]
 SERVICES = tuple(name for name in auth.SERVICES if name != "redis")
-"""A rule such as `+@zookeeper` lets a user log in at that service."""
+"""The other front ends; a rule such as `+@zookeeper` lets a user log in there."""
 
 _BITS = Failure(
     "ERR ACL GENPASS argument must be the number of bits for the output password, a positive "
@@ -47,7 +47,7 @@ commands.help("ACL", since="6.0.0")
 
 
 def _submit_change(connection: ClientState, submit: BackendCommand) -> Action:
-    """Send a change of users to the log, if possible."""
+    """Return `submit`, a change of users for the log, or the error if it cannot be sent now."""
     if connection.transaction.open:
         connection.transaction.mark_dirty()
         return _IN_MULTI
@@ -74,9 +74,7 @@ def setuser(connection: ClientState, args: Args) -> Action:
     given = [*access.first_rules(name), *rules]
     known = access.all_users.get(name) or AclUser(name)
     try:
-        user = apply_rules(
-            known, rules
-        )  # errors are reported here, before the command reaches the log
+        user = apply_rules(known, rules)  # report errors before the command reaches the log
     except CommandError as refusal:
         return refusal.failure
     last = {rule[2:].lower(): rule[:2] for rule in rules if rule[:2] in (b"+@", b"-@")}
@@ -90,14 +88,14 @@ def setuser(connection: ClientState, args: Args) -> Action:
 
 
 def _with_hashed_password(rule: bytes) -> bytes:
-    """Return a rule with the hash of a password in its place: passwords are never stored."""
+    """Return `rule` with its password replaced by the hash: passwords are never stored."""
     if rule[:1] in (b">", b"<"):
         return (b"#" if rule[:1] == b">" else b"!") + hash_password(rule[1:])
     return rule
 
 
 def _check(table: CommandTable, rule: bytes, said: bytes) -> None:
-    """Refuse a rule, among those `last_command`, for an unknown command or category."""
+    """Raise an error if `rule` names an unknown command or category; the message quotes `said`."""
     if rule[:1] == b"$":  # see `AclUser.sasl`
         raise CommandError(
             Failure(f"ERR Error in ACL SETUSER modifier '{text_of(said)}': Syntax error")
@@ -157,7 +155,7 @@ def _allowed(user: AclUser) -> dict[bytes, Reply]:
 
 
 def _commands(user: AclUser) -> list[bytes]:
-    """Return the rules for commands in the format of Redis, with their starting point."""
+    """Return the user's command rules as Redis lists them, beginning with +@all or -@all."""
     whole = user.commands[0][1:] == b"@all"
     return [*([] if whole else [b"-@all"]), *user.commands]
 

@@ -15,7 +15,7 @@ from comitia.machines.reply import NULL_ARRAY, OK, Failure, Reply, Verbatim
 from comitia.system.login_throttle import TooManyAttempts
 
 REDIS_VERSION = "7.0.15"
-"""The version whose behaviour this port shows; clients choose their commands by it."""
+"""The version of Redis that this front end imitates; clients choose their commands by it."""
 HELLO_VERSION = "7.4.0"
 """The version in the reply to HELLO: redis-py, Jedis and others only use client-side caching from
 this version on, and look at nothing else.
@@ -259,7 +259,7 @@ def client_list(connection: ClientState, args: Args) -> Action:
 
 
 def _of_type(connections: list[ClientState], kind: bytes) -> list[ClientState]:
-    """Return the clients that Redis would count as this type; refuse other words."""
+    """Return the `connections` of the client type `kind`; raise an error for an unknown type."""
     kind = kind.lower()
     if kind not in (b"normal", b"pubsub", b"master", b"replica", b"slave"):
         raise CommandError(Failure(f"ERR Unknown client type '{text_of(kind)}'"))

@@ -1,4 +1,4 @@
-"""CONFIG: the settings of a member under the names of Redis, and those that clients may change."""
+"""CONFIG GET and CONFIG SET: a member's settings under the names that Redis uses."""
 
 from __future__ import annotations
 
@@ -26,19 +26,19 @@ commands = CommandTable(local=True)
 Args = Sequence[bytes]
 
 EVENTS = b"notify-keyspace-events"
-"""Applies to all members, which store it."""
+"""Selects the keyspace notifications; this setting is replicated to all members."""
 
 
 MAXMEMORY, POLICY = b"maxmemory", b"maxmemory-policy"
-"""So do these two..."""
+"""The memory limit and its eviction policy; both are replicated to all members."""
 PASSWORD = b"requirepass"
-"""The password of the user default, as ACL SETUSER would set it..."""
+"""The password of the user `default`; it is replicated like a change by ACL SETUSER."""
 ELEMENTS = b"value-max-elements"
-"""...and this one, which redis-server does not have: see `comitia.machines.redis.element_limit`."""
+"""A replicated setting that redis-server lacks: see `comitia.machines.redis.element_limit`."""
 
 
 def _limit(name: bytes, value: bytes, before: tuple[int, str]) -> tuple[int, str]:
-    """Return the limit `before` with one of its two parts changed; refuse invalid values."""
+    """Return the pair `before` (maxmemory, policy) with the setting `name` changed to `value`."""
     head = f"ERR CONFIG SET failed (possibly related to argument '{text_of(name)}') - argument"
     if name == POLICY:
         if (policy := text_of(value.lower())) not in POLICIES:
@@ -61,7 +61,7 @@ _UNITS = {b"": 1, b"b": 1} | {
 
 
 class LocalSetting(NamedTuple):
-    """A number of this member alone, until it restarts."""
+    """A numeric setting that applies to this member only, until it restarts."""
 
     get: Callable[[ServerState], int | None]
     set: Callable[[ServerState, int], None]
@@ -132,13 +132,13 @@ IGNORED_SETTINGS: Final = {
     b"stream-node-max-bytes": b"4096",
     b"stream-node-max-entries": b"100",
 }
-"""Settings for Redis' memory format, and for its reports of slow scripts.  Programs may set them as
-on a Redis server: any value is accepted, and has no effect.
+"""Settings for Redis' memory encodings and script timeouts.  Programs may set them as on a Redis
+server: any value is accepted, and has no effect.
 """
 
 
 def _between(name: bytes, value: bytes, least: int, most: int) -> int:
-    """Return `value` for the setting `name`; refuse invalid values."""
+    """Parse `value` as an integer from `least` to `most`; the error names the setting `name`."""
     head = f"ERR CONFIG SET failed (possibly related to argument '{text_of(name)}') - argument "
     number = integer(value, Failure(f"{head}couldn't be parsed into an integer"))
     if not least <= number <= most:
@@ -231,7 +231,7 @@ def config_set(connection: ClientState, args: Args) -> Action:
                 f"ERR CONFIG SET failed (possibly related to argument '{shown}') - "
                 "can't set immutable config"
             )
-    for name in sorted(numbers):  # first the setting that the system may refuse
+    for name in sorted(numbers):  # maxclients first: the system may refuse it
         LOCAL_SETTINGS[name].set(connection.server, numbers[name])
     if not for_all:
         return OK

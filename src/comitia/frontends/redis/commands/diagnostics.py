@@ -52,7 +52,7 @@ def slowlog_get(connection: ClientState, args: Args) -> Action:
 
 
 def _client_identity(sender: object) -> tuple[bytes, bytes]:
-    """Return address and name of a client; nothing for a command of the member itself."""
+    """Return a client's address and name; both are empty for the member's own commands."""
     address, name = getattr(sender, "address", ""), getattr(sender, "name", b"")
     return str(address).encode(), name if isinstance(name, bytes) else b""
 
@@ -178,18 +178,18 @@ def monitor(connection: ClientState, args: Args) -> Action:
 
 
 HIDDEN: Final = frozenset({"AUTH", "HELLO", "AWAIT", "LEVEL"})
-"""Commands that could show a password, and internal ones."""
+"""MONITOR omits these commands: they are internal, or may contain a password."""
 
 
 def show(server: ServerState, asked: Sequence[tuple[Command, object]]) -> None:
-    """Show commands, each with its sender, to the clients that monitor."""
+    """Send commands, each paired with its sender, to the clients that run MONITOR."""
     if shown := monitor_lines(server, asked):
         for connection in [*server.monitors.values()]:
             connection.push(shown)
 
 
 def monitor_lines(server: ServerState, asked: Sequence[tuple[Command, object]]) -> bytes:
-    """Return commands in the format for monitoring clients, as status replies."""
+    """Return the lines that MONITOR prints for commands, each paired with its sender."""
     now = f"{time.time():.6f}"
     shown = []
     for command, sender in asked:
@@ -202,14 +202,14 @@ def monitor_lines(server: ServerState, asked: Sequence[tuple[Command, object]]) 
             shown.append(monitor_lines(server, [(each, sender) for each in inner]))
             continue
         if command[0] in (b"WATCH", b"UNWATCH"):
-            command = [command[0], *command[2:]]  # without the number of the client
+            command = [command[0], *command[2:]]  # without the client's ID
         known = server.table.find(command)
         name = text_of(command[0]).upper()
         if name in HIDDEN or isinstance(known, Failure) or "admin" in known.flags:
             continue
         address = _client_identity(sender)[0].decode() or "member"
         if address == "member" and command == PROBE_READ:
-            continue  # it is sent several times a second
+            continue  # the member sends this probe several times a second
         words = " ".join(map(quoted, command))
         shown.append(f"+{now} [{database.decode()} {address}] {words}\r\n".encode())
         if known.group == "scripting" and known.find is not None and server.db_events is not None:

@@ -1,4 +1,4 @@
-"""Commands for a Redis server that sometimes saves its data: here, all data are saved."""
+"""SAVE, BGSAVE and similar commands.  They do nothing, because every write is durable already."""
 
 from __future__ import annotations
 

@@ -29,7 +29,7 @@ _TOO_MANY = Failure(
     "ERR unknown subcommand or wrong number of arguments for 'CHANNELS'. Try PUBSUB HELP."
 )
 MAX_SUBSCRIPTION_BYTES = 32 << 20
-"""The most bytes of names to which one client may subscribe."""
+"""The limit on the memory for one client's subscribed channels and patterns."""
 _TOO_MUCH = Failure(
     f"ERR not executed: subscriptions with names of more than {MAX_SUBSCRIPTION_BYTES} bytes"
 )
@@ -54,8 +54,8 @@ def _subscribe_command(kind: bytes) -> Callable[[ClientState, Args], Action]:
             return _TOO_MUCH
 
         def finish(reply: Reply) -> Reply:
-            if isinstance(reply, Failure):  # not now: clients that subscribe again by themselves,
-                connection.closing = True  # after a break, read no errors and would hear nothing
+            if isinstance(reply, Failure):  # disconnect: clients that resubscribe after a break
+                connection.closing = True  # ignore errors, and would wait for messages in vain
                 return reply
             if connection.id not in connection.server.connections:
                 return reply
@@ -69,7 +69,8 @@ def _subscribe_command(kind: bytes) -> Callable[[ClientState, Args], Action]:
             return finish(None)  # this needs no leader
         if subscriptions.db_events is None:
             return _NO_LOG
-        # Earlier messages are not for them, even if this member has not received these yet.
+        # Catch up first, so that the client gets no message that was published before it
+        # subscribed.
         return BackendCommand(PROBE_READ, False, finish, last=True)
 
     subscribe.__doc__ = f"{kind.decode().upper()}SUBSCRIBE name [name ...]"
@@ -112,7 +113,7 @@ commands.help("PUBSUB", since="6.2.0")
 def _count_subscribers(
     connection: ClientState, question: SubscriberQuery, reply_for: Callable[[Counter[bytes]], Reply]
 ) -> Action:
-    """Answer with the result of `reply_for` for the subscribers at all members."""
+    """Count the subscribers at all members, and reply with `reply_for` of these counts."""
     subscriptions = connection.server.subscriptions
 
     def begin(done: Callable[[Reply], None]) -> None:

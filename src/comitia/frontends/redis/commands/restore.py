@@ -1,7 +1,7 @@
-"""RESTORE of large values: they cross the log in parts, and appear once they are complete.
+"""RESTORE of large values: they go through the log in parts, and appear once complete.
 
-MIGRATE of a Redis server moves its keys by this command.  A payload may be longer than a command of
-the log, and decoding it takes a while: so a thread does it, and other clients are served meanwhile.
+A Redis server's MIGRATE moves keys with this command.  A payload may be too long for one log entry.
+Decoding it takes a while, so a thread does that while other clients are served.
 """
 
 from __future__ import annotations
@@ -30,11 +30,11 @@ from comitia.service.outcome import FailedOutcomes
 LARGE_PAYLOAD_BYTES: Final = 1 << 20
 """A payload with more bytes is sent in parts."""
 MAX_VALUE_BYTES: Final = 1 << 30
-"""The most bytes that its value may have."""
+"""The size limit for the decoded value."""
 
 
 def restore_in_parts(backend: Backend, database: int, args: Sequence[bytes]) -> Action:
-    """Return the answer to a RESTORE with a large payload."""
+    """Return the action for a RESTORE with a large payload."""
     try:
         replace, absolute = options_of(args)
         ttl_ms = ttl_of(args) or None
@@ -77,9 +77,9 @@ def restore_in_parts(backend: Backend, database: int, args: Sequence[bytes]) -> 
 
 
 def _final_reply(reply: Reply, past: bool) -> Reply:
-    """Return the reply for the client, given the replies to the last step."""
+    """Return the reply to RESTORE, given the `reply` to the transaction that renames the key."""
     failure = failure_in(reply)
-    if failure is not None:  # if its deadline is `past`, the key is removed before it gets its name
+    if failure is not None:  # a key whose deadline is `past` expires before it is renamed
         return OK if past else failure
     assert isinstance(reply, list)
     return BUSY if reply[-2] == 0 else OK

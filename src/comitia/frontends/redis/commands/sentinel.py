@@ -1,7 +1,7 @@
-"""ROLE, WAIT and SENTINEL: with these, Redis clients find the present and the next leader.
+"""ROLE, WAIT and SENTINEL, by which Redis clients find the leader and follow a failover.
 
-Every member is a sentinel, at its ordinary port.  During an election, no client gets the answer
-that there is no master: it waits for the end of the election.
+Every member acts as a sentinel on its ordinary port.  During an election, a client that asks for
+the master waits for the result, for up to `ELECTION_S`.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ def role(connection: ClientState, args: Args) -> Action:
 
 
 def _check_timeout(arg: bytes) -> None:
-    """Refuse an invalid waiting time."""
+    """Raise an error unless `arg` is a valid timeout."""
     if integer(arg, _NO_TIME) < 0:
         raise CommandError(_NEGATIVE)
 
@@ -87,7 +87,7 @@ commands.help("SENTINEL", since="6.2.0")
 def _after_election(
     connection: ClientState, reply_for: Callable[[ReplicationView], Reply]
 ) -> Action:
-    """Answer with the result of `reply_for` for the members, as soon as one of them leads."""
+    """Reply with `reply_for` of the members, once there is a leader or `ELECTION_S` is over."""
     nodes = connection.nodes
     if nodes.leader is not None:
         return reply_for(nodes)
@@ -110,7 +110,7 @@ def _encode_fields(facts: dict[str, object]) -> dict[bytes, Reply]:
 def _instance_fields(
     nodes: ReplicationView, id: NodeId, name: str, flags: str
 ) -> dict[str, object]:
-    """Return the facts given for every member, whatever its role."""
+    """Return the fields that SENTINEL reports for every member, whatever its role."""
     at = nodes.addresses[id]
     return {
         "name": name,

@@ -1,4 +1,4 @@
-"""Commands about the server: COMMAND, CONFIG and INFO."""
+"""Commands about the server: COMMAND, INFO, and the refusal of Redis Cluster's commands."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Every command that clients may send.
+"""The table of all commands that clients may send.
 
-Each command is declared where it is defined: those that work on keys in
-`comitia.machines.redis.commands`, those that a member answers by itself in the modules below.
+Each command is declared beside its code: data commands in `comitia.machines.redis.commands`, and
+those that a member answers itself in the modules of this package.
 """
 
 from __future__ import annotations

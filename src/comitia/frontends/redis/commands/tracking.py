@@ -16,7 +16,7 @@ commands = CommandTable(local=True)
 Args = Sequence[bytes]
 
 _NO_LOG = Failure(
-    "ERR copies need a member that keeps a log: this one is a gateway, or its protocol has none"
+    "ERR tracking needs a member that keeps a log: this one is a gateway, or its protocol has none"
 )
 _ONE = Failure("ERR A client can only redirect to a single other client")
 _NOBODY = Failure("ERR The client ID you want redirect to does not exist")
@@ -37,7 +37,7 @@ commands.help("CLIENT", since="5.0.0")
 
 
 def _options(connection: ClientState, args: Args) -> TrackingOptions:
-    """Return the meaning of the arguments behind ON or OFF."""
+    """Parse the options of CLIENT TRACKING that follow ON or OFF."""
     options, rest = TrackingOptions(), list(args)
     while rest:
         match rest.pop(0).upper():
@@ -63,7 +63,7 @@ def _options(connection: ClientState, args: Args) -> TrackingOptions:
 
 
 def _check_no_overlap(known: Sequence[bytes], prefixes: Sequence[bytes]) -> None:
-    """Refuse prefixes if a key could begin with two of them."""
+    """Raise an error if any of `prefixes` overlaps another, or one of the `known` ones."""
     text = (
         "ERR Prefix '{}' overlaps with {} prefix '{}'. "
         "Prefixes for a single client must not overlap."

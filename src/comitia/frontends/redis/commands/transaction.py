@@ -1,6 +1,7 @@
-"""MULTI, EXEC, DISCARD and WATCH for one client.
+"""MULTI, EXEC, DISCARD and WATCH.
 
-Commands are queued here and cross the log as one (`comitia.machines.redis.transactions`).
+The member queues a client's commands, and EXEC sends them through the log as one command
+(`comitia.machines.redis.transactions`).
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ _NOT_HERE = Failure("ERR not executed: not allowed in a transaction")
 
 
 def _barred(connection: ClientState) -> Failure | None:
-    """Return why the queued commands may not be executed any more, if so."""
+    """Return the error if ACL or the memory limit now forbids one of the queued commands."""
     server, state = connection.server, connection.transaction
     if connection.restricted:
         for command, args in state.queued:
@@ -40,7 +41,7 @@ def _barred(connection: ClientState) -> Failure | None:
 
 
 def _execute(connection: ClientState) -> Action:
-    """Close the transaction, and return the answer to EXEC."""
+    """Close the transaction, and return the action that executes its commands."""
     state = connection.transaction
     queued, size, watching = state.queued, state.queued_bytes, state.watching
     spoiled = state.dirty or state.watch_failed
@@ -56,7 +57,7 @@ def _execute(connection: ClientState) -> Action:
             selects.append(execute_locally(connection, command, args))
         elif not command.local:
             theirs.append(for_log(connection, command, args))
-    # The database selected inside counts for the client once the transaction was executed.
+    # A SELECT inside the transaction takes effect for the client only once EXEC has succeeded.
     chosen, connection.database = connection.database, before
 
     def finish(replies: Reply) -> Reply:
@@ -66,7 +67,7 @@ def _execute(connection: ClientState) -> Action:
         connection.database = chosen
         merged: list[Reply] = []
         for command, args in queued:
-            if command.name == "UNWATCH":  # EXEC ended the watch; these keys were named later
+            if command.name == "UNWATCH":  # EXEC has ended the watch; later WATCHes must stay
                 answer: Action = OK
             elif command.name == "SELECT":
                 answer = next(selected)
@@ -96,7 +97,7 @@ def _execute(connection: ClientState) -> Action:
 def _in_parts(
     connection: ClientState, transaction: Sequence[bytes], finish: Callable[[Reply], Reply]
 ) -> Action:
-    """Return the answer to an EXEC whose transaction is too long for one log entry."""
+    """Return the action for an EXEC whose transaction is too long for one log entry."""
     name, words = b"comitia:exec:" + secrets.token_hex(8).encode(), List()
     words.append(transaction[2:])
     last = [*transaction[:2], b"0", name, b"%d" % len(words)]
