@@ -1,19 +1,19 @@
-"""A pytest plugin: simulate a protocol of your own under every fault, in a test.
+"""A pytest plugin: simulate a protocol of your own under fault injection, in a test.
 
     @pytest.mark.simulate(seeds=200, faults="all")
-    def test_my_protocol_keeps_its_promises(sim):
+    def test_my_protocol_keeps_its_invariants(sim):
         sim(PROTOCOL)
 
-A failing seed is shrunk to the shortest story found; the test fails with it and with the command
-that runs this seed again.  `--sim-seeds N` runs more seeds, `--sim-seed S` one of them;
-`--sim-twice` runs each twice and compares.
+A failing seed is shrunk to a short counterexample; the test fails with it and with the command that
+replays the seed.  `--sim-seeds N` runs more seeds, `--sim-seed S` one of them; `--sim-twice` runs
+each twice and compares.
 
-The fixture `replicas` makes members of an object of yours, without ports and disks:
+The fixture `replicas` makes in-process replicas of an object of yours, without ports and disks:
 
     def test_the_last_chair(replicas):
         one, other = replicas(Stock)
 
-The fixture `cluster` is a real one, of processes on free ports of this machine:
+The fixture `cluster` starts a real cluster, of processes on free ports of this machine:
 
     def test_a_value_outlives_the_leader(cluster):
         client = redis.Redis(port=cluster.ports[1].redis)
@@ -47,7 +47,7 @@ if TYPE_CHECKING:
 
 DEFAULT_SEEDS = 100
 JUDGING_S = 60.0
-"""How long the fixture `linearizable` searches for a verdict, as `comitia history verify` does."""
+"""The default timeout of the fixture `linearizable`, the same as of `comitia history verify`."""
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -72,7 +72,7 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 class Simulate:
-    """The type of the fixture `sim`."""
+    """The value of the fixture `sim`: call it with a protocol to simulate that protocol."""
 
     def __init__(
         self,
@@ -88,7 +88,7 @@ class Simulate:
         self.seeds = range(seeds) if seed is None else range(seed, seed + 1)
 
     def __call__(self, protocol: Protocol) -> Tally:
-        """Run every seed; fail the test with the story of the first that breaks an invariant."""
+        """Run every seed; fail the test with the counterexample of the first one that fails."""
         self.called = True
         tally = Tally()
         for seed in self.seeds:
@@ -111,7 +111,7 @@ class Simulate:
 
 
 def _wanted(request: pytest.FixtureRequest, name: str) -> dict[str, Any]:
-    """Return the arguments of the test's mark `name`.  Raises ValueError for one without a name."""
+    """Return the keyword arguments of the test's mark `name`; positional ones raise an error."""
     mark = request.node.get_closest_marker(name)
     if mark is not None and mark.args:
         said = ", ".join(map(repr, mark.args))
@@ -186,8 +186,8 @@ def replicas() -> Iterator[Replicas]:
 
 @pytest.fixture
 def cluster(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[LocalCluster]:
-    """A cluster of real processes that serves, as the test's mark `cluster` says; raft without a
-    mark.
+    """A running cluster of real processes, configured by the test's mark `cluster`; Raft by
+    default.
 
     If the test fails, its report includes the last lines of the nodes' logs.
     """

@@ -1,4 +1,4 @@
-"""Runs seeds, searches and histories on many processes: those of this machine, or of a cluster.
+"""Distributes simulations, model checking and history checks over local processes or a cluster.
 
     from functools import partial
     from comitia import campaigns, protocols
@@ -6,10 +6,11 @@
     results = campaigns.seeds(partial(protocols.load, "raft"), range(10_000), out="campaign")
     assert not results.tally.failed and not results.lost
 
-A campaign has one *driver*, which hands out *tasks* and keeps the results.  An *engine* is any
-`concurrent.futures.Executor` that brings a task to a *worker* (`engines.py`).  The worker runs the
-task in a *child* process that it can watch and end (`child_process.py`).  Tasks write only whole
-files, and the driver counts each piece of work once, so an engine may run any task twice.
+A campaign has one *driver* process, which schedules *tasks* and stores the results.  An *engine* is
+any `concurrent.futures.Executor` that delivers a task to a *worker* (`engines.py`).  The worker
+runs the task in a *child* process that it can monitor and kill (`child_process.py`).  Tasks write
+files atomically, and the driver counts each piece of work once, so an engine may run any task
+twice.
 """
 
 from __future__ import annotations
@@ -53,7 +54,7 @@ _MODULES = {
 
 
 def __getattr__(name: str) -> Any:
-    """Import on demand, so that a child loads only the code of its own kind of campaign."""
+    """Import submodules lazily, so that a child process loads only the code that it needs."""
     if name not in _MODULES:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     if name == "search":

@@ -1,11 +1,11 @@
-"""Runs a task in a child process of the worker, which watches it.
+"""Runs a task in a child process, which the worker monitors and can kill.
 
-Engines cannot end a task: Dask runs it in a thread, and cancelling frees no slot.  A child can be
-ended, can die without taking its worker along, and starts with the driver's hash seed.  It stays
-for the next task of its campaign, with the protocol loaded.
+Engines cannot stop a running task: Dask runs it in a thread, and cancelling frees no slot.  A child
+process can be killed, can crash without harming its worker, and starts with the driver's hash seed.
+It is reused for the next task of its campaign, with the protocol already loaded.
 
-A task is a generator.  Each item is a sign of life, and the worker collects those that are not
-None, so the driver learns how far a task came before it hung or died.
+A task is a generator.  Each item serves as a heartbeat, and the worker collects those that are not
+None, so the driver learns how far a task got before it hung or died.
 """
 
 from __future__ import annotations
@@ -34,18 +34,18 @@ from comitia.campaigns.code_version import versions
 from comitia.campaigns.errors import CampaignError
 
 IDLE_TIMEOUT_S = 600.0
-"""A child ends after this long without a task, since its driver may be gone."""
+"""A child process exits after this long without a task, since its driver may be gone."""
 STARTUP_TIMEOUT_S = 300.0
-"""The time that a task may take for its first item, before which it imports its modules."""
+"""The timeout for the first item of a task, which includes the time to import its modules."""
 INTERRUPT_TIMEOUT_S = 10.0
-"""The time in which a child that hangs may say where."""
+"""How long the worker waits for an interrupted child to report where it was stuck."""
 WATCHDOG_MARGIN_S = 60.0
-"""A child ends by itself when it is silent this much longer than its worker would have waited."""
+"""A silent child kills itself this long after its timeout, in case its worker has died."""
 MAX_TIMEOUT_S = 1e6
-"""The longest wait, eleven days; the system's timers refuse a much longer one."""
+"""The cap on timeouts, eleven days; the system's timers reject much longer ones."""
 
 _ITEM, _DONE, _RAISED, _LOST = b"i", b"d", b"r", b"l"
-"""The first byte of a child's message."""
+"""The tags of the messages from a child to its worker; the tag is the first byte."""
 _START = (
     "import sys; sys.path.append(sys.argv[1]); "
     "from comitia.campaigns.child_process import serve; serve(int(sys.argv[2]))"
@@ -54,29 +54,31 @@ _START = (
 
 @dataclass(frozen=True)
 class TaskEnvironment:
-    """The surroundings in which all tasks of a campaign run."""
+    """The versions, hash seed and user code with which all tasks of a campaign must run."""
 
     campaign: str
-    """Distinguishes this run of a driver from all others."""
+    """A unique ID of this run of the driver."""
     versions: str
     hash_seed: str
     bundle: Bundle
     path: tuple[str, ...] = ()
     """The driver's `sys.path`, for children on its own machine."""
     kept: bool = False
-    """Whether a folder keeps the results: then no code may run that the bundle does not know."""
+    """Whether the results are stored in a directory; if so, the bundle must cover all user code."""
 
 
 @dataclass
 class TaskResult:
-    """The outcome of a task.  Only the driver unpickles it: a worker lacks the user's classes."""
+    """The pickled outcome of a task.  Only the driver unpickles it: workers lack the user's
+    classes.
+    """
 
     pickled: list[bytes] = field(default_factory=list)
     raised: bytes = b""
     lost: str = ""
-    """The reason why the task did not end."""
+    """Why the task did not finish, such as a timeout or a crash; empty if it finished."""
     with_worker: bool = False
-    """The engine has lost the whole worker, so the task may have come further than its items."""
+    """Whether the whole worker was lost, so the task may have done more than its items show."""
 
     def items(self) -> list[Any]:
         """Return the items that the task has yielded, or raise its error."""
@@ -100,7 +102,8 @@ class _Child:
         self._pipe, theirs = Pipe()
         home = str(Path(comitia.__file__).parents[1])
         environment = {**os.environ, "PYTHONHASHSEED": setup.hash_seed, "OMP_NUM_THREADS": "1"}
-        # Dask sets this for its workers.  A child would get each large array anew from the system.
+        # Dask sets this for its workers; with it, a child would allocate every large array afresh
+        # from the operating system.
         environment.pop("MALLOC_TRIM_THRESHOLD_", None)
         with theirs:
             self.process = subprocess.Popen(
@@ -112,7 +115,7 @@ class _Child:
             )
 
     def ask(self, task: bytes, timeout_s: float) -> TaskResult:
-        """Run `task`; give it up when it shows no sign of life for `timeout_s`."""
+        """Run `task` in the child; it times out if it yields no item for `timeout_s`."""
         answer, limit_s, timeout_s = (
             TaskResult(),
             STARTUP_TIMEOUT_S,
@@ -135,7 +138,7 @@ class _Child:
         return answer
 
     def _where(self) -> str:
-        """Interrupt the child, and return the place that it names."""
+        """Interrupt the child, and return the code location where it was stuck, if it answers."""
         self.process.send_signal(signal.SIGINT)
         if (
             self._pipe.poll(INTERRUPT_TIMEOUT_S)
@@ -145,12 +148,12 @@ class _Child:
         return ""
 
     def end(self) -> None:
-        """Close the pipe, upon which the child cleans up; kill a child that does not."""
+        """Close the pipe, which makes the child exit; kill it if it does not."""
         self._pipe.close()
         self.reap()
 
     def reap(self) -> None:
-        """Wait for a child that was told to end; one that hangs in compiled code cannot listen."""
+        """Wait a second for the child to exit, then kill it: it may be stuck in compiled code."""
         try:
             self.process.wait(1)
         except subprocess.TimeoutExpired:
@@ -197,7 +200,7 @@ def run_in_child(setup: TaskEnvironment, task: bytes, timeout_s: float) -> TaskR
 
 
 def stop_children(campaign: str) -> None:
-    """End the children that this process has for `campaign`, also in the middle of a task."""
+    """Stop this worker's child processes for `campaign`, even in the middle of a task."""
     with _lock:
         _stopped.add(campaign)
         mine = [child for child in _children if child.campaign == campaign]
@@ -207,7 +210,7 @@ def stop_children(campaign: str) -> None:
         if child in idle:
             child.end()
         else:
-            child.process.terminate()  # the thread that attends it does the rest
+            child.process.terminate()  # the thread in `run_in_child` cleans up
     for child in mine:
         child.reap()
 
@@ -215,9 +218,9 @@ def stop_children(campaign: str) -> None:
 # ---- in the child ----
 
 _folders: list[str] = []
-"""The temporary folders that the child removes at its end."""
+"""The temporary directories that the child removes when it exits."""
 _setup: TaskEnvironment | None = None
-"""The setup of this child."""
+"""The environment that this child was started with."""
 _covered: set[str] = set()
 """The modules that were loaded before the tasks, or that the bundle is known to cover."""
 
@@ -242,12 +245,12 @@ def _prepare(setup: TaskEnvironment) -> Iterator[None]:
 
 
 def serve(descriptor: int) -> None:
-    """Run the tasks that arrive, until the worker goes away or none has come for a long time."""
+    """The child's main loop: run tasks until the worker is gone or the idle timeout passes."""
     pipe = Connection(descriptor)
     os.set_inheritable(descriptor, False)
     tasks: queue.SimpleQueue[tuple[bytes, float]] = queue.SimpleQueue()
     signal.signal(signal.SIGINT, signal.default_int_handler)
-    signal.signal(signal.SIGALRM, signal.SIG_DFL)  # unlike `listen`, this needs no interpreter
+    signal.signal(signal.SIGALRM, signal.SIG_DFL)  # works even if the interpreter is stuck
     signal.signal(signal.SIGTERM, lambda *_: _clean_up_and_exit())
 
     def listen() -> None:
@@ -265,7 +268,7 @@ def serve(descriptor: int) -> None:
 
 
 def _run(task: bytes, timeout_s: float, pipe: Connection) -> bytes:
-    """Send the items of `task`, and return the message that ends it."""
+    """Run `task` and send its items to the worker; return the final message, with its status."""
     from comitia.kernel.error_origin import USER_ERRORS, locate_error
 
     signal.setitimer(signal.ITIMER_REAL, STARTUP_TIMEOUT_S + WATCHDOG_MARGIN_S)
@@ -297,7 +300,7 @@ def _run(task: bytes, timeout_s: float, pipe: Connection) -> bytes:
 
 
 def _check_modules() -> None:
-    """Raise CampaignError if a result may come from code that the folder does not know."""
+    """Raise CampaignError if the task has imported user code that the bundle does not cover."""
     if _setup is not None and _setup.kept and len(sys.modules) != len(_covered):
         _setup.bundle.must_cover(sys.modules.keys() - _covered)
         _covered.update(sys.modules)

@@ -1,10 +1,10 @@
-"""The user's own modules, which travel with every task.
+"""Packs the user's own modules into an archive that is sent along with every task.
 
 Each engine has its own way to ship code, and each way fails differently; a few kilobytes in the
-task work everywhere.  A bundle holds the named modules and the modules beside them that they
-import; if one of them imports by a computed name, all modules beside it.  Installed packages,
-and others from elsewhere, are not shipped: the workers need their own.  The bundle has their
-digests, so neither a worker nor a later run takes other code for the same.
+task work everywhere.  A bundle holds the named modules and the neighbouring modules that they
+import; if one of them imports dynamically, it holds all neighbouring modules.  Installed packages
+and modules from other directories are not shipped: the workers need their own copies.  The bundle
+has their digests, so a worker or a resumed campaign notices if they differ.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from typing import Any
 from comitia.campaigns.errors import CampaignError
 
 MAX_BUNDLE_BYTES = 8 << 20
-"""The most bytes of a packed bundle."""
+"""The size limit of a compressed bundle."""
 _SPECIFICATIONS = (".tla", ".cfg")
 _LOADERS = frozenset(
     {
@@ -37,26 +37,26 @@ _LOADERS = frozenset(
         *("spec_from_file_location", "SourceFileLoader", "run_path", "exec"),
     }
 )
-"""Functions that run code which no `import` statement names."""
+"""Functions that load code dynamically, which a scan for `import` statements would miss."""
 
 _unpacked: Path | None = None
-"""The folder with the bundle, in a child that has received one."""
+"""The directory into which this child process has unpacked the bundle, if any."""
 
 
 @dataclass(frozen=True)
 class Bundle:
-    """Source files in a zip archive."""
+    """The user's source files as a zip archive, with digests to detect differing code."""
 
     modules: tuple[str, ...] = ()
     archive: bytes = b""
     digest: str = ""
-    """Changes with the name or the content of any file, whether it is shipped or not."""
+    """A hash of the names and contents of all source files, including those not shipped."""
     sources: tuple[tuple[str, str], ...] = ()
     """The top-level modules and packages, each with the digest of its files."""
 
     @classmethod
     def of(cls, modules: Iterable[str], specifications: Iterable[str] = ()) -> Bundle:
-        """Pack `modules`, and the files of TLA+ `specifications` with those beside them."""
+        """Bundle `modules`, and the TLA+ files in the directories of `specifications`."""
         files: dict[str, Path] = {}
         found: dict[str, dict[str, Path]] = {}
         own = [module for module in dict.fromkeys(modules) if _is_own(module)]
@@ -77,11 +77,11 @@ class Bundle:
 
     @classmethod
     def around(cls, *functions: Callable[..., Any]) -> Bundle:
-        """Pack the modules that define `functions`, and the functions that a `partial` is given."""
+        """Bundle the modules that define `functions`, including callables bound by a `partial`."""
         return cls.of(module for function in functions for module in _modules(function))
 
     def compare(self) -> None:
-        """Raise CampaignError if this process would import other code than the driver has read."""
+        """Raise CampaignError if this process sees other source files than the driver did."""
         for name, digest in self.sources:
             if (files := _files(name)) and _digest(files) != digest:
                 raise CampaignError(
@@ -91,7 +91,7 @@ class Bundle:
                 )
 
     def must_cover(self, modules: Iterable[str]) -> None:
-        """Raise CampaignError if one of `modules`, which ran here, is the user's and unknown."""
+        """Raise CampaignError if one of the imported `modules` is user code outside the bundle."""
         known = dict(self.sources)
         for name in sorted({module.partition(".")[0] for module in modules} - known.keys()):
             if known and not all(map(_is_installed, _files(name).values())):
@@ -101,7 +101,7 @@ class Bundle:
                 )
 
     def unpack(self, folder: Path) -> None:
-        """Import the modules from `folder`, whatever other copies this machine has."""
+        """Extract the archive into `folder`, and import the modules from there only."""
         global _unpacked
         if self.archive:
             zipfile.ZipFile(io.BytesIO(self.archive)).extractall(folder)
@@ -112,7 +112,7 @@ class Bundle:
 
 
 def specification_path(specification: str) -> str:
-    """Return the path under which this process finds the file of a specification."""
+    """Return the local path of a TLA+ file: in the unpacked bundle, if this process has one."""
     if _unpacked is None or not specification:
         return specification
     return str(_unpacked / Path(specification).name)
@@ -127,7 +127,7 @@ def _modules(function: Any) -> Iterator[str]:
 
 
 def _is_own(module: str) -> bool:
-    """Return whether `module` is neither Python's nor Comitia's."""
+    """Return whether `module` is the user's, that is, part of neither Python nor Comitia."""
     if module == "__main__":
         raise CampaignError(
             "workers cannot import the script that starts the campaign: "
@@ -141,7 +141,7 @@ def _is_installed(path: Path) -> bool:
 
 
 def _root(module: str) -> Path | None:
-    """Return the folder from which `module` was imported; None if it is installed."""
+    """Return the directory from which `module` was imported; None if it is an installed package."""
     path = Path(import_module(module).__file__ or "").absolute()
     return (
         None if _is_installed(path) else path.parents[module.count(".") + (path.stem == "__init__")]
@@ -149,9 +149,9 @@ def _root(module: str) -> Path | None:
 
 
 def _files(name: str) -> dict[str, Path]:
-    """Return the source files of a top-level module or package, by their names in an archive.
+    """Return the source files of a top-level module or package, by their paths in the archive.
 
-    Python's own modules and Comitia have none, since `versions` stands for them.
+    The result is empty for the standard library and for Comitia, which `versions` covers.
     """
     try:
         spec = find_spec(name) if name not in ("comitia", "__main__") and "." not in name else None
@@ -185,7 +185,7 @@ def _gather(name: str, found: dict[str, dict[str, Path]]) -> None:
 
 
 def _bound(module: str) -> Iterator[str]:
-    """Yield the top-level names of the modules whose objects a loaded module has as its globals."""
+    """Yield the top-level modules that the globals of the loaded `module` come from."""
     for value in list(getattr(sys.modules.get(module), "__dict__", {}).values()):
         if isinstance(value, ModuleType):
             yield value.__name__.partition(".")[0]
@@ -210,10 +210,10 @@ def _packed(files: dict[str, Path]) -> bytes:
 
 
 def _imports(path: Path, root: Path) -> Iterator[str]:
-    """Yield the top-level names that the file may import, also within functions.
+    """Yield the top-level modules that the file at `path` may import, also within functions.
 
-    If it loads code in another way, these are the modules in its `root`, and the first word of each
-    of its strings.
+    If the file imports dynamically, this also yields every module in `root` and the first word of
+    every string literal.
     """
     try:
         tree = ast.parse(path.read_bytes())

@@ -1,4 +1,4 @@
-"""Describes the code that runs here: with other code, a seed or a state means something else."""
+"""Identifies the running code: the driver and its workers must agree on versions and hash seed."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ import comitia
 
 @cache
 def versions() -> str:
-    """Return the versions of Python and Comitia, with a digest that tells two checkouts apart."""
+    """Return the versions of Python and Comitia, with a digest of Comitia's source files."""
     root, digest = Path(comitia.__file__).parent, hashlib.sha256()
     for folder, _, names in sorted(os.walk(root)):
         for name in sorted(names):
@@ -24,6 +24,6 @@ def versions() -> str:
 
 
 def hash_seed() -> str:
-    """Return the PYTHONHASHSEED of all children: the driver's own, if it has one."""
+    """Return the PYTHONHASHSEED for child processes: the driver's own if it is set, otherwise 1."""
     chosen = os.environ.get("PYTHONHASHSEED", "")
     return chosen if chosen.isdecimal() else "1"

@@ -1,4 +1,4 @@
-"""The folder of a campaign: one driver at a time, one campaign for ever, and only whole files."""
+"""The directory of a campaign: its lock, its description, and atomic writes of its files."""
 
 from __future__ import annotations
 
@@ -23,17 +23,17 @@ _LOCK = "driver.lock"
 
 @contextmanager
 def locked_directory(folder: str | Path, campaign: Mapping[str, Any]) -> Iterator[Path]:
-    """Provide `folder` for the campaign with this description, which may have begun earlier.
+    """Create or reopen the directory `folder` of a campaign, lock it, and yield its path.
 
-    Raises CampaignError if the folder holds anything else, or another driver uses it, and for
-    errors of the disk within the block.
+    Raises CampaignError if the directory holds anything but this `campaign`, if another driver has
+    locked it, or if the block raises an OSError.
     """
     path = Path(folder).absolute()
     wanted = json.loads(json.dumps({**campaign, "versions": versions()}, default=repr))
     try:
         path.mkdir(parents=True, exist_ok=True)
         if not (path / DESCRIPTION).exists() and any(map(_is_foreign, path.iterdir())):
-            raise CampaignError(f"{folder} holds files of something else: name an empty folder")
+            raise CampaignError(f"{folder} holds files of something else: name an empty directory")
         with (path / _LOCK).open("w") as lock:
             try:
                 fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -48,7 +48,7 @@ def locked_directory(folder: str | Path, campaign: Mapping[str, Any]) -> Iterato
 
 
 def describe_callable(value: Any) -> Any:
-    """Return the description of a function, with all that a `partial` or a method has bound."""
+    """Return the qualified name of a function, with the arguments that are bound to it."""
     if isinstance(value, partial):
         keywords = {name: describe_callable(it) for name, it in value.keywords.items()}
         return [
@@ -71,12 +71,12 @@ def _compare(folder: str | Path, found: Mapping[str, Any], wanted: Mapping[str, 
         if found.get(name) != wanted.get(name):
             raise CampaignError(
                 f"{folder} belongs to another campaign, which has {name} {found.get(name)!r} and "
-                f"not {wanted.get(name)!r}: repeat that one, or name another folder"
+                f"not {wanted.get(name)!r}: repeat that one, or name another directory"
             )
 
 
 def require_visible(path: Path) -> None:
-    """Raise CampaignError unless this worker sees a path that the driver sees."""
+    """Raise CampaignError unless `path`, which the driver sees, exists on this worker too."""
     if not path.exists():
         raise CampaignError(
             f"the worker on {socket.gethostname()} does not see {path}: "
@@ -86,9 +86,10 @@ def require_visible(path: Path) -> None:
 
 @contextmanager
 def atomic_write(path: Path, *, durable: bool = True) -> Iterator[IO[bytes]]:
-    """Write a file that appears complete or not at all, even if two tasks write it at once.
+    """Open a temporary file that atomically replaces `path` when the block succeeds.
 
-    A file that is not `durable` may be damaged when the machine loses power.
+    Two tasks may write the same path at once.  Unless it is `durable`, the file is not synced, and
+    a power failure may damage it.
     """
     beside = path.with_name(f"{path.name}.{uuid.uuid4().hex[:8]}.part")
     try:
@@ -103,7 +104,7 @@ def atomic_write(path: Path, *, durable: bool = True) -> Iterator[IO[bytes]]:
 
 
 def write_json(path: Path, value: Any) -> None:
-    """Write a whole file."""
+    """Write `value` to `path` as JSON, atomically."""
     with atomic_write(path) as file:
         file.write(json.dumps(value).encode() + b"\n")
 

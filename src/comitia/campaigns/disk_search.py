@@ -1,15 +1,17 @@
-"""Breadth-first search with its levels on disk: state for state the search of `check.breadth`.
+"""Distributed breadth-first search that keeps its frontier and its visited states on disk.
 
-The driver handles one level in three stages.
+It visits the same states in the same order as `comitia.check.breadth_first`.  The driver processes
+each level in three stages:
 
-1. Workers expand pieces of the level.  They leave the states from which they would learn.
-2. Meanwhile the driver expands those in order, and passes on what it has learned
-(`shared_numbering.py`).  3. Workers unite the successors: they drop repetitions and known states,
-and write the next level.
+- Workers expand pieces of the frontier.  They skip states whose successors contain values that have
+  no number yet.
+- Meanwhile the driver expands the skipped states in order, and publishes the new numbers
+  (`shared_numbering.py`).
+- Workers merge the successors: they drop duplicates and visited states, and write the next level.
 
-Every state keeps the rank that it would have in one process (`level_files.py`), so counts, verdict
-and counterexample depend neither on the workers nor on the sizes of tasks.  After each level the
-driver notes where it is, and a later run continues from there.
+Every state keeps the rank that it would have in a single process (`level_files.py`), so the counts,
+the verdict and the counterexample depend neither on the workers nor on the sizes of tasks.  The
+driver writes a checkpoint after each level, from which a later run resumes.
 """
 
 from __future__ import annotations
@@ -61,18 +63,18 @@ from comitia.check.state_space import Space, State, Violation
 MAX_LOCAL_LEVEL = 20_000
 """The driver handles a level of at most this many states without the workers."""
 MIN_TASK_STATES = 2_500
-"""The fewest states whose expansion is worth a task; uniting needs eight times as many."""
+"""The fewest states that are worth a task to expand; a task to merge needs eight times as many."""
 MAX_TASK_STATES = 1 << 17
 """The most states that one task expands."""
 MAX_MERGE_SUCCESSORS = 1 << 21
-"""The most successors that one task unites."""
+"""The most successors that one task merges."""
 MAX_MERGE_VISITED = 1 << 24
-"""The most states of earlier levels that one task compares with them."""
+"""The most visited states against which one task deduplicates its successors."""
 MAX_TERMINATION_STATES = 5_000_000
-"""The most states that the driver holds in memory to find out whether all runs end."""
+"""The most states that the driver holds in memory to check whether all runs terminate."""
 
 _CHECKPOINTED = ("passes", "depth", "generated", "_doubt", "_all_end", "_dead_end")
-"""The attributes of the search that a later run takes over as they are."""
+"""The attributes of the search that a checkpoint saves and restores unchanged."""
 
 
 def search(
@@ -85,17 +87,18 @@ def search(
     jobs: int | None = None,
     bundle: Bundle | None = None,
 ) -> Report:
-    """Explore the space that `load` returns; the report is that of `comitia.check.breadth_first`.
+    """Search the state space that `load` returns, breadth first, with its states on disk.
 
-    All workers must see `folder` under the same name.  If it holds an earlier run of this search,
-    the search continues after its last whole level.  See `seeds` for the other arguments.
+    The report is the same as that of `comitia.check.breadth_first`.  All workers must see the
+    directory `folder` under the same path.  If it holds an earlier run of this search, the search
+    resumes after the last complete level.  See `seeds` for the other arguments.
     """
     known = set(sys.modules)
     space = load()
     if asked := [*space.eventually, *space.leads_to]:
         raise CampaignError(
             f"a search on disk cannot check that {asked[0]!r} comes eventually, "
-            "because that needs all states in one memory: search this model without a folder"
+            "because that needs all states in one memory: search this model without a directory"
         )
     bundle = Bundle.around(load) if bundle is None else bundle
     described = {
@@ -108,7 +111,7 @@ def search(
         pool = stack.enter_context(open_pool(on, jobs, bundle))
 
         def check_modules() -> None:
-            """The driver runs the model too, so the rule for tasks applies to it."""
+            """Raise CampaignError if the driver has imported user code outside the bundle."""
             bundle.must_cover(sys.modules.keys() - known)
             known.update(sys.modules)
 
@@ -118,7 +121,7 @@ def search(
 
 
 class DiskSearch(BreadthFirst):
-    """The driver of a search."""
+    """The driver of a search on disk: schedules the tasks of each level and writes checkpoints."""
 
     def __init__(
         self,
@@ -139,7 +142,7 @@ class DiskSearch(BreadthFirst):
         self._levels: list[Level] = []
         self._count = 0
         self._dead_end: tuple[int, int] | None = None
-        """The level and the rank of the dead end of the space."""
+        """The level and the rank of `space.dead_end`, the first state that may be a deadlock."""
 
     def count(self) -> int:
         return self._count
@@ -198,8 +201,9 @@ class DiskSearch(BreadthFirst):
     # ---- the three stages ----
 
     def _expansions(self, arrived: list[Path]) -> Generator[tuple[range, ExpandResult], None, None]:
-        """Yield (keys, Expanded) for the pieces of the last level in their order, and add the files
-        with their successors to `arrived`.
+        """Expand the frontier, and yield (range of keys, result) for each of its pieces in order.
+
+        The files with the successors are appended to `arrived`.
         """
         level = self._levels[-1]
         if level.size <= MAX_LOCAL_LEVEL:
@@ -215,7 +219,7 @@ class DiskSearch(BreadthFirst):
         def task(keys: range) -> tuple[Any, ...]:
             return with_space, self._context(), expand, level, keys, file(keys)
 
-        # The driver has nothing to learn before the first piece is back, so that must be short.
+        # The driver is idle until the first piece comes back, so the pieces must be small.
         pieces = level.pieces(
             self._pool.cut(level.size, MIN_TASK_STATES, MAX_TASK_STATES, rounds=8)
         )
@@ -233,7 +237,7 @@ class DiskSearch(BreadthFirst):
     def _expand_left(
         self, expanded: ExpandResult, arrived: list[Path]
     ) -> tuple[int, State, Violation] | None:
-        """Expand the states that a worker has left; return the first with a step that is wrong."""
+        """Expand the states that a worker has skipped; return the first violation, if any."""
         found, violating, space = Successors(), None, self._numbering.space
         for count, (rank, state) in enumerate(expanded.left, 1):
             if count % POLL_EVERY == 0 and self.look(self.waiting() - rank):
@@ -253,7 +257,7 @@ class DiskSearch(BreadthFirst):
     def _merge(
         self, arrived: list[Path], before: int | None
     ) -> tuple[Level, tuple[int, State] | None]:
-        """Return the next level, and the first of its states that breaks an invariant."""
+        """Merge the files `arrived` into the next level; return it and its first bad state."""
         level = self._level(len(self._levels))
         shutil.rmtree(level.folder, ignore_errors=True)  # an interrupted run may have begun it
         level.folder.mkdir(parents=True)
@@ -289,18 +293,20 @@ class DiskSearch(BreadthFirst):
         return path
 
     def _clear_work(self) -> None:
-        """Begin a folder with a new name, into which no late task of an earlier level writes."""
+        """Switch to a new work directory, so that late tasks of an earlier level cannot write to
+        it.
+        """
         shutil.rmtree(self._folder / "work", ignore_errors=True)
         self._work = self._folder / "work" / uuid.uuid4().hex
         self._work.mkdir(parents=True)
 
-    # ---- from one run to the next ----
+    # ---- checkpoints ----
 
     def _level(self, number: int) -> Level:
         return Level(self._folder / f"pass-{self.passes}" / f"level-{number}", self._width)
 
     def _enter(self, level: Level) -> None:
-        """Add a whole level, note the progress, and remove the files that are now superfluous."""
+        """Append a finished level, write a checkpoint, and remove obsolete files."""
         self._check_modules()
         self._levels.append(level)
         self._count += level.size
@@ -338,13 +344,15 @@ class DiskSearch(BreadthFirst):
     # ---- counterexamples ----
 
     def _recount(self, starts: list[tuple[int, range, int]], rank: int, inclusive: bool) -> None:
-        """Count only the states that one process would have generated up to this rank."""
+        """Reset `generated` to what a single process would have counted up to the state `rank`."""
         first, keys, self.generated = [start for start in starts if start[0] <= rank][-1]
         states = self._levels[-1].states(keys)[1][: rank - first + inclusive]
         self.generated += sum(len(self.space.expand(state)) for state in states)
 
     def _broken_in(self, level: Level, key: int, state: State) -> Report:
-        """Return the report that `state`, which has `key` in the new `level`, is wrong."""
+        """Return the report that `state`, which has `key` in the new `level`, violates an
+        invariant.
+        """
         rank = level.rank_of(key)
         self._count += rank + 1
         self._levels.append(level)

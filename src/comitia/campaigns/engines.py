@@ -1,7 +1,7 @@
-"""Engines: the processes of this machine, Dask and Spark, each as a `concurrent.futures.Executor`.
+"""Connects to an engine (local processes, Dask or Spark) as a `concurrent.futures.Executor`.
 
-The driver connects only to an address that the user has named.  Left to themselves, Dask and Spark
-would take any address that they find in the environment.
+The driver connects only to an address that the user has named.  By default, Dask and Spark would
+use any address that they find in the environment.
 """
 
 from __future__ import annotations
@@ -30,25 +30,25 @@ _SPARK_HERE = re.compile(r"local\[.+\]|spark://(127\.0\.0\.1|localhost):\d+")
 
 @dataclass(frozen=True)
 class Engine:
-    """An executor, and the facts about it that `Executor` does not offer."""
+    """An executor, with its capacity and connection status, which `Executor` does not expose."""
 
     executor: Executor
     slots: Callable[[], int]
     """Returns how many tasks can run at once; a cluster may grow and shrink."""
     local: bool = False
-    """The workers are threads of the driver, and their children see its files and modules."""
+    """Whether the workers are threads of the driver, whose children share its files and modules."""
     gone: Callable[[], bool] = lambda: False
     """Returns True once the connection is lost for good; Dask then leaves its futures pending."""
 
     @property
     def grain(self) -> int:
-        """How many times larger than on this machine a task must be to be worth its delivery."""
+        """The factor by which tasks must be larger than local ones, to amortize their overhead."""
         return 1 if self.local else 12 if isinstance(self.executor, SparkJobs) else 2
 
 
 @contextmanager
 def connected(on: str | Executor, jobs: int | None = None) -> Iterator[Engine]:
-    """Provide the engine that `on` names; `jobs` replaces its own number of slots."""
+    """Connect to the engine that `on` names; `jobs` overrides its number of task slots."""
     here = jobs or cores()
     if isinstance(on, Executor):
         yield Engine(on, lambda: here)
@@ -57,7 +57,7 @@ def connected(on: str | Executor, jobs: int | None = None) -> Iterator[Engine]:
             yield Engine(threads, lambda: here, local=True)
     elif _DASK.fullmatch(on):
         with _dask(on) as client:
-            executor = client.get_executor(pure=False)  # or it would not repeat a lost task
+            executor = client.get_executor(pure=False)  # otherwise Dask would not rerun a task
             yield Engine(
                 executor,
                 lambda: jobs or sum(client.nthreads().values()),
@@ -74,7 +74,7 @@ def connected(on: str | Executor, jobs: int | None = None) -> Iterator[Engine]:
 
 
 def import_extra(module: str, extra: str) -> Any:
-    """Return a module that only an extra installs."""
+    """Import an optional dependency; raise CampaignError, naming the `extra`, if it is missing."""
     try:
         return import_module(module)
     except ImportError as error:
@@ -117,7 +117,7 @@ def _spark(master: str) -> Iterator[Any]:
 
 
 def first_line(error: BaseException) -> str:
-    """Return the beginning of an engine's error, without the stack that it may contain."""
+    """Summarize an engine's error in one line, without the stack trace that it may contain."""
     lines = [line.strip(": ") for line in str(error).splitlines() if line.strip()]
     causes = [line for line in lines[1:] if re.match(r"[\w.]+(Error|Exception): ", line)]
     return f"{type(error).__name__}: {' '.join(lines[:1] + causes[:2])[:400]}"

@@ -1,13 +1,13 @@
-"""Splits the file of a history into *buckets*, each with all operations of some objects.
+"""Splits a history file into *buckets*; each holds all operations of some of the objects.
 
-A task reads a *stretch*, the lines that begin in a range of bytes, pairs calls with returns, and
-writes the operations by bucket.  The driver pairs the events at the borders of the stretches.  The
-position of an event in the file orders it among all others.
+A task reads one *chunk* (the lines that begin in a range of bytes), pairs calls with their returns,
+and writes the operations by bucket.  The driver pairs the events that cross the borders of chunks.
+The byte offset of an event orders it among all others.
 
-Some questions concern the whole file: whether answers only repeat their calls, and whether the
-times contradict the order of the lines.  Each stretch therefore keeps the few operations
-(*witnesses*) and events (its *outline*) on which the answers depend, and the functions that judge a
-whole history are applied to those.
+Two questions concern the whole file: whether returns merely echo their calls, and whether the
+timestamps contradict the order of the lines.  Each chunk therefore keeps the few operations
+(*witnesses*) and events (its *outline*) that decide these questions, and the driver passes only
+those to the functions that normally see a whole history.
 """
 
 from __future__ import annotations
@@ -44,16 +44,16 @@ from comitia.kernel.message import replace
 LONGEST_LINE = 64 << 20
 
 PositionedEvent = tuple[int, Event]
-"""An event with its position."""
+"""An event with its offset in the file."""
 
 
 class Unsplittable(HistoryError):
-    """The history can only be judged as a whole; the text says why."""
+    """The history cannot be split by object and must be checked as a whole; see the message."""
 
 
 @dataclass(frozen=True)
 class HistorySource:
-    """The file of a history, and how to read it."""
+    """A history file, with its format, its model and the number of buckets to split it into."""
 
     file: Path
     is_json: bool
@@ -62,11 +62,13 @@ class HistorySource:
     buckets: int
 
     def bucket(self, part: Any) -> int:
-        """Return the bucket of an object."""
+        """Return the number of the bucket that holds the operations of the object `part`."""
         return (stable_hash(part) * 0x9E3779B97F4A7C15 >> 40) % self.buckets
 
     def text(self, chunk: range) -> tuple[int, str]:
-        """Return the place of the first line that begins in `chunk`, and all such lines."""
+        """Return the lines that begin within the byte range `chunk`, as (offset of the first,
+        text).
+        """
         with self.file.open("rb") as file:
             if chunk.start:
                 file.seek(chunk.start - 1)
@@ -79,7 +81,7 @@ class HistorySource:
             return first, text_of(data)[0]
 
     def goes_on_after(self, chunk: range) -> bool:
-        """Return whether a line with some text begins after `chunk`."""
+        """Return whether a non-blank line begins after the byte range `chunk`."""
         with self.file.open("rb") as file:
             file.seek(chunk.stop - 1)
             file.readline()
@@ -93,7 +95,7 @@ class HistorySource:
 
     @contextmanager
     def placed(self, first: int) -> Iterator[None]:
-        """Correct the line in an error about the text that begins at byte `first`."""
+        """Make the line number in a HistoryError absolute, for text that begins at byte `first`."""
         try:
             yield
         except HistoryError as error:
@@ -123,7 +125,7 @@ def is_json(file: Path) -> bool:
 
 @dataclass(frozen=True)
 class ChunkSummary:
-    """The findings of the task that has read a stretch."""
+    """What the driver must know about one chunk of a history file, after a task has split it."""
 
     sizes: list[int]
     """The number of operations in each bucket."""
@@ -131,13 +133,13 @@ class ChunkSummary:
     echoes: bool
     notes: list[str]
     border: list[PositionedEvent]
-    """The events whose partners may lie in other stretches."""
+    """The calls and returns whose counterparts may lie in other chunks."""
     outline: list[PositionedEvent]
     witnesses: list[Operation]
 
 
 def split(source: HistorySource, chunk: range, out: Path) -> Iterator[bool | None]:
-    """Write the operations of `chunk` to `out`, and its findings beside them."""
+    """Write the operations of `chunk` to `out` by bucket, and its summary to a `.found` file."""
     require_visible(source.file)
     require_visible(out.parent)
     yield None
@@ -173,10 +175,10 @@ def split(source: HistorySource, chunk: range, out: Path) -> Iterator[bool | Non
 def _split_boundary(
     placed: Sequence[PositionedEvent],
 ) -> tuple[list[PositionedEvent], list[PositionedEvent]]:
-    """Return the events at the border, and the others.
+    """Split a chunk's events into those that may pair with events of other chunks, and the rest.
 
-    The border has the events of each process up to the return of its first call, which show whether
-    an earlier call was still open, and its last call if that stays open.
+    The first list has the events of each process up to the return of its first call, since they
+    show whether an earlier call was still open, and its last call if that does not return.
     """
     border: list[PositionedEvent] = []
     inner: list[PositionedEvent] = []
@@ -191,7 +193,7 @@ def _split_boundary(
         if process in inside:
             stays_open = kind == "invoke" and position == last[process] and not was_open
             (border if stays_open else inner).append(entry)
-        elif kind != "info" or was_open or process not in before:  # other notes mean nothing
+        elif kind != "info" or was_open or process not in before:  # otherwise `info` is noise
             border.append(entry)
             if was_open and kind != "invoke":
                 inside.add(process)
@@ -200,7 +202,7 @@ def _split_boundary(
 
 
 def _paired(placed: Sequence[PositionedEvent]) -> list[Operation]:
-    """Return the operations of these events; they and an EventError have positions in the file."""
+    """Pair calls with returns; the operations, and any EventError, carry offsets in the file."""
     try:
         found = operations(event for _, event in placed)
     except EventError as error:
@@ -220,15 +222,15 @@ def _witnesses(found: Iterable[Operation], model: Model) -> list[Operation]:
 
 
 def _outline(placed: Sequence[PositionedEvent]) -> list[PositionedEvent]:
-    """Return the events that `history.formats.merging` needs to see.
+    """Return the few events from which `history.formats.merging` can tell if the file is sorted.
 
-    They are the first and last of each process, the latest before each first one, the earliest and
-    the latest of all, and those around the longest steps back in time.
+    They are the first and last event of each process, the latest event before each first one, the
+    earliest and the latest of all, and those around the largest backward steps in time.
     """
     events = [event for _, event in placed]
     times = [event.time_ns for event in events if event.time_ns is not None]
     chosen = set({event.process: n for n, event in enumerate(events)}.values())
-    if len(times) < len(events) or not events:  # one event without a time: no time counts
+    if len(times) < len(events) or not events:  # timestamps count only if all events have one
         untimed = [n for n, event in enumerate(events) if event.time_ns is None]
         return [placed[n] for n in sorted({*chosen, *untimed[:1]})]
     before: dict[Any, int] = {}
@@ -251,7 +253,7 @@ def _outline(placed: Sequence[PositionedEvent]) -> list[PositionedEvent]:
 
 
 def store(path: Path, value: Any) -> None:
-    """Write a value that `load_stored` reads."""
+    """Write `value` to `path` atomically, pickled and with a checksum."""
     with atomic_write(path) as file:
         file.write(_pickled(value))
 
@@ -262,21 +264,21 @@ def load_stored(path: Path) -> Any:
 
 
 def _pickled(value: Any) -> bytes:
-    """Return `value` with a checksum: an operation that gets lost may be the wrong one."""
+    """Pickle `value` with a checksum, since a silently lost operation could hide a violation."""
     data = pickle.dumps(value)
     return zlib.crc32(data).to_bytes(4) + data
 
 
 def _unpickled(data: bytes, path: Path) -> Any:
     if len(data) <= 4 or zlib.crc32(data[4:]).to_bytes(4) != data[:4]:
-        raise CampaignError(f"{path} is damaged: begin again in an empty folder")
+        raise CampaignError(f"{path} is damaged: begin again in an empty directory")
     return pickle.loads(data[4:])  # noqa: S301 - the folder is the campaign's own
 
 
 def _write_buckets(
     source: HistorySource, model: Model, found: list[Operation], out: Path
 ) -> list[int]:
-    """Write a table of places, and then the buckets; return their sizes."""
+    """Write the operations to `out` by bucket, after a table of offsets; return their sizes."""
     buckets: list[list[Operation]] = [[] for _ in range(source.buckets)]
     for part, some in model.parts(found).items():
         buckets[source.bucket(part)] += some
@@ -288,7 +290,7 @@ def _write_buckets(
 
 
 def read_buckets(path: Path, buckets: range) -> Iterator[Operation]:
-    """Yield the operations that a file has in these buckets."""
+    """Yield the operations of the given `buckets` from the file at `path`."""
     with path.open("rb") as file:
         file.seek(8 * buckets.start)
         size = 8 * (len(buckets) + 1)
@@ -302,15 +304,15 @@ def read_buckets(path: Path, buckets: range) -> Iterator[Operation]:
 
 
 class JoinedHistory(ParsedHistory):
-    """The findings about the whole file; its events are only the outline."""
+    """The summaries of all chunks of a history file, combined; `events` has only their outlines."""
 
     def __init__(self, source: HistorySource, chunks: Sequence[tuple[range, Path]]) -> None:
-        """Pair the events at the borders, and write their operations beside those of the tasks."""
+        """Pair the events that cross the borders of chunks, and write them to bucket files."""
         super().__init__("")
         self._source, self._chunks = source, [chunk for chunk, _ in chunks]
         self._model = source.load()
         self.files = [out for _, out in chunks]
-        """All files with buckets."""
+        """The paths of all bucket files."""
         self.sizes = [0] * source.buckets
         self.witnesses: list[Operation] = []
         calls, waiting, paired = 0, list[PositionedEvent](), list[Operation]()
@@ -351,7 +353,7 @@ class JoinedHistory(ParsedHistory):
             first, text = self._source.text(self._chunks[index - 1])
             if text and first <= position:
                 return self._source.lines_before(first) + edn.line_of(text, position - first)
-        raise AssertionError("every event lies in a stretch")
+        raise AssertionError("every event lies in a chunk")
 
     def _paired(self, placed: Sequence[PositionedEvent]) -> list[Operation]:
         try:

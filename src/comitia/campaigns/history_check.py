@@ -1,4 +1,4 @@
-"""Judges a history that is larger than memory, a few objects at a time.
+"""Checks a history that is larger than memory, a few objects at a time.
 
 A history is linearizable if and only if the history of each object is (Herlihy and Wing, 1990,
 section 3.2).  No other property composes like this, and one object cannot be split by time: an
@@ -46,25 +46,25 @@ from comitia.kernel.message import replace as replace_fields
 MAX_CHUNK_BYTES = 16 << 20
 """The most bytes that one task reads."""
 MAX_TASK_OPERATIONS = 200_000
-"""The number of operations that one task judges, unless a single bucket has more."""
+"""The most operations that one task checks, unless a single bucket has more."""
 BUCKETS = range(64, 1 << 16)
 """The possible numbers of buckets; there is one for each MiB of the file."""
 GRACE_S = 60.0
-"""The time beyond its limit after which a task that still judges an object is ended."""
+"""How long past its timeout a task may check one object before it is killed."""
 
 Remarks = Callable[[Verdict], Iterable[str]]
 
 
 @dataclass(frozen=True)
 class SplitVerdict(Verdict):
-    """The answer for a history that was split.
+    """The verdict on a history that was checked object by object.
 
-    `parts` has the objects that are wrong or undecided and a few others, without their `order`.
-    `history` has only the operations of the first object that is wrong.
+    `parts` has the objects that are incorrect or undecided, and a few correct ones, all without
+    their `order`.  `history` has only the operations of the first incorrect object.
     """
 
     totals: tuple[int, int] = (0, 0)
-    """(operations, objects)."""
+    """The numbers of operations and of objects in the whole history."""
     notes: tuple[str, ...] = ()
 
     @property
@@ -78,7 +78,7 @@ class SplitVerdict(Verdict):
 
 @dataclass(frozen=True)
 class _CheckRequest:
-    """All that a task needs to judge some buckets."""
+    """The input of a task that checks some buckets."""
 
     source: HistorySource
     files: Sequence[Path]
@@ -91,15 +91,15 @@ class _CheckRequest:
 
 @dataclass(frozen=True)
 class _BucketResult:
-    """The result for some buckets."""
+    """The result of checking some buckets."""
 
     operations: int
     objects: int
     parts: list[tuple[int, Part]]
-    """Each with the position of its first call."""
+    """The results for single objects, each with the file offset of the object's first call."""
     notes: Sequence[str] = ()
     wrong: tuple[int, Contradiction | None, Sequence[Operation]] | None = None
-    """The first object that is wrong: its position, the reason, and its operations."""
+    """The first incorrect object: its file offset, the contradiction, and its operations."""
 
 
 def histories(
@@ -116,13 +116,14 @@ def histories(
     bundle: Bundle | None = None,
     remarks: Remarks | None = None,
 ) -> SplitVerdict:
-    """Return whether the history in `file` is linearizable for the model that `load` returns.
+    """Check whether the history in `file` is linearizable for the model that `load` returns.
 
-    All workers must see `file` and `folder` under the same names; a later call continues with the
-    work that `folder` lacks.  `timeout_s` applies to each object, and `largest` is the most
-    operations of one object that fit into the memory of a worker.  `independent` and `echo` are the
-    options of `comitia history verify`; `remarks` returns notes on a verdict for some objects.  See
-    `seeds` for the other arguments.  Raises HistoryError, or its subclass Unsplittable.
+    All workers must see `file` and the directory `folder` under the same paths; a later call
+    resumes from the results in `folder`.  `timeout_s` applies to each object, and `largest` is the
+    most operations of one object that fit into the memory of a worker.  `independent` and `echo`
+    are the options of `comitia history verify`; `remarks` returns additional notes on the verdict
+    for some objects.  See `seeds` for the other arguments.  Raises HistoryError, or its subclass
+    Unsplittable.
     """
     model, file = load(), Path(file).absolute()
     if not model.partitioned and type(model).part is Model.part:
@@ -165,19 +166,19 @@ def histories(
 
 
 def _stamp(file: Path) -> str:
-    """Return a text that changes with the file, even if a copy keeps its size and its date."""
+    """Return a fingerprint of the file's metadata; it changes even if size and mtime are kept."""
     status = file.stat()
     return f"{file}, {status.st_size} bytes, at {status.st_mtime_ns} and {status.st_ctime_ns} ns"
 
 
 def _plain(attributes: dict[str, Any]) -> dict[str, str]:
-    """Return the attributes of a model that look the same in every run."""
+    """Return the reprs of a model's attributes, except those that contain a memory address."""
     texts = {name: repr(value) for name, value in attributes.items()}
     return {name: text for name, text in texts.items() if " at 0x" not in text}
 
 
 def _unpacked(file: Path, folder: Path) -> tuple[Path, list[str]]:
-    """Return a file that tasks can read from any place, and notes on it."""
+    """Decompress `file` into `folder` if it is gzipped; return the plain file and any warnings."""
     with file.open("rb") as opened:
         if opened.read(2) != b"\x1f\x8b":
             return file, []
@@ -198,18 +199,18 @@ def _name(piece: range) -> str:
 
 
 def _finished(folder: Path, suffix: str) -> tuple[list[range], Ranges]:
-    """Return the pieces for which an earlier run has left a file, also as a set."""
+    """Return the ranges whose result files exist in `folder`, as a list and as `Ranges`."""
     pieces, done = [], Ranges()
     for path in sorted(folder.glob(f"*{suffix}")):
         piece = range(*map(int, path.stem.split("-")))
-        with suppress(ValueError):  # a task that seemed lost has ended, and so have its halves
+        with suppress(ValueError):  # overlap: a task that was retried in halves finished too
             done.add(piece)
             pieces.append(piece)
     return pieces, done
 
 
 def _split(pool: WorkerPool, source: HistorySource, folder: Path) -> list[tuple[range, Path]]:
-    """Have the whole file split; return the stretches in their order, each with its buckets."""
+    """Split the file on the workers; return each chunk, in order, with the path of its buckets."""
     size = source.file.stat().st_size
     length = min(MAX_CHUNK_BYTES, size // (2 * pool.slots) + 1)
     pieces, done = _finished(folder, ".found")
@@ -277,7 +278,7 @@ def _verdict(model: Model, found: Iterable[_BucketResult]) -> SplitVerdict:
 
 
 def _check_buckets(asked: _CheckRequest, buckets: range) -> Iterator[_BucketResult | None]:
-    """Judge the objects in these buckets."""
+    """Check the objects in `buckets`, as a task: yield None as a heartbeat, and then the result."""
     source, model = asked.source, asked.source.load()
     found: list[Operation] = []
     for file in asked.files:

@@ -1,14 +1,14 @@
-"""The levels of a breadth-first search as files, and the operations on them, with NumPy.
+"""Stores the levels of a breadth-first search in files, and deduplicates them with NumPy.
 
-A *row* is a state as bytes.  Its first four bytes, the *head*, are mixed with the others in a way
-that can be undone: the row stays exact, and rows in sorted order are spread evenly over the heads.
-Any range of heads is therefore a fair share of the work, and one stretch of every sorted file.  The
-last two bytes, the *tail*, are not mixed in.  They hold the crashes and stops that remain, so a
-state lies beside the richer ones (`Space.richer`).
+A *row* is a state as bytes.  Its first four bytes, the *head*, are reversibly mixed with a hash of
+the others: the row still identifies the state exactly, and rows are spread evenly over the heads.
+Any range of heads is therefore a fair share of the work, and a contiguous range of every sorted
+file.  The last two bytes, the *tail*, are not hashed.  They hold the remaining budget of crashes
+and stops, so a state is sorted next to those that subsume it (`Space.richer`).
 
-The *rank* of a state is its position in its level, in the order in which a search in one process
-would meet it.  Its *key* consists of the rank of its parent and the number of the step from there,
-so the order of keys is the order of ranks.
+The *rank* of a state is its position in its level, in the order in which a single process would
+visit it.  Its *key* consists of the rank of its parent and the index of the step from there, so
+keys have the same order as ranks.
 
 A level consists of *parts*, one for each range of heads, and a part of three files:
 
@@ -39,33 +39,33 @@ Array = np.ndarray[Any, Any]
 
 HEADS = range(1 << 32)
 BLOCK = 1 << 18
-"""The most rows of an earlier level that a task holds at once."""
+"""The most rows of an earlier level that a task holds in memory at once."""
 
 _STEP_BITS = 24
 _MIX = 0x9E3779B1
 _UNMIX = pow(_MIX, -1, 1 << 32)
 _KEY = 8
-"""The bytes of a key.  A *record* is a row and then its key, most significant byte first."""
+"""The size of a key in bytes.  A *record* is a row followed by its big-endian key."""
 _KINDS = ("seen", "keys", "next")
 
 
 def key_of(rank: int, step: int = 0) -> int:
-    """Return the key of a successor; no key is 0, which marks a state of an earlier level."""
+    """Return the key of successor `step` of the state `rank`; 0 is kept for visited states."""
     return (rank + 1 << _STEP_BITS) + step
 
 
 def origin(key: int) -> tuple[int, int]:
-    """Return the rank and the step that make up `key`."""
+    """Return (rank of the parent, index of the step) from the key of a state."""
     return (key >> _STEP_BITS) - 1, key & (1 << _STEP_BITS) - 1
 
 
 def width_of(space: Space) -> int:
-    """Return the bytes of a row, which has at least a head and a tail."""
+    """Return the size in bytes of a stored state, which is at least six: a head and a tail."""
     return max(space.width, 6)
 
 
 def rows_of(states: Iterable[State], width: int) -> Array:
-    """Return the rows of `states`."""
+    """Encode `states` as a byte array with one row of `width` bytes for each."""
     data = bytearray().join([state.to_bytes(width, "little") for state in states])
     rows = np.frombuffer(data, np.uint8).reshape(-1, width)
     rows[:, :4] = _bytes((_column(rows, 0, "<u4") ^ _middle(rows)) * np.uint32(_MIX), ">u4")
@@ -122,7 +122,7 @@ def _read(path: Path, width: int, start: int, stop: int) -> Array:
 
 
 def _blocks(path: Path, width: int, heads: range) -> Iterator[Array]:
-    """Yield the rows of a sorted file whose heads lie in `heads`."""
+    """Yield, in blocks, the rows of a sorted file whose first four bytes lie in `heads`."""
     count = path.stat().st_size // width
     if not count:
         return
@@ -134,7 +134,9 @@ def _blocks(path: Path, width: int, heads: range) -> Iterator[Array]:
 
 
 class Successors:
-    """Collects the successors of states in the order of their ranks."""
+    """Collects the successors of expanded states; callers add them in the order of the states'
+    ranks.
+    """
 
     def __init__(self) -> None:
         self._ranks: list[int] = []
@@ -142,13 +144,15 @@ class Successors:
         self.states: list[State] = []
 
     def add(self, rank: int, successors: list[State]) -> None:
-        """Take the successors of the state with this rank."""
+        """Add the successors of the state that has position `rank` in its level."""
         self._ranks.append(rank)
         self._counts.append(len(successors))
         self.states += successors
 
     def write(self, path: Path, width: int) -> None:
-        """Write sorted records: each state once, with its smallest key."""
+        """Write the successors to `path`, sorted and without duplicates, each with its smallest
+        key.
+        """
         if max(self._counts, default=0) >> _STEP_BITS:
             raise CampaignError(f"a state has {max(self._counts):,} successors, which is too many")
         counts, total = np.array(self._counts, np.int64), len(self.states)
@@ -161,7 +165,7 @@ class Successors:
 
 
 class LevelPart(NamedTuple):
-    """The states of a level whose heads lie between `start` and `stop`."""
+    """One shard of a level: the states whose hashed first bytes lie between `start` and `stop`."""
 
     start: int
     stop: int
@@ -172,7 +176,7 @@ class LevelPart(NamedTuple):
 
 @dataclass(frozen=True)
 class Level:
-    """The states at one distance from the initial ones."""
+    """One level of a breadth-first search on disk: all states at one distance from the start."""
 
     folder: Path
     width: int
@@ -184,12 +188,12 @@ class Level:
         return sum(part.size for part in self.parts)
 
     def seen(self, heads: range) -> list[Path]:
-        """Return the sorted files that hold the states with these heads."""
+        """Return the sorted files that hold this level's states in the range `heads`."""
         parts = (p for p in self.parts if p.size and p.start < heads.stop and heads.start < p.stop)
         return [self._file(part, "seen") for part in parts]
 
     def write(self, heads: range, rows: Array, keys: Array) -> LevelPart:
-        """Write a part from its sorted rows and their keys."""
+        """Write the files of the shard `heads`, given its sorted rows and their keys."""
         part, order = LevelPart(heads.start, heads.stop, len(rows)), keys.argsort()
         if not part.size:
             return part
@@ -199,29 +203,29 @@ class Level:
         return part._replace(checksums=[zlib.crc32(content.data) for content in contents])
 
     def verify(self, *, retired: bool) -> None:
-        """Raise CampaignError if a file has changed: the search would miss states."""
+        """Raise CampaignError if a file is missing or corrupt, since states would be missed."""
         for part in self._filled():
             for kind, checksum in zip(_KINDS, part.checksums, strict=True):
                 if retired and kind == "next":
                     continue
                 path = self._file(part, kind)
                 if not path.exists() or zlib.crc32(path.read_bytes()) != checksum:
-                    raise CampaignError(f"{path} is damaged: begin again in an empty folder")
+                    raise CampaignError(f"{path} is damaged: begin again in an empty directory")
 
     def retire(self) -> None:
-        """Remove the files that only the expansion of this level has needed."""
+        """Delete the `.next` files, which are needed only until this level has been expanded."""
         for path in self.folder.glob("*.next"):
             path.unlink()
 
     def pieces(self, ranks: Iterable[int] = ()) -> list[range]:
-        """Return ranges that hold all keys, and meet at about these ranks."""
+        """Split the keys of this level into ranges whose borders are near the given `ranks`."""
         sample = self._keys(max(self.parts, key=lambda part: part.size))
         size = self.size
         inner = {int(sample[len(sample) * rank // size]) for rank in ranks if 0 < rank < size}
         return [range(*pair) for pair in pairwise([0, *sorted(inner), self._last_key() + 1])]
 
     def states(self, keys: range) -> tuple[int, list[State]]:
-        """Return the states with these keys in their order, and the rank of the first."""
+        """Return (rank of the first state, states) for the range `keys`, in search order."""
         rank, rows, found = 0, [], []
         for part in self._filled():
             known = self._keys(part)
@@ -232,7 +236,7 @@ class Level:
         return rank, states_of(np.concatenate(rows)[np.concatenate(found).argsort()])
 
     def every_state(self) -> Iterator[State]:
-        """Yield the states in any order, also those of a retired level."""
+        """Yield all states of this level in no particular order; this works after `retire`, too."""
         for path in self.seen(HEADS):
             for rows in _blocks(path, self.width, HEADS):
                 yield from states_of(rows)
@@ -261,10 +265,11 @@ class Level:
 def new_states(
     space: Space, heads: range, arrived: Iterable[Path], seen: Iterable[Path], before: int | None
 ) -> tuple[Array, Array]:
-    """Return the sorted rows and the keys of the states with these heads that enter the next level.
+    """Deduplicate the successors in the shard `heads`; return the new ones' sorted rows and keys.
 
-    They are in the files that have `arrived`, with keys smaller than `before`, and the search has
-    met neither them nor a richer state earlier.
+    Candidates come from the files `arrived`, and must have keys below `before`, if that is given.
+    A candidate is dropped if the files `seen`, or an earlier candidate, have the same state or one
+    that subsumes it.
     """
     width = width_of(space)
     blocks = [block for path in arrived for block in _blocks(path, width + _KEY, heads)]
@@ -283,8 +288,10 @@ def new_states(
 
 
 def _near(records: Array, heads: range, seen: Iterable[Path]) -> Iterator[Array]:
-    """Yield as records, with the key 0, all rows in `seen` that share a head with `records`, and a
-    few others.  A table of marks sorts out most rows much faster than a comparison would.
+    """Yield the visited rows in `seen` that may equal or subsume one of `records`, with the key 0.
+
+    A bitmap of the heads of `records` filters out most rows much faster than a comparison would; it
+    lets a few false positives through.
     """
     shift = np.uint32(max(0, len(heads).bit_length() - (16 * len(records)).bit_length()))
     marks = np.zeros((len(heads) >> int(shift)) + 1, bool)
@@ -296,7 +303,7 @@ def _near(records: Array, heads: range, seen: Iterable[Path]) -> Iterator[Array]
 
 
 def _subsumed(space: Space, rows: Array, keys: Array) -> Array:
-    """Return for each of the sorted rows whether a richer state has a smaller key."""
+    """Return for each sorted row whether an earlier state subsumes it (see `Space.richer`)."""
     body = rows.shape[1] - 2
     tails = _column(rows, body, "<u2").astype(np.int64)
     pairs = [

@@ -1,7 +1,7 @@
-"""The results of a campaign of seeds, and the file to which the driver appends them.
+"""The results of a simulation campaign, and the file to which the driver appends them.
 
-A line of the file names the ranges of seeds that have ended since the line before, with their
-tally.  The seeds that no line names are still to be run.
+Each line of the file has the ranges of seeds that have finished since the previous line, and their
+tally.  Seeds that appear in no line are still to be run.
 """
 
 from __future__ import annotations
@@ -18,14 +18,14 @@ from comitia.sim.seed_summary import Tally
 from comitia.system.fsync import sync
 
 FLUSH_INTERVAL_S = 10.0
-"""The longest time between two lines, and so the most work that a killed driver loses."""
+"""The longest time between two writes of results: the most work that a killed driver loses."""
 
 
 class ResultBatch(msgspec.Struct, omit_defaults=True):
-    """The results of some seeds."""
+    """The results of some ranges of seeds; one line of `results.jsonl`."""
 
     ranges: list[tuple[int, int]]
-    """(first seed, first seed after it)."""
+    """The seeds, as half-open intervals (start, stop)."""
     tally: Tally = msgspec.field(default_factory=Tally)
     lost: dict[int, str] = {}
 
@@ -37,12 +37,12 @@ class Results:
     done: Ranges = field(default_factory=Ranges)
     """The seeds that were run, including the lost ones."""
     tally: Tally = field(default_factory=Tally)
-    """The seeds that ended."""
+    """The totals of the seeds that finished."""
     lost: dict[int, str] = field(default_factory=dict)
     """The seeds that hung or killed their process, each with the reason."""
 
     def add(self, line: ResultBatch) -> None:
-        """Count the seeds of `line`.  Raises ValueError if one of them has ended before."""
+        """Add the results in `line`.  Raises ValueError if one of its seeds has finished before."""
         for first, stop in line.ranges:
             start = first
             for seed in sorted(seed for seed in self.lost if start <= seed < stop):
@@ -55,7 +55,7 @@ class Results:
 
 
 class ResultFile:
-    """Appends lines to `results.jsonl`; a young campaign does so more often than an old one."""
+    """Buffers results and appends them to `results.jsonl`, more often early in a campaign."""
 
     def __init__(self, folder: Path) -> None:
         self._path = folder / "results.jsonl"
@@ -63,7 +63,7 @@ class ResultFile:
         self._began = self._written = time.monotonic()
 
     def read(self) -> Results:
-        """Return the results of earlier runs, and remove a line that was left unfinished."""
+        """Return the results of earlier runs, and truncate an incomplete last line."""
         results, end = Results(), 0
         self._path.touch()
         with self._path.open("rb+") as file:
@@ -82,14 +82,14 @@ class ResultFile:
         return results
 
     def add(self, line: ResultBatch) -> None:
-        """Take the results of a task, and write them when a line is due."""
+        """Buffer the results of a task, and flush the buffer if that is due."""
         self._waiting.add(line)
         now = time.monotonic()
         if now - self._written >= min(FLUSH_INTERVAL_S, (now - self._began) / 10):
             self.flush()
 
     def flush(self) -> None:
-        """Write the results that wait."""
+        """Append the buffered results to the file as one line, and sync it."""
         waiting, self._waiting, self._written = self._waiting, Results(), time.monotonic()
         if ranges := [(done.start, done.stop) for done in waiting.done]:
             with self._path.open("ab") as file:

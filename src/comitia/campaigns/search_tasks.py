@@ -1,4 +1,4 @@
-"""The tasks of a search on disk: *expand* a piece of a level, and *unite* a part of the next."""
+"""The tasks of a search on disk: `expand` a piece of the frontier, `merge` the successors."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from comitia.check.state_space import Space, State, Violation
 
 @dataclass(frozen=True)
 class SearchContext:
-    """All that a worker needs to build the same space as the driver."""
+    """The data from which a worker builds the same state space as the driver."""
 
     campaign: str
     load: Callable[[], Space]
@@ -30,24 +30,24 @@ class ExpandResult:
     """The result of `expand`."""
 
     first: int
-    """The rank of the first state."""
+    """The rank, within its level, of the first state of the piece."""
     generated: int
     left: list[tuple[int, State]]
-    """The states, with their ranks, that the driver must expand."""
+    """The (rank, state) pairs that the worker has skipped, and the driver must expand."""
 
 
 @dataclass(frozen=True)
 class MergeTask:
-    """The description of a part that is to be made."""
+    """The input of `merge`: which shard of the next level to build, and from which files."""
 
     level: Level
     heads: range
     arrived: Sequence[Path]
     seen: Sequence[Path]
     before: int | None
-    """The key of the first step that breaks an invariant, if there is one."""
+    """The key of the first violating step, if any; successors from there on are ignored."""
     unseen: Sequence[str]
-    """The properties of `sometimes` that no state has shown yet."""
+    """The names of the `sometimes` properties that no state has satisfied yet."""
 
 
 @dataclass(frozen=True)
@@ -61,13 +61,13 @@ class MergeResult:
 
 
 _replicas: dict[str, NumberingReplica] = {}
-"""In a child: the space of its campaign."""
+"""In a child process: its copy of the state space, by campaign ID."""
 
 
 def with_space(
     context: SearchContext, task: Callable[..., Iterator[object]], *arguments: object
 ) -> Iterator[object]:
-    """Catch up with the driver's lessons, and run `task` with the space as its first argument."""
+    """Bring this process's state space up to date with the driver's, and call `task` with it."""
     require_visible(context.folder)
     if context.campaign not in _replicas:
         _replicas[context.campaign] = NumberingReplica(context.load(), context.folder)
@@ -77,12 +77,12 @@ def with_space(
 
 
 def prepare(space: Space) -> Iterator[None]:
-    """Do nothing: `with_space` has prepared the child for its next task."""
+    """Do nothing: this task only makes `with_space` load the state space in advance."""
     yield None
 
 
 def expand(space: Space, level: Level, keys: range, out: Path) -> Iterator[ExpandResult | None]:
-    """Write the successors of the states with these keys to `out`."""
+    """Expand the states of `level` in the range `keys`, and write their successors to `out`."""
     first, states = level.states(keys)
     found, left = Successors(), []
     with frozen_numbering():
@@ -101,13 +101,13 @@ def expand(space: Space, level: Level, keys: range, out: Path) -> Iterator[Expan
 
 
 def merge(space: Space, merge_task: MergeTask) -> Iterator[MergeResult | None]:
-    """Write a part of the next level, and look at each of its states once."""
+    """Deduplicate successors into one shard of the next level, and check each new state."""
     rows, keys = new_states(
         space, merge_task.heads, merge_task.arrived, merge_task.seen, merge_task.before
     )
     part = merge_task.level.write(merge_task.heads, rows, keys)
     unseen, broken = list(merge_task.unseen), None
-    inspects = not isinstance(space, World)  # a world checks its invariants in the steps
+    inspects = not isinstance(space, World)  # a World checks invariants during steps
     order = keys.argsort()
     for at in range(0, len(order), POLL_EVERY):
         if broken is not None or not (inspects or unseen):

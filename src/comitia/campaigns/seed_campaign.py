@@ -1,4 +1,4 @@
-"""A campaign of seeds: the driver deals out ranges, and isolates a seed that hangs or kills."""
+"""Simulates many seeds in parallel, and isolates any seed that hangs or kills its process."""
 
 from __future__ import annotations
 
@@ -25,15 +25,15 @@ from comitia.sim.determinism import simulate_checked
 from comitia.sim.run import DEFAULT_STEPS, Outcome, Settings
 
 TASK_S = {True: 0.5, False: 15.0}
-"""The duration of a task, by whether the engine is local; a cluster takes longer to deliver one."""
+"""The target duration of a task, by whether the engine is local; a cluster has more overhead."""
 FIRST_TASK = 4
-"""The seeds in a task while the driver does not know how long a seed takes."""
+"""The number of seeds per task until the driver has measured how long a seed takes."""
 LAST_TASKS = 30
-"""The last tasks are this many times smaller than the usual ones; no task is smaller."""
+"""Towards the end of a campaign, tasks shrink by at most this factor."""
 SEED_TIMEOUT_S = 60.0
-"""The time that a seed of the usual number of steps may take: a thousand times the usual time."""
+"""The timeout of a seed with the default number of steps; about 1,000 times its usual duration."""
 MAX_LOST_SEEDS = 10
-"""The driver gives up when it has lost this many seeds, and more than have ended."""
+"""The campaign aborts once this many seeds are lost, and more are lost than have finished."""
 
 
 def seeds(
@@ -50,12 +50,12 @@ def seeds(
 ) -> Results:
     """Simulate the protocol that `load` returns, once for each seed of `span`.
 
-    Workers call `load`, so it must be a function of a module, or a `partial` of one; they receive
-    `bundle`, by default that module.  `on` is an address or any executor, and `jobs` the number of
-    tasks that it runs at once.  With `out`, the results go to a file in this folder; a later call
-    runs only the missing and the lost seeds, and returns all results of the file.  A seed is lost
-    if it takes longer than `timeout_s`.  The driver calls `on_progress` at the start and after each
-    task, with all results and the new ones.
+    Workers call `load`, so it must be a module-level function or a `partial` of one; they receive
+    the code in `bundle`, by default that module.  `on` is the address of an engine or any executor,
+    and `jobs` the number of tasks that it runs at once.  With `out`, the results go to a file in
+    this directory; a later call runs only the missing and the lost seeds, and returns all results
+    in the file.  A seed is lost if it takes longer than `timeout_s`.  The driver calls
+    `on_progress` at the start and after each task, with all results and the new ones.
     """
     if span.step != 1:
         raise ValueError(f"the seeds of a campaign follow each other, unlike those of {span}")
@@ -89,7 +89,7 @@ def seeds(
 def _described(
     load: Callable[[], Protocol], settings: Settings, bundle: Bundle
 ) -> dict[str, object]:
-    """Return all that determines the outcome of a seed."""
+    """Return the parameters that determine a seed's outcome; a resumed campaign must match them."""
     return {
         "protocol": settings.target or load().name,
         **settings.as_dict(),
@@ -105,7 +105,7 @@ def _described(
 
 @contextmanager
 def _defer_interrupt() -> Iterator[None]:
-    """Postpone Ctrl-C to the end of the block, so that no line is counted by half."""
+    """Postpone Ctrl-C to the end of the block, so that results are never recorded halfway."""
     if threading.current_thread() is not threading.main_thread():
         yield
         return
@@ -120,7 +120,7 @@ def _defer_interrupt() -> Iterator[None]:
 
 
 class _SeedScheduler:
-    """Cuts the missing seeds into tasks."""
+    """Divides the remaining seeds into tasks, and retries the seeds of lost tasks."""
 
     def __init__(self, pool: WorkerPool, gaps: list[range]) -> None:
         self._pool, self._waiting = pool, deque(gaps)
@@ -138,7 +138,9 @@ class _SeedScheduler:
             yield self._taken(*pool.take())
 
     def _next(self) -> range:
-        """Return the seeds of the next task; the last tasks are small, so that all end together."""
+        """Return the seeds of the next task; tasks shrink near the end, so that all finish
+        together.
+        """
         slots = self._pool.slots
         per_second = self._ended / slots / (time.monotonic() - self._began)
         usual = max(FIRST_TASK, int(per_second * TASK_S[self._pool.local]))
@@ -152,7 +154,7 @@ class _SeedScheduler:
         self._waiting.extendleft(piece for piece in reversed(pieces) if piece)
 
     def _taken(self, piece: range, answer: TaskResult) -> ResultBatch:
-        """Return the results in `answer`, and put the seeds without a result back."""
+        """Return the results of a task, and requeue the seeds of `piece` that have no result."""
         outcomes: list[Outcome] = answer.items()
         line = ResultBatch([(piece.start, piece.start + len(outcomes))])
         for outcome in outcomes:
@@ -172,7 +174,7 @@ class _SeedScheduler:
 
 
 _loaded: dict[str, Protocol] = {}
-"""In a child: the protocol of its campaign."""
+"""In a child process: the loaded protocol, by campaign ID."""
 
 
 def _simulate(
@@ -181,6 +183,6 @@ def _simulate(
     if campaign not in _loaded:
         _loaded[campaign] = load()
         gc.freeze()
-    yield None  # the time of the first seed begins now
+    yield None  # a heartbeat: the timeout of the first seed starts now
     for seed in piece:
         yield simulate_checked(_loaded[campaign], seed, settings)

@@ -1,4 +1,4 @@
-"""Sets of seeds, kept as ranges: a billion seeds without a gap are one pair of numbers."""
+"""A set of seeds stored as ranges, so that a billion consecutive seeds take two numbers."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 
 class Ranges:
-    """Disjoint ranges, in ascending order."""
+    """A set of integers, stored as disjoint ranges in ascending order."""
 
     def __init__(self) -> None:
         self._ranges: list[range] = []
@@ -29,7 +29,7 @@ class Ranges:
         ranges[first:last] = [range(start, stop)]
 
     def gaps(self, within: range) -> list[range]:
-        """Return the parts of `within` that are missing."""
+        """Return the subranges of `within` that are not in this set."""
         starts = [within.start, *(known.stop for known in self._ranges)]
         stops = [*(known.start for known in self._ranges), within.stop]
         between = (

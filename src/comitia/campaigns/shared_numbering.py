@@ -1,13 +1,14 @@
-"""Lessons: all processes of a search give the same numbers to the same values.
+"""Keeps the numbering of values identical in all processes of a distributed search.
 
-A state is an integer made of numbers that a space gives out as it meets new values
-(`comitia.check.state_encoding`).  Only the driver, the *teacher*, meets them on its own.  It writes
-down each call from which its space has learned something, and a driver that resumes repeats these
-calls in the same order.  Every worker, a *pupil*, does the same, unless the space is a world: then
-the teacher adds its notes (`comitia.check.nodes.step_cache`), which are much quicker to read.
+A state is an integer made of the numbers that a state space assigns to values when it first sees
+them (`comitia.check.state_encoding`).  Only the driver, the *leader*, assigns numbers on its own.
+It logs each call that has assigned some, and publishes the log in *updates*. A driver that resumes
+replays these calls in order, and so does every worker, a *replica*. For a `World`, an update also
+has a delta of its caches (`comitia.check.nodes.step_cache`), which workers apply instead, because
+that is much faster.
 
-This relies on steps that are the same in every process.  Each lesson therefore has a hash of the
-new values in their order, and a process that arrives at another hash ends the search.
+This requires steps to be deterministic across processes.  Each update therefore has a hash of the
+new values in their order, and a process that computes another hash aborts the search.
 """
 
 from __future__ import annotations
@@ -38,7 +39,7 @@ NONDETERMINISTIC_MODEL = (
 
 @contextmanager
 def frozen_numbering() -> Iterator[None]:
-    """Within the block, a space raises Unlearnt instead of giving out a number."""
+    """Within the block, a state space raises NumberingFrozenError instead of numbering a value."""
     Numbering.allowed = False
     try:
         yield
@@ -47,7 +48,7 @@ def frozen_numbering() -> Iterator[None]:
 
 
 class _PlainStringPickler(pickle.Pickler):
-    """Writes the names of timers as text: other processes may not find the class of an enum."""
+    """Pickles subclasses of str, such as timer enums, as str: workers may lack their classes."""
 
     def reducer_override(self, value: object) -> Any:
         return (str, (str.__str__(value),)) if isinstance(value, str) else NotImplemented
@@ -55,17 +56,17 @@ class _PlainStringPickler(pickle.Pickler):
 
 @dataclass(frozen=True)
 class NumberingUpdate:
-    """All that the teacher has learned between two tasks."""
+    """The calls with which the driver has numbered new values since its previous update."""
 
     calls: list[tuple[Any, ...]]
     hash: int
-    """The hash of the values that get their numbers from the calls."""
+    """The hash of the values that replaying `calls` must number."""
     delta: CacheDelta | None
     delta_hash: int
-    """The hash of the values that get their numbers from the notes."""
+    """The hash of the values that applying `delta` must number."""
 
     def write(self, path: Path) -> None:
-        """Write the lesson behind its checksum."""
+        """Write this update to `path` atomically, with a checksum."""
         buffer = io.BytesIO()
         _PlainStringPickler(buffer).dump(self)
         data = buffer.getvalue()
@@ -74,10 +75,10 @@ class NumberingUpdate:
 
     @staticmethod
     def read(path: Path) -> NumberingUpdate:
-        """Raise CampaignError if the file has changed: the search would take wrong steps."""
+        """Read the update at `path`.  Raises CampaignError if its checksum is wrong."""
         data = path.read_bytes()
         if data[:4] != _checksum(data[4:]):
-            raise CampaignError(f"{path} is damaged: begin again in an empty folder")
+            raise CampaignError(f"{path} is damaged: begin again in an empty directory")
         update: NumberingUpdate = pickle.loads(data[4:])  # noqa: S301 - from the driver of this search
         return update
 
@@ -87,7 +88,7 @@ def _checksum(data: bytes) -> bytes:
 
 
 class NumberingReplica:
-    """A space that has learned the first `updates` in `folder`."""
+    """A copy of the driver's state space, which follows the updates in the directory `folder`."""
 
     def __init__(self, space: Space, folder: Path) -> None:
         self.space, self._folder, self.updates = space, folder, 0
@@ -95,7 +96,7 @@ class NumberingReplica:
         self._sources: list[NumberingCall] = []
 
     def catch_up(self, updates: int) -> Iterator[None]:
-        """Learn the lessons that are missing; yield now and then, as a sign of life."""
+        """Apply updates until `updates` of them are applied; yield now and then as a heartbeat."""
         while self.updates < updates:
             for count, _ in enumerate(self._apply(NumberingUpdate.read(self._next_file())), 1):
                 if count % 256 == 0:
@@ -120,7 +121,7 @@ class NumberingReplica:
 
     def _repeat(self, update: NumberingUpdate) -> Iterator[None]:
         for call in update.calls:
-            with suppress(Violation):  # the teacher has met it too, and deals with it
+            with suppress(Violation):  # the leader has seen it too, and reports it
                 self._learn(*call)
             yield None
         if hash(self._hashes()) != update.hash:
@@ -136,30 +137,30 @@ class NumberingReplica:
             Numbering.numbered = Numbering.sources = None
 
     def _hashes(self) -> tuple[int, ...]:
-        """Return the hashes of the values that have got their numbers in this lesson."""
+        """Return the hashes of the values that were numbered since the previous call."""
         values, self._numbered = self._numbered, []
-        # Most are seats, which hold only integers.
+        # Most values are `Seat`s, which hold only integers, so Python's own hash is stable.
         return tuple(
             hash(it) if type(it) is Seat else stable_hash(it, fields=True) for it in values
         )
 
 
 class NumberingLeader(NumberingReplica):
-    """Stands in for the space of the driver, and notes the calls from which it learns."""
+    """A proxy for the driver's state space that logs every call that numbers new values."""
 
     def __init__(self, space: Space, folder: Path) -> None:
         super().__init__(space, folder)
         self._calls: list[tuple[Any, ...]] = []
-        # A subclass may need more than the notes hold.
+        # A subclass of World may have caches that a delta does not cover.
         self._delta_writer = CacheDeltaWriter(space) if type(space) is World else None
         folder.mkdir(exist_ok=True)
 
     def __getattr__(self, name: str) -> Any:
-        """Return the attributes of the space that give out no numbers."""
+        """Delegate all other attributes, which number no values, to the state space."""
         return getattr(self.space, name)
 
     def publish(self) -> int:
-        """Write the calls since the last lesson as a new one; return the number of lessons."""
+        """Write the logged calls as a new update, if any; return the number of updates."""
         if self._calls:
             hashes = self._hashes()
             noted = tuple(hashes[at] for source in self._sources for at in source.numbered)
@@ -171,7 +172,7 @@ class NumberingLeader(NumberingReplica):
 
     def _apply(self, update: NumberingUpdate) -> Iterator[None]:
         yield from self._repeat(update)
-        self._next_delta()  # the lesson has them already
+        self._next_delta()  # discard it: the update on disk has this delta already
 
     def _next_delta(self) -> CacheDelta | None:
         sources, self._sources = self._sources, []
@@ -182,7 +183,7 @@ class NumberingLeader(NumberingReplica):
 
     def confirmed(self) -> Any:
         confirmed = self._call_and_log("confirmed")
-        self.publish()  # the next pass may take other steps, so no lesson spans two
+        self.publish()  # the next pass may take other steps, so no update spans two passes
         return confirmed
 
     def doubt_ends(self, all_end: bool) -> None:

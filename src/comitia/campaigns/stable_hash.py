@@ -1,4 +1,4 @@
-"""A hash that is the same in every process, unlike Python's for text, None and classes."""
+"""A hash that is the same in every process, unlike Python's for strings, None and classes."""
 
 from __future__ import annotations
 
@@ -14,10 +14,10 @@ from comitia.kernel import Log, Table
 
 
 def stable_hash(value: Any, *, fields: bool = False) -> int:
-    """Return a hash that equal values share, whatever the order of their sets.
+    """Return a hash of `value` that is the same in every process, and for all equal values.
 
-    Objects of other classes may define equality as they like, so they all have one hash.  With
-    `fields`, records, classes and the members of enumerations are told apart as well.
+    Objects of unknown classes may define equality as they like, so they all get one hash.  With
+    `fields`, records, classes and enum members are hashed by their fields or names.
     """
     if isinstance(value, int | float):
         return hash(value) if value == value else 0

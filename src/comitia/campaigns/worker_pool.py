@@ -1,4 +1,4 @@
-"""The driver's side of an engine: it hands over a few tasks at a time, and takes their answers."""
+"""The driver's worker pool: it submits a few tasks at a time to an engine, and collects results."""
 
 from __future__ import annotations
 
@@ -22,21 +22,21 @@ Task = Callable[..., Iterator[Any]]
 """A generator function that a child can import; see `child_process.py`."""
 
 TASK_TIMEOUT_S = 600.0
-"""The usual time that a task may run without a sign of life."""
+"""The default time that a task may run without yielding an item."""
 PER_SLOT = 2
-"""The most tasks per slot that the engine holds: one runs, and the next is at hand."""
+"""The most tasks in flight per slot of the engine: one runs, and one is queued."""
 MAX_HALVINGS = 4
-"""The number of times that the driver halves a lost piece of work before it gives up."""
+"""How many times the driver retries a lost piece of work in halves before it aborts."""
 TAPER = 8
-"""The last pieces of some work are at most this many times smaller than the first."""
+"""The last pieces of a job are at most this many times smaller than the first."""
 RECOUNT_S = 10.0
-"""The driver asks this often how many slots the engine has."""
+"""The interval at which the driver refreshes the engine's number of slots."""
 POLL_S = 1.0
-"""While it waits for answers, the driver looks this often whether the engine is still there."""
+"""The interval at which a waiting driver checks that the engine is still connected."""
 
 
 class WorkerPool:
-    """The workers of one campaign."""
+    """Submits the tasks of one campaign to an engine, with backpressure, and retries lost ones."""
 
     def __init__(self, engine: Engine, bundle: Bundle, kept: bool = True) -> None:
         if not engine.local and len(bundle.archive) > MAX_BUNDLE_BYTES:
@@ -57,7 +57,7 @@ class WorkerPool:
         self._woken: list[Future[TaskResult]] = []
         self._slots, self._recount = 1, 0.0
         self.losses: list[str] = []
-        """The reasons for which `spread` has lost tasks."""
+        """The reason for each task that `spread` has lost and retried."""
 
     @property
     def slots(self) -> int:
@@ -70,27 +70,27 @@ class WorkerPool:
 
     @property
     def busy(self) -> int:
-        """The number of tasks whose answers the driver has not taken."""
+        """The number of tasks in flight: submitted, but not yet collected by `take`."""
         return len(self._out)
 
     @property
     def has_room(self) -> bool:
-        """True if the engine should get another task; a million would fill its scheduler."""
+        """Whether another task may be submitted; the limit keeps the engine's queue short."""
         return self.busy < PER_SLOT * self.slots
 
     def give(self, tag: Any, timeout_s: float, task: Task, *arguments: Any) -> None:
-        """Hand over a task; `take` returns its answer with `tag`."""
+        """Submit the task `task(*arguments)`; `take` later returns its result with `tag`."""
         self._out[self._submit(timeout_s, task, arguments)] = tag
 
     def take(self) -> tuple[Any, TaskResult]:
-        """Wait for the next answer."""
+        """Wait for the next task to finish; return its tag and its result."""
         done = self._some_of(self._out)
         future = next(future for future in self._out if future in done)
         tag = self._out.pop(future)
         try:
             return tag, future.result()
         except (Exception, CancelledError) as error:  # noqa: BLE001 - each engine has its own
-            self.probe()  # a task is not to blame if no other task runs either
+            self.probe()  # raises if no task at all can run: then this one is not to blame
             return tag, TaskResult(lost=f"lost its worker ({first_line(error)})", with_worker=True)
 
     def probe(self) -> None:
@@ -112,20 +112,20 @@ class WorkerPool:
         )
 
     def wake(self, task: Task, *arguments: Any) -> None:
-        """Let each slot start its child and run `task`, while the driver does something else.
+        """Warm up the workers: run `task` once for each slot, without waiting for the results.
 
-        Only the first call counts.  Nobody waits for the answers, so `task` must be something that
-        later tasks repeat if it has failed.
+        Only the first call has an effect.  Failures go unnoticed, so `task` must only do work that
+        later tasks would otherwise do themselves.
         """
         if not self._woken:
             self._woken = [self._submit(TASK_TIMEOUT_S, task, arguments) for _ in range(self.slots)]
 
     def cut(self, total: int, smallest: int, largest: int, rounds: int = 2) -> list[int]:
-        """Return the bounds of pieces of `range(total)`, from 0 to `total`.
+        """Divide `range(total)` into pieces for tasks; return their bounds, from 0 to `total`.
 
-        Each slot gets at least `rounds` pieces, and they shrink towards the end, so that all slots
-        finish together.  But no slot's share is cut into pieces that are not worth a task: on this
-        machine, those below `smallest`.
+        Each slot gets at least `rounds` pieces of at most `largest`, which shrink towards the end,
+        so that all slots finish together.  But no slot's share is cut into pieces below `smallest`,
+        scaled by the overhead of the engine.
         """
         slots, bounds = self.slots, [0]
         usual = min(largest, total // slots // rounds)
@@ -144,11 +144,11 @@ class WorkerPool:
         timeout_s: float = TASK_TIMEOUT_S,
         hopeless: Callable[[range, str], Any] | None = None,
     ) -> Generator[tuple[range, Any], None, None]:
-        """Run `task(piece)`, a generator function with its arguments, for every piece; yield each
-        piece with the last item of its task, as the answers arrive.
+        """Run a task for each piece, and yield (piece, last item of its task) as tasks finish.
 
-        A lost piece is repeated in halves, which need less memory.  If that does not help,
-        `hopeless` provides its result, or the campaign ends.
+        `task(piece)` returns a generator function followed by its arguments.  A lost piece is
+        retried in halves, which need less memory.  If that does not help, `hopeless` supplies its
+        result; without `hopeless`, CampaignError is raised.
         """
         waiting = deque((piece, 0) for piece in pieces)
         try:
@@ -177,14 +177,15 @@ class WorkerPool:
         return [f"{len(self.losses)} tasks were repeated in halves; the first {self.losses[0]}"]
 
     def close(self) -> None:
-        """Cancel the tasks that wait, and end the children within reach."""
+        """Cancel the pending tasks, and stop the child processes that can be reached."""
         self._abandon()
         for future in self._woken:
             future.cancel()
         if self.local:
             stop_children(self.campaign)
             return
-        # No engine addresses single workers.  A child that gets no word ends when it is idle.
+        # No engine can address a single worker.  A child that is missed exits after its idle
+        # timeout.
         with suppress(CampaignError), self._reaching():
             submit = self._engine.executor.submit
             wait([submit(stop_children, self.campaign) for _ in range(self._slots)], timeout=2)
@@ -225,9 +226,9 @@ class WorkerPool:
 def open_pool(
     on: str | Executor, jobs: int | None, bundle: Bundle, kept: bool = True
 ) -> Iterator[WorkerPool]:
-    """Provide the workers of the engine `on`, which run the modules of `bundle`.
+    """Connect to the engine `on`, and yield a pool whose workers run the code in `bundle`.
 
-    `kept`: whether the results go to a folder.
+    `kept` says whether the results are stored in a directory.
     """
     with connected(on, jobs) as engine:
         pool = WorkerPool(engine, bundle, kept)

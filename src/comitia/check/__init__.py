@@ -1,12 +1,12 @@
-"""Searches every possible order of events.
+"""An explicit-state model checker: it explores every possible order of events.
 
     from comitia.check import breadth_first, space_of
 
     report = breadth_first(space_of(model, PROTOCOL.invariants))
     assert report.outcome == "holds", report.counterexample
 
-Explores a `comitia.kernel.Model`, whose nodes are the very classes that the network runs, or a
-`System`, any transition system written as plain Python.
+It checks either a `comitia.kernel.Model`, whose nodes are the same classes that run on a real
+network, or a `System`, any transition system written in plain Python.
 """
 
 from __future__ import annotations
@@ -59,8 +59,9 @@ def space_of(
     invariants: Sequence[Callable[[], Invariant]] = (),
     codec: Codec | None = None,
 ) -> Space:
-    """Return what a search explores; `invariants` and `codec` are those of the protocol that `what`
-    models.
+    """Return the state space of a model or a transition system, ready for a search.
+
+    For a model, `invariants` and `codec` are those of its protocol.
     """
     if isinstance(what, System):
         return SystemSpace(what)

@@ -1,4 +1,4 @@
-"""A run through a model, step by step: each event, its changes and its messages."""
+"""Counterexamples of a `Model`: each step with its event, its state changes and its messages."""
 
 from __future__ import annotations
 
@@ -24,18 +24,18 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True)
 class TraceStep:
-    """One step of a run."""
+    """One step of a counterexample: the event that a node handles, and all its effects."""
 
     node: NodeId
     kind: str
-    """start, deliver, timer, request, crash, stop or lose."""
+    """The kind of event: start, deliver, timer, request, crash, stop or lose."""
     what: Any
     """The `Envelope` that arrived or was lost, the name of the timer, or the request; for a crash
     in the middle of a step, (kind, what) of that step and the attributes that reached the disk.
     """
     sent: tuple[tuple[NodeId, Envelope], ...]
     ends: tuple[tuple[Any, ...], ...]
-    """("deliver", node, slot, value) and ("answer", node, request, result)."""
+    """The outputs to clients: ("deliver", node, slot, value), ("answer", node, request, result)."""
     before: Node | None
     after: Node | None
     error: str = ""
@@ -93,7 +93,9 @@ def _short(value: Any) -> str:
 
 
 def show(value: Any, top: bool = True) -> str:
-    """Return `value` as people read it, in a fixed order; only the top shows field names."""
+    """Format `value` for people, with sets and maps sorted; only the `top` record shows field
+    names.
+    """
     match value:
         case msgspec.Struct():
             fields = [(name, show(getattr(value, name), False)) for name in value.__struct_fields__]
@@ -116,9 +118,9 @@ def show(value: Any, top: bool = True) -> str:
 @old_members("beats")
 @dataclass(frozen=True)
 class Counterexample:
-    """A run from the start; `broken` names the property that its last step breaks, if any.
+    """A run from an initial state that violates the property described in `broken`.
 
-    `again`, for a run that never ends: the beat from which it repeats for ever.
+    For an infinite run, `again` is the index of the step at which its cycle begins.
     """
 
     steps: tuple[TraceStep, ...] = ()
@@ -140,9 +142,9 @@ class Counterexample:
 def build_counterexample(
     world: World, path: Sequence[State], violation: Violation, again: int | None = None
 ) -> Counterexample:
-    """Return the run through the states of `path`, and the step that commits `violation`.
+    """Rebuild the steps through the states of `path`, up to the step that causes `violation`.
 
-    `again`: the run repeats for ever, from the step that leads to path[again].
+    For an infinite run, the cycle begins with the step that leads to `path[again]`.
     """
     broken = f"{violation.property}: {violation.reason}"
     if not path:
@@ -153,7 +155,7 @@ def build_counterexample(
     steps = _starts(world, starts) + [_step_of_move(world, *step) for step in prefix]
     prefix_length = len(steps)
     for target in path[1:]:
-        # With symmetry the path holds representatives: follow a real run alongside.
+        # With symmetry reduction, `path` holds representatives: find a real run that matches.
         for index, move, after in world.steps(state):
             if after is not None and world.representative(after) == target:
                 steps.append(_step_of_move(world, state, index, move))
@@ -164,14 +166,14 @@ def build_counterexample(
             raise NotSymmetric("the nodes of its `symmetry` do not behave alike")
     if violation.action is not None:
         steps.append(_violating_step(world, path[-1], state, violation))
-    # The starts and the prologue come first, and path[0] has no beat of its own.
+    # The starts and the prologue come first, and no further step leads to path[0].
     return Counterexample(
         tuple(steps), broken, None if again is None else prefix_length + again - 1
     )
 
 
 def _violating_step(world: World, last: State, state: State, violation: Violation) -> TraceStep:
-    """Return the beat that commits `violation`: the same step as its representative takes."""
+    """Return the step from `state` that causes `violation`; `last` is its representative."""
     assert violation.action is not None
     if last == state:
         index, move, _ = world.steps(state)[violation.action]
@@ -201,7 +203,7 @@ def _step_of_move(world: World, state: State, index: int, move: Move) -> TraceSt
     step = space.step(local, move.event)
     value_id = space.locals.values[step.local].value_id
     after = None if value_id == DOWN else space.nodes[value_id]
-    if move.event.kind == "crash" and move.event.what is not None:  # the lost step chose first
+    if move.event.kind == "crash" and move.event.what is not None:  # its choices come first
         step = step._replace(choices=space.step(local, move.event.what).choices + step.choices)
     return _trace_step(world, index, move.event, step, before, after)
 

@@ -1,7 +1,7 @@
-"""The form of each field of a model or a system, shown by an example.
+"""Validates the fields of a `Model` or a `System`, and shows an example for any that is wrong.
 
-Authors of a first model guess some of these forms, and an example teaches them more than an error
-from deep inside a search.
+Authors of a first model often guess the form of a field, and an example helps them more than an
+error from deep inside a search.
 """
 
 from __future__ import annotations
@@ -75,7 +75,7 @@ FORMS: Final[dict[str, tuple[Test, str]]] = {
     "next": (callable, 'lambda state: [("up", state + 1)]'),
     "canonical": (lambda value: value is None or callable(value), "lambda state: min(state)"),
 }
-"""Fields of `Model` and of `System`; fields with the same name have the same form, except one."""
+"""For each field of `Model` and `System`: a test of its value, and an example of a valid one."""
 _SYSTEM_FORMS: Final = FORMS | {"invariants": (_NAMED, '{"Small": lambda state: state <= 3}')}
 
 

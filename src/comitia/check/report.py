@@ -1,4 +1,4 @@
-"""The result of a search: its findings, its size, and its limits."""
+"""The limits, the progress and the final report of a search."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ class Outcome(StrEnum):
     HOLDS = "holds"
     """Every reachable state was seen, and all properties hold."""
     BROKEN = "broken"
-    """A property fails; the report has the run that shows it."""
+    """A property is violated; the report has a counterexample."""
     CUT = "cut"
     """A limit was reached, or a person interrupted the search, before it found a violation."""
 
@@ -43,7 +43,7 @@ class Progress:
     generated: int
     depth: int
     waiting: int
-    """States seen but not yet expanded."""
+    """The size of the frontier: states that were found but not yet expanded."""
     seconds: float
 
 
@@ -58,9 +58,9 @@ class Report:
     generated: int = 0
     """States generated: the initial ones and one for every step taken, including repetitions."""
     depth: int = 0
-    """States on the longest of the shortest runs to a state (as TLC counts: initial = 1)."""
+    """The diameter: the most states on a shortest path, counted as in TLC (initial state = 1)."""
     passes: int = 1
-    """How often the search was repeated until all its assumptions were true."""
+    """The number of passes; the search restarts when a reduction's assumption proves wrong."""
     seconds: float = 0.0
     """The time of all passes together."""
     bytes_per_state: float = 0.0
@@ -69,13 +69,12 @@ class Report:
     """The property that fails, when one does."""
     reason: str = ""
     counterexample: Any = None
-    """The run that breaks it: a `comitia.check.counterexample.Counterexample`, or labels and states
-    of a `System`."""
+    """The violating run: a `Counterexample`, or the (label, state) pairs of a `System`."""
     cut: str = ""
     """The limit that ended the search, when one did."""
     cautions: list[str] = field(default_factory=list)
     never_taken: list[str] = field(default_factory=list)
-    """The actions of a TLA+ specification of which the search has seen no step."""
+    """The actions of a TLA+ specification that the search has never taken."""
 
     def __str__(self) -> str:
         text = f"{self.states:,} states, {self.generated:,} generated, depth {self.depth}"
@@ -92,7 +91,7 @@ OnProgress = Callable[[Progress], None]
 
 
 def resident_bytes() -> int:
-    """Return the resident memory of this process; its maximum so far if only that is known."""
+    """Return the resident memory of this process, or its peak where only that is available."""
     try:
         with open("/proc/self/statm") as statm:
             return int(statm.read().split()[1]) * resource.getpagesize()

@@ -1,4 +1,4 @@
-"""Maps distinct values to small numbers and back: this makes a state one integer."""
+"""Interns the parts of a state as small numbers, so that a whole state packs into one integer."""
 
 from __future__ import annotations
 
@@ -14,16 +14,16 @@ T = TypeVar("T", bound=Hashable)
 Method = TypeVar("Method", bound=Callable[..., Any])
 
 BITS = 24
-"""The width of one part of a packed state."""
+"""The number of bits for each part of a packed state."""
 MASK = (1 << BITS) - 1
 
 
 class NumberingFrozenError(Exception):
-    """A new value appeared where none may be learned."""
+    """A value that has no number yet appeared while `Numbering.allowed` was false."""
 
 
 class NumberingCall(NamedTuple):
-    """A call that has given numbers to values."""
+    """A logged call of a method that has assigned numbers to new values."""
 
     owner: object
     method: str
@@ -33,21 +33,23 @@ class NumberingCall(NamedTuple):
 
 
 class Numbering:
-    """Whether new numbers may be given and new steps made: not in a child of a parallel search."""
+    """Process-wide switches that freeze or log the numbering of new values.
+
+    Only one process of a parallel search may assign numbers; in the others `allowed` is false.
+    """
 
     allowed: ClassVar[bool] = True
     numbered: ClassVar[list[Any] | None] = None
-    """If set, it receives each value that gets a number, so that processes can be compared."""
+    """If it is a list, each newly numbered value is appended, so that processes can be compared."""
     sources: ClassVar[list[NumberingCall] | None] = None
-    """If set as well, it receives each outermost call of a `assigns_numbers` that gives out a
-    number."""
+    """If it is a list too, it logs each outermost `assigns_numbers` call that numbers a value."""
 
 
 def assigns_numbers(method: Method) -> Method:
-    """Mark a method that may give numbers to a model's own values; see
-    `comitia.check.nodes.step_cache`.
+    """Mark a method that may number a model's own values, so that its calls can be replayed.
 
-    Its arguments are plain data, and it depends neither on seats nor on calls without new values.
+    Its arguments must be plain data, and its result must depend neither on the numbering of seats
+    nor on calls that number nothing.  See `comitia.check.nodes.step_cache`.
     """
 
     @wraps(method)
@@ -76,8 +78,7 @@ class Interner(Generic[T]):
         self.values: list[T] = []
 
     def number(self, value: T) -> int:
-        """Return the number of `value`; an equal value that was seen first represents it from then
-        on.
+        """Return the number of `value`, and assign the next one if no equal value has a number.
 
         Raises OverflowError beyond 2**24 distinct values.
         """
@@ -99,10 +100,9 @@ class Interner(Generic[T]):
 
 
 class ExactInterner(Interner[T]):
-    """Also tells apart values that Python considers equal although they behave differently: 1, 1.0
-    and True.
+    """An interner that distinguishes equal values of different types, such as 1, 1.0 and True.
 
-    The result of a division, for instance, is no index, and is written with a point.
+    They behave differently: 1.0, for instance, is no valid index, and prints with a point.
     """
 
     __slots__ = ("_twins",)
@@ -127,7 +127,7 @@ _PLAIN = frozenset({int, bytes, str, bool, type(None)})
 
 
 def alike(one: Any, other: Any) -> bool:
-    """Return whether two equal values are the same in all their parts."""
+    """Return whether two values that compare equal also have the same types in all their parts."""
     if one is other:
         return True
     kind = type(one)

@@ -1,8 +1,8 @@
-"""The space that a search explores: states, and the steps between them.
+"""The interface between a search and the state space that it explores.
 
-There are two kinds of spaces: a `comitia.kernel.Model`, whose nodes are the classes that serve on a
-network (`comitia.check.nodes.world`), and a transition system written as plain Python
-(`comitia.check.transition_system`).  Both turn a state into one exact integer, never a lossy
+There are two kinds of state spaces: that of a `comitia.kernel.Model`, whose nodes are the classes
+that run on a real network (`comitia.check.nodes.world`), and that of a transition system in plain
+Python (`comitia.check.transition_system`).  Both encode a state as one exact integer, never a lossy
 fingerprint, by numbering the distinct values of its parts: two states are equal iff their integers
 are.
 """
@@ -15,26 +15,24 @@ from typing import Any, Protocol
 from comitia.kernel.error_origin import USER_ERRORS, locate_error
 
 State = int
-"""A packed state.  It has a meaning only for the space that made it."""
+"""A state packed into an integer; only the state space that made it can interpret it."""
 
 
 class Violation(Exception):
-    """A property does not hold; the search found this while making a step, or in a state."""
+    """A property is violated in a state or by a step."""
 
     def __init__(self, property: str, reason: str = "", action: int | None = None) -> None:
-        """`action`: the guilty step of the state being expanded, counted from 0; or the guilty
-        initial state.
-        """
+        """`action` is the index of the violating successor, or of the violating initial state."""
         super().__init__(property, reason)
         self.property, self.reason, self.action = property, reason, action
 
 
 class WrongModel(ValueError):
-    """A model makes a false claim; its author must correct it before any verdict is possible."""
+    """The model itself is invalid, so no verdict is possible until its author corrects it."""
 
 
 def evaluate_predicate(name: str, question: Callable[[Any], Any], value: Any) -> bool:
-    """Return a model's answer to a question; raise WrongModel when the model fails to give one."""
+    """Return `question(value)` for the model's predicate `name`; raise WrongModel if it raises."""
     try:
         return bool(question(value))
     except USER_ERRORS as error:
@@ -42,7 +40,7 @@ def evaluate_predicate(name: str, question: Callable[[Any], Any], value: Any) ->
 
 
 class Space(Protocol):
-    """States and steps, as a search sees them."""
+    """A state space: the initial states, the successor function and the properties to check."""
 
     sometimes: Mapping[str, Any]
     """Properties that some reachable state must have, see `holds`."""
@@ -52,15 +50,16 @@ class Space(Protocol):
     """Pairs of properties: wherever the first is true, every fair run must reach the second."""
 
     dead_end: State | None
-    """The first state of this search in which nothing can happen and which the model does not allow
-    as an end; see `search/deadlocks.py`.
+    """The first state found that has no enabled step and is not an expected end.
+
+    It may be a deadlock; see `search/deadlocks.py`.
     """
 
     width: int
-    """Bytes that hold a state."""
+    """The size of a packed state in bytes."""
 
     def warm(self) -> None:
-        """Learn in advance all that can be learned: for callers that fork their own searches."""
+        """Fill the caches in advance, for callers that fork searches of their own."""
 
     def initial(self) -> list[State]:
         """Return the initial states; raise Violation when a property fails in one."""
@@ -73,44 +72,44 @@ class Space(Protocol):
         """
 
     def inspect(self, state: State) -> None:
-        """Check every new state once; raise Violation when it breaks an invariant."""
+        """Raise Violation if `state` violates an invariant; a search calls it once per state."""
 
     def holds(self, property: Any, state: State) -> bool:
         """Return whether `property`, of `sometimes` or `eventually`, is true in `state`."""
 
     def doubtful(self) -> bool:
-        """Return whether an assumption of this search has already turned out wrong."""
+        """Return whether a reduction's assumption has already proved wrong in this pass."""
 
     def confirmed(self) -> bool:
-        """Return whether all assumptions of a search held.
+        """End a pass, and return whether all assumptions of the reductions held.
 
-        If not, the space has learned from it, and the search must be repeated.  In both cases the
-        states of that search lose their meaning.
+        If not, the space has corrected them, and the search must be repeated.  In both cases the
+        states of this pass become invalid.
         """
 
     def richer(self, state: State) -> Sequence[State]:
-        """Return states that, if reachable, can do everything `state` can, and more.
+        """Return the states that subsume `state`: they allow all of its runs, and more.
 
-        A search that has met one of them has nothing to learn from `state`.  They differ from
-        `state` only in its last two bytes, and only those decide which they are.
+        A search that has visited one of them may skip `state`.  They differ from `state` only in
+        its last two bytes, and depend only on those.
         """
 
     def edges(self, state: State) -> list[tuple[object, State | None]]:
-        """Return (action, successor) for every step; None when the bound cut the step off.
+        """Return (action, successor) for every step; the successor is None beyond the bound.
 
         Steps with equal actions are the same action for the purpose of fairness.  An action of None
         (a crash, a loss) is exempt from fairness.
         """
 
     def cautions(self) -> list[str]:
-        """Return the reservations that a reader of the verdict should know."""
+        """Return warnings about the model that a reader of the verdict should see."""
 
     def grown(self) -> str:
-        """Return which parts have taken the most values, for a search that did not finish."""
+        """Describe the part of the state with the most values, to explain an unfinished search."""
 
     def story(self, path: list[State], violation: Violation, again: int | None = None) -> Any:
-        """Return the run through the states of `path`, which starts in an initial state, and the
-        step that commits `violation`, if it has an action.
+        """Return the counterexample that follows `path` from an initial state to `violation`.
 
-        `again`: the run repeats for ever, from the step that leads to path[again].
+        If the violation has an `action`, that step comes last.  For an infinite run, the cycle
+        begins with the step that leads to `path[again]`.
         """

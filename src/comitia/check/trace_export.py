@@ -1,4 +1,4 @@
-"""The story of a search in the common trace format (`comitia.history.trace`)."""
+"""Converts a counterexample of the model checker to the trace format of `comitia.history.trace`."""
 
 from __future__ import annotations
 
@@ -14,11 +14,11 @@ from comitia.kernel.node_attributes import attributes_of
 SHOWN = ("role", "epoch", "leader", "last", "committed", "voters", "learners")
 
 STEP_US = 1_000
-"""Steps of a model take no time; a trace shows them a millisecond apart, to keep them visible."""
+"""The time between two steps in a trace.  A model has no time, but a viewer needs a gap."""
 
 
 class _TraceBuilder:
-    """Turns beats into events."""
+    """Converts the steps of a counterexample to trace events."""
 
     def __init__(self, view: Callable[[Any], View] | None) -> None:
         self.events: list[TraceEvent] = []
@@ -88,7 +88,7 @@ def trace_of(
     replay: str = "",
     view: Callable[[Any], View] | None = None,
 ) -> tuple[Header, list[TraceEvent]]:
-    """Return `counterexample` as a trace.  `replay`: the command that finds the story again."""
+    """Return `counterexample` as a trace; `replay` is the command that reproduces it."""
     builder = _TraceBuilder(view)
     for number, step in enumerate(counterexample.steps):
         if number == counterexample.again:

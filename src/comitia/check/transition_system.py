@@ -1,4 +1,4 @@
-"""Any transition system, written as plain Python: a specification beside an implementation.
+"""Model checking of any transition system that is written in plain Python.
 
     def steps(n: int) -> Iterator[tuple[str, int]]:
         if n < 3:
@@ -8,9 +8,9 @@
     counter = System([0], steps, invariants={"Small": lambda n: n <= 3})
     assert breadth_first(SystemSpace(counter)).states == 4
 
-States are immutable, hashable values.  A tuple (or a NamedTuple) is packed part by part, which
-takes far less memory than the tuple itself; keep parts that change independently apart.  A state of
-another shape than the first (a tuple that grows, say) is packed whole.
+States are immutable, hashable values.  A tuple (or a NamedTuple) is packed field by field, which
+takes far less memory than the tuple itself, so keep values that change independently in separate
+fields.  A state with another shape than the first (a tuple that grows, say) is interned whole.
 """
 
 from __future__ import annotations
@@ -36,24 +36,24 @@ def _anything(state: Any) -> bool:
 
 @dataclass(frozen=True)
 class System:
-    """Initial states, steps, and claims about them."""
+    """A transition system: its initial states, its successor function and its properties."""
 
     initial: Iterable[Any]
     next: Callable[[Any], Iterable[tuple[Hashable, Any]]]
-    """(label, successor) of every step; steps with equal labels are the same action for the purpose
-    of fairness.  A label of None is exempt from fairness.
+    """Yields (label, successor) for every step from a state.
+
+    Steps with equal labels are one action for fairness; the label None is exempt from fairness.
     """
     invariants: Mapping[str, Predicate] = field(default_factory=dict)
     sometimes: Mapping[str, Predicate] = field(default_factory=dict)
     eventually: Mapping[str, Predicate] = field(default_factory=dict)
     within: Predicate = _anything
-    """The bound: a step to a state outside is not taken."""
+    """The bound of the model: a step to a state for which it is false is not taken."""
     canonical: Callable[[Any], Any] | None = None
-    """Symmetry: returns the same representative for all states that differ only by an exchange of
-    places.
+    """For symmetry reduction: maps all symmetric states to the same representative.
 
-    Checked against the first states before a search.  Not used with `eventually` or `leads_to`,
-    since fairness must distinguish the places.
+    It is tested on a sample of states before a search.  It is ignored with `eventually` or
+    `leads_to`, since fairness must distinguish symmetric states.
     """
     leads_to: Mapping[str, tuple[Predicate, Predicate]] = field(default_factory=dict)
     """(P, Q): in every fair run, whenever P is true, Q is true then or later."""
@@ -64,7 +64,7 @@ class System:
 
 
 class SystemCounterexample(list[tuple[Any, Any]]):
-    """(label, state) of every state of a run; the first has the label None."""
+    """A run of a `System` as a list of (label, state); the first state has the label None."""
 
     def __str__(self) -> str:
         lines = [f"{number:3}  {label}" for number, (label, _) in enumerate(self)]
@@ -76,7 +76,7 @@ class SystemCounterexample(list[tuple[Any, Any]]):
 
 
 class SystemSpace:
-    """A `System`, ready for a search."""
+    """The state space of a `System`."""
 
     def __init__(self, system: System) -> None:
         check_forms(system)
@@ -99,14 +99,14 @@ class SystemSpace:
         parts = len(self._first[0]) if self._make else 1
         self.width = BITS // 8 * parts + 1
         self._strange = 1 << BITS * parts
-        """The numbers of states of another shape than the first."""
+        """The bit that marks a packed state whose shape differs from that of the first state."""
         self._numbers: list[Interner[Any]] = [Interner() for _ in range(parts)]
         self._others: Interner[Any] = Interner()
         self.columns = [(n.of, n.number, BITS * i) for i, n in enumerate(self._numbers)]
         self.rows = [(n.values, BITS * i) for i, n in enumerate(self._numbers)]
 
     def pack(self, state: Any) -> State:
-        """Return the integer that represents `state`, or its representative."""
+        """Pack `state`, or with symmetry its representative, into an integer."""
         if self._canonical is not None:
             state = self._canonical(state)
         key = 0
@@ -132,7 +132,7 @@ class SystemSpace:
         return self._make([values[key >> shift & MASK] for values, shift in self.rows])
 
     def warm(self) -> None:
-        """Do nothing: a system is not known before it runs."""
+        """Do nothing: a system has no caches to fill."""
 
     def initial(self) -> list[State]:
         return [self.pack(state) for state in self._first]
@@ -212,7 +212,7 @@ class SystemSpace:
         state = next(first for first in self._first if self.pack(first) == path[0])
         run = SystemCounterexample([(None, state)])
         for key in path[1:]:
-            # With symmetry the path holds representatives: follow a real run alongside.
+            # With symmetry reduction, `path` holds representatives: find a real run that matches.
             run.append(self._step_to(key, state))
             state = run[-1][1]
         if violation.action is not None:
@@ -228,11 +228,10 @@ class SystemSpace:
 
 
 def check_symmetry(system: System, canonical: Callable[[Any], Any], states: int = 300) -> None:
-    """Raise WrongModel when `canonical` is no symmetry for some states of `system`: the first ones,
-    and as many again on random runs.
+    """Raise WrongModel if `canonical` is no symmetry of `system` on a sample of its states.
 
-    A state and its representative must lead to the same representatives, and satisfy the same
-    properties.
+    The sample has the first `states` states and as many from random walks.  A state and its
+    representative must lead to the same representatives, and satisfy the same properties.
     """
     judges = {**system.invariants, **system.sometimes, "within": system.within}
     if system.ends is not None:
@@ -243,7 +242,7 @@ def check_symmetry(system: System, canonical: Callable[[Any], Any], states: int 
         return after, {name: bool(judge(state)) for name, judge in judges.items()}
 
     def following(state: Any) -> list[Any]:
-        """Return the successors, compared with the representative's; none where a step fails."""
+        """Check `state` against its representative; return its successors, or none on an error."""
         try:
             twin = canonical(state)
             known, image = seen(state), seen(twin)

@@ -1,5 +1,6 @@
-"""One seed, one run: the node classes of a real network, under virtual time and every fault.
+"""A deterministic simulator: runs real node classes in virtual time, with fault injection.
 
-`simulate` runs one seed of a protocol; read `cluster.py` (what may happen to a cluster), then
-`simulation.py` (when it happens, decided by the seed), then `faults/injector.py` (the faults).
+The seed determines the whole run.  `run.simulate` runs one seed of a protocol.  Read `cluster.py`
+(what can happen to a cluster), then `simulation.py` (when it happens), then `faults/injector.py`
+(the faults).
 """

@@ -1,12 +1,11 @@
-"""Which hosts talk to each other: simulated hosts judge each other's disks by
-`comitia.kernel.admission`.
+"""Simulates the handshake by which hosts refuse a peer whose disk was lost or rolled back.
 
-They use it as `comitia.node` does.  Each host keeps identity papers on its disk, introduces itself
-to each host it dials, and regularly tells connected hosts how far its log has come.  A host writes
-down what it has learned of the others' logs when it loses contact with one of them, and every few
-rounds.  A link carries messages only after its two ends have met without an objection.
+Simulated hosts use `comitia.kernel.admission` as real ones do.  Each host keeps an identity on its
+disk, introduces itself to each host that it dials, and regularly reports the progress of its log.
+It saves what it has learned about the others when it loses contact with one of them, and every few
+rounds.  A link carries messages only after a successful handshake.
 
-Only runs in which disks are lost use this: elsewhere every link is open from the start.
+Only runs that lose disks use this; in all others, every link is open from the start.
 """
 
 from __future__ import annotations
@@ -20,11 +19,11 @@ from comitia.sim.host import Host
 from comitia.sim.rng import Rng
 
 DIAL_INTERVAL: Final = 50
-"""How often hosts that have not met dial each other, in parts of the cluster's patience / 1,000."""
+"""The mean time between two rounds of dialling, in thousandths of the base timeout."""
 REPORT_EVERY: Final = 6
-"""Every this many rounds, hosts tell those they have met how far their logs have come."""
+"""The number of rounds between two reports of a host's log progress to its peers."""
 SAVE_EVERY: Final = 5
-"""Each time this many such reports were sent, the hosts write down what they heard."""
+"""The number of progress reports after which a host saves what it knows of its peers."""
 
 
 class LinkControl(Protocol):
@@ -57,25 +56,25 @@ class AdmissionEnvironment(Protocol):
 
 
 class SimulatedAdmission:
-    """The papers of all hosts, and which hosts have met."""
+    """Tracks the identities on all hosts' disks, and which pairs of hosts have shaken hands."""
 
     def __init__(self, sim: AdmissionEnvironment, initial_members: Iterable[NodeId]) -> None:
         self.sim, self.initial_members = sim, tuple(initial_members)
         self.rng = Rng(sim.seed, "meetings")
         self.drawn = self.rounds = 0
         self.identities = {id: self.new_identity(id) for id in sim.hosts}
-        """The papers on each host's disk."""
+        """The identity that is stored on each host's disk."""
         self.running: dict[NodeId, Admission] = {}
         self.unadmitted = {(src, to) for src in sim.hosts for to in sim.hosts if src != to}
-        """Pairs of hosts of which the second has not accepted the first, in their present lives."""
+        """The pairs (dialler, listener) without a successful handshake since either one started."""
 
     def new_identity(self, id: NodeId) -> DiskIdentity:
-        """Return the papers of an empty disk."""
+        """Return a fresh identity for an empty disk of host `id`."""
         self.drawn += 1
         return DiskIdentity(b"disk %d of n%d" % (self.drawn, id))
 
     def bootstrap(self) -> None:
-        """Found a cluster: all members meet before anything else happens."""
+        """Bootstrap the cluster: all hosts shake hands before anything else happens."""
         for host in self.sim.hosts.values():
             self.start(host)
         while self.unadmitted or any(admission.founding for admission in self.running.values()):
@@ -85,8 +84,8 @@ class SimulatedAdmission:
                         self.handshake(src, to)
 
     def start(self, host: Host) -> bool:
-        """Begin the process of `host`; return whether its node may start."""
-        self.ended(host)  # a node that waits for its cluster may be started again as well
+        """Start the admission of `host`'s process; return whether its node may start now."""
+        self.ended(host)  # a process that still waits for the bootstrap may be restarted too
         id = host.id
         initial_members = self.initial_members if id in self.initial_members else ()
         admission = Admission(id, "sim", self.identities[id], initial_members)
@@ -98,9 +97,7 @@ class SimulatedAdmission:
         return not admission.founding
 
     def ended(self, host: Host) -> None:
-        """The process of `host` has ended: hosts that it had dialled notice, and save their
-        papers.
-        """
+        """Close the links of `host`, whose process has ended; its peers save their identities."""
         if self.running.pop(host.id, None) is not None:
             for id in self.running:
                 if (host.id, id) not in self.unadmitted and self.awake(id):
@@ -111,7 +108,7 @@ class SimulatedAdmission:
             self.sim.injector.link()
 
     def save(self, id: NodeId) -> None:
-        """Write the knowledge of the process of `id` to its disk."""
+        """Save the identity of host `id`, with what it knows of its peers, to its disk."""
         self.identities[id] = self.running[id].identity
 
     def awake(self, id: NodeId) -> bool:
@@ -119,7 +116,7 @@ class SimulatedAdmission:
         return id in self.running and self.sim.stopped[id] <= self.sim.time
 
     def round(self, _: None = None) -> None:
-        """Dial the hosts not met yet; now and then report to the others, and write down."""
+        """Run one round: retry missing handshakes, and periodically report progress and save."""
         self.rounds += 1
         for src, to in sorted(self.unadmitted):
             if self.awake(src) and self.awake(to) and self.reaches(src, to):
@@ -131,18 +128,18 @@ class SimulatedAdmission:
                 self.save(id)
         for id, admission in sorted(self.running.items()):
             if self.sim.hosts[id].node is None and not admission.founding:
-                self.sim.start(self.sim.hosts[id])  # the host was waiting for that
-        # When no more goes wrong, and all have met, nothing new can be learnt.
+                self.sim.start(self.sim.hosts[id])  # it was waiting for the bootstrap
+        # The rounds stop once the faults are over and all running hosts have shaken hands.
         if self.sim.faults_on or any({*pair} <= self.running.keys() for pair in self.unadmitted):
             self.sim.later(DIAL_INTERVAL, self.round, None, self.rng)
 
     def reaches(self, src: NodeId, to: NodeId) -> bool:
-        """Return whether the two can shake hands, which needs both directions."""
+        """Return whether a handshake can pass: both directions work, and the versions match."""
         cut, wires = self.sim.injector.pairs, self.sim.injector.wires
         return (src, to) not in cut and (to, src) not in cut and wires[src] == wires[to]
 
     def handshake(self, src: NodeId, to: NodeId) -> None:
-        """`src` dials `to`: first `to` hears `src`, then `src` hears `to`."""
+        """Let `src` dial `to`, and open the link if each accepts the other's introduction."""
         if self.accepts(to, src, self.introduction_of(src)) and self.accepts(
             src, to, self.introduction_of(to), True
         ):
@@ -152,7 +149,7 @@ class SimulatedAdmission:
                 self.sim.let_in(self.sim.hosts[src], to)
 
     def introduction_of(self, id: NodeId) -> Introduction:
-        """Return how `id` introduces itself at this moment."""
+        """Return the introduction that host `id` would send now."""
         host, admission = self.sim.hosts[id], self.running[id]
         admission.mark = host.mark
         if host.node is not None:
@@ -161,7 +158,7 @@ class SimulatedAdmission:
         return admission.introduction()
 
     def send_progress(self, src: NodeId) -> None:
-        """`src` tells the hosts it has met how far its log is; the report takes time to arrive."""
+        """Send the log progress of `src` to its admitted peers, with a random delay."""
         intro = self.introduction_of(src)
         for to in sorted(self.running):
             if to != src and (src, to) not in self.unadmitted:
@@ -171,7 +168,7 @@ class SimulatedAdmission:
     def receive_progress(
         self, report: tuple[NodeId, NodeId, Admission, Admission, Introduction]
     ) -> None:
-        """Such a report arrives, if the connection is still the same."""
+        """Deliver a progress report, unless the connection has been closed since it was sent."""
         src, to, sender, receiver, intro = report
         same = self.running.get(src) is sender and self.running.get(to) is receiver
         if not same or (src, to) in self.unadmitted or not self.reaches(src, to):
@@ -181,10 +178,13 @@ class SimulatedAdmission:
             self.sim.injector.link()
 
     def accepts(self, id: NodeId, peer: NodeId, intro: Introduction, dialled: bool = False) -> bool:
-        """`peer` introduces itself to `id`; return whether they talk (`net.disk.identity`)."""
+        """Return whether host `id` accepts the introduction of `peer`.
+
+        The host records what it learns, and stops if it finds that its own disk is outdated.
+        """
         admission = self.running.get(id)
         if admission is None:
-            return False  # it has learned from this greeting that it must stop
+            return False  # it has stopped during this handshake, because its disk is outdated
         refusal = admission.refusal(peer, intro, dialled)
         if refusal is None:
             before = without_marks(admission.identity)
@@ -199,9 +199,9 @@ class SimulatedAdmission:
             self.sim.injector.stop(self.sim.hosts[id])
         return False
 
-    # Facts that only the simulation knows.
+    # Queries for the fault injector.
 
     def knows(self, id: NodeId, of: NodeId, disk: bytes) -> Disk | None:
-        """Return the entry on the disk of `id` about that `disk` of n`of`."""
+        """Return what the disk of host `id` records about the `disk` of host `of`, if anything."""
         found = dict(self.identities[id].known).get(of)
         return found if found is not None and found.id == disk else None

@@ -1,4 +1,4 @@
-"""A client of the simulated cluster: its open operation and how long it has waited."""
+"""The state of one simulated client."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from comitia.sim.workload import Op
 
 
 class SimulatedClient:
-    """One client: it has one operation open at a time, and repeats it until it is answered."""
+    """A client with at most one operation in flight, which it retries until it is answered."""
 
     __slots__ = ("attempt", "op", "process", "refused", "seq", "served", "tries")
 

@@ -1,8 +1,9 @@
-"""A cluster, and everything that may happen to it; a subclass decides when it happens.
+"""The effects of every event on a simulated cluster; a subclass decides when events happen.
 
-`Simulation` draws the moments from a seed; `Replay` takes them from a list.  Both laws of the
-contract live here: the messages and answers of a turn wait until its state is on disk (`finish`,
-`sync`), and a crash (`crash`) keeps a prefix of the writes handed to the disk.
+`Simulation` draws their times from a seed; `Replay` reads them from a recording.  This module
+implements the two durability rules of the node contract: the messages and answers of a turn wait
+until its state is on disk (`finish`, `sync`), and a crash (`crash`) keeps a prefix of the writes in
+flight.
 """
 
 from __future__ import annotations
@@ -49,18 +50,18 @@ from comitia.sim.log_invariants import LogChecker, Violation
 from comitia.sim.workload import Op, Workload
 
 Make = Callable[[NodeId, Mapping[str, Any]], Node]
-"""Makes a fresh node, with these options in place of the cluster's."""
+"""A factory of nodes; it takes an ID and options that override those of the cluster."""
 
 
 def digest_of(host: Host, state: Any) -> bytes:
-    """Return the digest of a snapshot, where members compare digests."""
+    """Return the digest of the snapshot `state`; empty unless the protocol compares digests."""
     if not getattr(host.node, "keeps", False):
         return b""
     return blake2b(repr(state).encode(), digest_size=8).digest()
 
 
 class Cluster:
-    """Hosts, invariants and clients, without time."""
+    """Executes events on simulated hosts and checks invariants; subclasses schedule the events."""
 
     def __init__(
         self,
@@ -71,41 +72,40 @@ class Cluster:
         laws: bool = False,
         liars: frozenset[NodeId] = frozenset(),
     ) -> None:
-        """`make` returns a fresh node; with `laws`, the law of values is checked after every step.
+        """`make` returns a fresh node; with `laws`, immutability is checked after every step.
 
-        The invariants do not cover the nodes `liars`: an adversary speaks for them.
+        `liars` are the Byzantine nodes, which the invariants do not cover.
         """
         self.time = 0
-        """True time in microseconds."""
+        """The true virtual time in microseconds; the clocks of hosts may deviate from it."""
         self.make, self.workload, self.laws, self.liars = make, workload, laws, liars
         self.log_checker = LogChecker(has_clients=not workload.alone)
         self.votes: dict[tuple[bytes, Slot, bytes], set[NodeId]] = {}
-        """The nodes that have promised a client its operation, by value, slot and vote."""
+        """By (value, slot, vote): the nodes that have sent the client this tentative result."""
         self.hosts = {id: Host(self, id, workload.machine()) for id in ids}
         self.nodes: dict[NodeId, Node] = {}
         """The honest nodes that are up."""
         self.monitor = InvariantMonitor(promises)
         self.tokens = 0
-        """The number of requests so far.  Operators' requests have negative numbers, as in real
-        hosts: when a shortened run is replayed, an answer to an operator is not mistaken for an
-        answer to a client.
+        """The counter from which requests get their tokens.
+
+        Operators' requests use negative tokens, as in real hosts, so that the replay of a shrunk
+        run does not mistake an answer to an operator for an answer to a client.
         """
         self.steps = 0
         self.codec: Codec | None = None
-        """The codec that a network would use for messages; known where a protocol is simulated."""
+        """The protocol's codec, if known; it must be able to encode every message."""
         self.codec_checked: set[type] = set()
         """Kinds of messages that the codec has already encoded and decoded correctly."""
         self.disk_replaced: set[NodeId] = set()
-        """Hosts whose disk was replaced: they have forgotten their promises, so nothing is promised
-        of them, and no member should listen to them.
-        """
+        """Hosts with an empty or outdated disk: invariants ignore them, peers must refuse them."""
         self.rejoining: set[NodeId] = set()
         """Hosts that lost their disk where the protocol tolerates it: their nodes rejoin."""
 
     # A subclass provides these.
 
     def post(self, src: NodeId, to: NodeId, message: Message) -> None:
-        """Put `message` on the wire."""
+        """Send `message` over the simulated network."""
         raise NotImplementedError
 
     def forward(self, src: NodeId, to: NodeId, op: Op) -> None:
@@ -121,11 +121,11 @@ class Cluster:
         host.timers.pop(timer, None)
 
     def draw(self, host: Host, options: Sequence[Any]) -> int:
-        """Return the index of the option that a node gets."""
+        """Make a node's random choice: return an index into `options`."""
         raise NotImplementedError
 
     def wrote(self, host: Host) -> None:
-        """`host.pending` has grown."""
+        """Handle a new write in `host.pending`: sync it now, or schedule the sync."""
         raise NotImplementedError
 
     def clock(self, host: Host) -> Micros:
@@ -133,24 +133,24 @@ class Cluster:
         return (self.time * host.rate >> 10) + host.offset
 
     def note(self, kind: str, host: NodeId, text: str) -> None:
-        """Take note of an event in the world around the hosts."""
+        """Record an event outside the nodes, such as a partition, for the trace."""
 
     def retry(self, op: Op, refused: bool) -> None:
-        """An attempt at `op` was turned away (`refused`: without effect) or cut off."""
+        """Handle an attempt at `op` that was refused, and had no effect, or was interrupted."""
 
     def completed(self, op: Op) -> None:
-        """The client of `op` has its result."""
+        """Handle the completion of `op`: its client has the result."""
 
     # Events of a host that is up.
 
     def receive(self, host: Host, src: NodeId, message: Message) -> None:
-        """Let `message` arrive at its receiver."""
+        """Deliver `message` from `src` to the node of `host`."""
         assert host.node is not None
         host.node.on_message(src, message, host)
         self.finish(host)
 
     def receive_snapshot(self, host: Host, src: NodeId, received: Received) -> None:
-        """Deliver the message that came with a snapshot, which is whole on the disk of `host`."""
+        """Store a received snapshot on `host`, and deliver the message that came with it."""
         assert host.node is not None
         before = host.snapshots.get(received.slot)
         host.snapshots[received.slot] = received.state
@@ -158,18 +158,18 @@ class Cluster:
         host.node.on_snapshot(src, received.message, digest_of(host, received.state), host)
         host.receiving = None
         if not host.installs and before is not None:
-            host.snapshots[received.slot] = before  # a snapshot from another host may be false
+            host.snapshots[received.slot] = before  # a peer's snapshot may be forged
         self.finish(host)
 
     def fire(self, host: Host, timer: Timer) -> None:
-        """Let `timer` fire."""
+        """Fire `timer` at the node of `host`."""
         assert host.node is not None
         host.timers.pop(timer, None)
         host.node.on_timer(timer, host)
         self.finish(host)
 
     def request(self, host: Host, request: Request) -> None:
-        """Hand `request` to the node."""
+        """Pass `request` to the node of `host`."""
         assert host.node is not None
         self.monitor.notify("on_request", host.id, request)
         if isinstance(request, Propose):
@@ -178,17 +178,17 @@ class Cluster:
         self.finish(host)
 
     def save(self, host: Host) -> None:
-        """Let the host begin to write a snapshot of the machine's current state."""
+        """Begin to write a snapshot of the state machine of `host`."""
         host.saving = host.applied, host.machine.save()
 
     def keep(self, host: Host) -> None:
-        """Begin a snapshot of this moment for the node, unless the host is already writing one."""
+        """Begin the snapshot that the node requested, unless the host is already writing one."""
         assert not host.ahead, "a snapshot of what is not decided"
         if host.saving is None:
             host.saving = host.applied, host.machine.save()
 
     def saved(self, host: Host) -> None:
-        """Finish that snapshot: it is on disk, and the node learns that it may cut its log."""
+        """Complete the snapshot in flight, and notify the node that it may compact its log."""
         assert host.saving is not None
         (slot, state), host.saving = host.saving, None
         if slot > host.newest:
@@ -197,11 +197,11 @@ class Cluster:
             self.request(host, Compact(slot, digest=digest_of(host, state)))
 
     def crash(self, host: Host, survive: int) -> None:
-        """End the process; of the writes under way the first `survive` have reached the disk."""
+        """Kill the process of `host`; only the first `survive` writes in flight reach the disk."""
         if survive:
             host.durable = host.pending[survive - 1][0]
             host.mark += survive
-            for _, outputs in host.pending[:survive]:  # their messages are lost, but not the steps
+            for _, outputs in host.pending[:survive]:  # durable steps count, though unsent
                 for what, subject, _ in outputs:
                     if what == STEP:
                         self.step_released(subject)
@@ -216,16 +216,16 @@ class Cluster:
             self.retry(op, False)
 
     def forget(self, host: Host) -> None:
-        """Lose the disk of a host that is down, without anybody noticing."""
+        """Erase the disk of a host that is down; its node will not know of the loss."""
         host.durable, host.snapshots = None, {}
 
     def lose_disk(self, host: Host) -> None:
-        """Lose the disk of a host that is down; its node will be told."""
+        """Erase the disk of a host that is down; its node will know of the loss, and rejoin."""
         self.forget(host)
         self.rejoining.add(host.id)
 
     def must_rejoin(self, host: Host) -> bool:
-        """Return whether this host, which lost a disk, would have to rejoin after a crash."""
+        """Return whether `host`, which lost a disk, would still have to rejoin after a crash."""
         if host.node is None or host.durable is None:
             return True
         node: Any = self.make(host.id, host.options)
@@ -241,14 +241,14 @@ class Cluster:
         self.disk_replaced.add(host.id)
 
     def let_in(self, host: Host, peer: NodeId) -> None:
-        """Let `peer` listen to a stranger; only another stranger should."""
+        """Record that `peer` has admitted `host`, whose disk was replaced; members must not."""
 
     def upgrade(self, host: Host, options: Mapping[str, Any]) -> None:
-        """Let a host that is down start with these options next time."""
+        """Set the options with which `host`, which is down, starts next time."""
         host.options = options
 
     def start(self, host: Host) -> None:
-        """Start the process, for the first time or again."""
+        """Start or restart the process of `host` from the state on its disk."""
         node = self.make(host.id, host.options)
         host.boot(node)
         if host.id in self.rejoining and host.durable is None:
@@ -264,11 +264,11 @@ class Cluster:
     # Steps, and the disk.
 
     def finish(self, host: Host) -> None:
-        """End a step, and with it the turn, unless more input is awaited."""
+        """End a step; this also ends the turn, unless a subclass holds it open for more input."""
         self.end_turn(host)
 
     def step_released(self, node: Node) -> None:
-        """The step that led to `node` is on disk; tell the invariants that wait for this."""
+        """Check the invariants that observe only durable steps, now that `node` is on disk."""
         nodes = self.nodes
         if any(not host.incarnation for host in self.hosts.values()):  # not all have started
             fresh = {id: self.make(id, host.options) for id, host in self.hosts.items()}
@@ -282,11 +282,11 @@ class Cluster:
         self.check_step(host, host.node)
 
     def turn_over(self, host: Host) -> None:
-        """End the turn that was held: no more input comes to it."""
+        """End the turn that `hold_turn` has kept open."""
         self.end_turn(host)
 
     def check_step(self, host: Host, node: Node) -> None:
-        """Evaluate the invariants and the law of values after a step."""
+        """Check the invariants after a step, and with `laws` that the node has mutated no value."""
         if self.liars and host.id in self.liars:
             return
         if self.disk_replaced and host.id in self.disk_replaced:
@@ -320,7 +320,7 @@ class Cluster:
     def _write(self, host: Host, node: Node, values: Values) -> None:
         outputs, host.outputs = host.outputs, []
         if node.apart and host.written is not None:
-            # An implementation that writes these attributes one group after the other.
+            # Simulate storage that writes these groups of attributes one after the other.
             held = dict(zip(node.stable, host.written, strict=True))
             for group in node.apart:
                 held.update((name, getattr(node, name)) for name in group)
@@ -332,7 +332,7 @@ class Cluster:
         self.wrote(host)
 
     def sync(self, host: Host, count: int) -> None:
-        """Complete the first `count` of the writes under way: whatever waited for them goes out."""
+        """Make the first `count` writes in flight durable, and release the outputs that waited."""
         done, host.pending = host.pending[:count], host.pending[count:]
         host.durable = done[-1][0]
         host.mark += count
@@ -367,7 +367,10 @@ class Cluster:
                 self.installed(host, subject, object)
 
     def check_sendable(self, message: Message, to: NodeId | None = None) -> None:
-        """Test the codec with the first message of each kind; with all, where laws are checked."""
+        """Raise LawBroken if `message` has an unknown receiver or does not survive the codec.
+
+        Only the first message of each class is encoded, unless `laws` is set.
+        """
         if to is not None and to not in self.hosts:
             who = " ".join(f"n{id}" for id in self.hosts)
             raise LawBroken(f"{message} is sent to {to!r}, but there are only {who}", "Codec")
@@ -379,15 +382,15 @@ class Cluster:
     # Clients.
 
     def invoke(self, op: Op) -> None:
-        """Let a client begin `op`."""
+        """Record that a client invokes `op`."""
         self.log_checker.invoke(op, self.time)
 
     def end(self, op: Op, happened: str) -> None:
-        """Let the client of `op` give up (`info`) or learn that it failed (`fail`)."""
+        """Record that `op` has timed out (`info`) or has definitely failed (`fail`)."""
         self.log_checker.end(op, happened, self.time)
 
     def attempt(self, op: Op, host: Host) -> None:
-        """Let a client ask `host`, which is up, for `op`."""
+        """Submit a client's `op` to the running `host`; a write is forwarded to the leader."""
         node = host.node
         assert node is not None
         if op.ask is not None or not op.data:
@@ -418,7 +421,7 @@ class Cluster:
         host.applied = slot
         if host.ahead and host.ahead.pop(slot, value) != value:
             raise Violation("TakenBack", f"n{host.id} has executed something else at slot {slot}")
-        if op is not None:  # it has been applied already and changes nothing
+        if op is not None:  # harmless if it was applied tentatively before
             place, result = host.machine.apply(slot, op)
             if host.waiting.pop(value, None) is not None:
                 self.complete(host, op, place, result)
@@ -430,13 +433,13 @@ class Cluster:
     ) -> None:
         """Apply `value` tentatively: the node of `host` expects it to be decided at `slot`.
 
-        Every host tells the client of this result, and liars tell it whatever does most harm.  A
-        value that the client relies on counts as decided from then on, whatever a node may deliver
-        there later.
+        Every host sends the result to the client, and Byzantine nodes are assumed to confirm
+        whatever does most harm.  Once the client has `needed` matching results, the value counts as
+        decided, and no node may deliver another one at that slot.
         """
         expected = host.applied + len(host.ahead) + 1
         if host.id in self.liars or slot != expected or host.reads or host.parked:
-            return  # reads must not see it
+            return  # reads must not see tentative values
         if not host.ahead:
             host.behind = host.machine.save()
         host.ahead[slot] = value
@@ -455,14 +458,14 @@ class Cluster:
             host.ahead.clear()
 
     def installed(self, host: Host, slot: Slot, state: Any) -> None:
-        """Take note that the node has taken over a snapshot from another node."""
+        """Load the snapshot that the node has accepted from a peer into the state machine."""
         host.ahead.clear()
         host.machine.load(state)
         host.applied = slot
         self._serve_parked(host)
 
     def complete(self, host: Host, op: Op, place: Slot, result: Any) -> None:
-        """Let `host` answer the client of `op`, which another host may have answered already."""
+        """Answer the client of `op` from `host`, unless another host has answered it already."""
         if self.log_checker.complete(host.id, op, place, result, self.time):
             self.completed(op)
 
@@ -487,7 +490,7 @@ class Cluster:
             self.operator_answered(request)
 
     def operator_answered(self, request: Request) -> None:
-        """Handle the answer to `request`, which no client made."""
+        """Handle the answer to a request that came from an operator, and not from a client."""
 
     def refused(self, host: Host, request: Request, reason: str) -> None:
         """Handle a node's report that `request` had no effect."""
@@ -503,7 +506,7 @@ class Cluster:
     # Failures.
 
     def name(self, error: BaseException) -> Violation:
-        """Return `error`, raised by a node, an invariant or a law, under its invariant's name."""
+        """Convert an exception from a node or an invariant to a Violation that names its cause."""
         if isinstance(error, Violation):
             return error
         if isinstance(error, Broken):

@@ -1,10 +1,10 @@
-"""Checks that a seed gives one run.  A failing run is repeated before its failure is reported.
+"""Checks that a seed always gives the same run, before an invariant is blamed for a failure.
 
-Simulation relies on nodes whose steps depend on nothing but their attributes and their input.  A
-node that changes a list in place, draws random numbers of its own or reads the time breaks every
-other invariant sooner or later, and then the invariant is not to blame.  So the second run checks
-the laws at every step, and a third is compared with it, step by step.  `Settings.twice` demands
-this of all seeds.
+Simulation requires nodes whose steps depend only on their attributes and their input.  A node that
+mutates a list in place, draws its own random numbers or reads the real time will sooner or later
+violate some unrelated invariant.  So a failing seed is run twice more, with the node contract
+checked at every step, and the two runs are compared step by step.  `Settings.twice` does this for
+all seeds.
 """
 
 from __future__ import annotations
@@ -22,16 +22,16 @@ from comitia.sim.run import Failure, Outcome, Settings, build, run_to_end, simul
 
 DETERMINISM = "Determinism"
 LAWS = ("LawOfValues", "Codec", "Timers", DETERMINISM)
-"""The law that is named in place of an invariant that a run broke because of it."""
+"""The rules of the node contract; a failure names one of these if it is the real cause."""
 
 BECAUSE = (
-    "a step may depend on nothing but the node's attributes and its input: not on dice, a clock, "
-    "the order of a set, or anything outside"
+    "a step may depend on nothing but the node's attributes and its input: not on random "
+    "numbers, a clock, the order of a set, or anything outside"
 )
 
 
 class StepSnapshot(NamedTuple):
-    """The state after a step."""
+    """The input of one step, and the node's attributes and outputs after it."""
 
     input: Input
     host: int
@@ -41,7 +41,7 @@ class StepSnapshot(NamedTuple):
 
 
 class StepRecording(Recording):
-    """A recording that also notes the node after every step."""
+    """A recording that also keeps a copy of the node's attributes after every step."""
 
     def __init__(self, *arguments: Any) -> None:
         self.noted: list[StepSnapshot] = []
@@ -54,7 +54,7 @@ class StepRecording(Recording):
 
 
 def simulate_checked(protocol: Protocol, seed: int, settings: Settings) -> Outcome:
-    """Run one seed; if it fails, or `settings.twice` asks for it, check whether it breaks a law."""
+    """Run one seed; if it fails or `settings.twice` is set, also check that it is deterministic."""
     outcome = simulate(protocol, seed, settings)
     failure = outcome.failure
     if failure is None and not settings.twice:
@@ -67,7 +67,7 @@ def simulate_checked(protocol: Protocol, seed: int, settings: Settings) -> Outco
 def _cause(
     protocol: Protocol, seed: int, settings: Settings, failure: Failure | None
 ) -> Failure | None:
-    """Return the law that the seed breaks, if any."""
+    """Rerun `seed` twice; return a failure if it violates the node contract or the runs differ."""
     runs = []
     for _ in range(2):
         run = build(protocol, seed, settings, StepRecording)
@@ -89,7 +89,7 @@ def _cause(
 
 
 def _difference(one: StepSnapshot, other: StepSnapshot) -> str:
-    """Say what differs after the same step of two runs; empty when nothing does."""
+    """Describe how the same step differs between two runs; empty if it does not."""
     after = f"after {one.input.name} {_short_text(one.input.arguments)}"
     for name in {**one.state, **other.state}:
         a, b = one.state.get(name), other.state.get(name)

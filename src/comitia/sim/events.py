@@ -1,4 +1,4 @@
-"""The kinds of events of a simulation, as small numbers: they are compared at every step."""
+"""The kinds of events in the simulator's queue; plain integers, since every step compares them."""
 
 from __future__ import annotations
 
@@ -6,17 +6,17 @@ from typing import Final
 
 MESSAGE: Final = 0
 FORWARD: Final = 1
-"""A client's operation on its way from the host that the client asked to the leader's host."""
+"""A client's operation arrives at the leader's host, forwarded by the host that was asked."""
 TIMER: Final = 2
 SYNC: Final = 3
-"""A sync of the disk is over."""
+"""A sync of a host's disk completes."""
 TURN: Final = 4
-"""A turn that gathered input ends."""
+"""A turn that was held open to batch input ends."""
 SNAPSHOT: Final = 5
 """A whole snapshot has arrived over the network."""
 SAVED: Final = 6
-"""A snapshot of the machine is on disk."""
+"""A snapshot of the state machine has reached the disk."""
 CLIENT: Final = 7
 CHAOS: Final = 8
 CALL: Final = 9
-"""A call that a part of the simulation has postponed: a function and its argument."""
+"""A delayed callback within the simulator: a function and its argument."""

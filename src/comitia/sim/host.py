@@ -1,4 +1,4 @@
-"""One simulated machine: a node, its disk, its timers, and the messages it has not released yet."""
+"""One simulated host: a node with its disk, clock, timers, state machine and pending outputs."""
 
 from __future__ import annotations
 
@@ -33,16 +33,16 @@ if TYPE_CHECKING:
     ROLL_BACK,
     STEP,
 ) = range(10)
-"""The outputs of a node; those of a step are held as tuples (one of these, subject, object).
+"""The kinds of a node's outputs, which a host buffers as tuples (kind, subject, object).
 
-STEP is the node as it is after a step, for invariants that see a step when it is on disk.
+STEP carries a copy of the node, for invariants that observe a step only once it is durable.
 """
 
 Outputs = list[tuple[int, Any, Any]]
 
 
 class Received(Message):
-    """A `message` on its way to `to`, together with the snapshot of the machine at `slot`."""
+    """A `message` in flight together with `state`, the snapshot of the state machine at `slot`."""
 
     message: Message
     slot: Slot
@@ -50,7 +50,7 @@ class Received(Message):
 
 
 class Host(Out):
-    """The host of one node.  It is the node's `Out`; the world around calls the other methods."""
+    """The simulated host of one node: it is the node's `Out`, and holds its disk and its timers."""
 
     __slots__ = (
         "ahead",
@@ -99,22 +99,22 @@ class Host(Out):
         self.durable: Values | None = None
         self.written: Values | None = None
         self.pending: list[tuple[Values, Outputs]] = []
-        self.mark = 0  # this many writes have reached the disk
+        self.mark = 0  # the number of writes that have reached the disk
         self.snapshots: dict[Slot, Any] = {}
         self.saving: tuple[Slot, Any] | None = None  # the snapshot that is being written
 
-        # The machine, and the clients that wait for it.
+        # The state machine, and the clients that wait for it.
         self.applied: Slot = 0
-        self.ahead: dict[Slot, bytes] = {}  # values applied before their decision
-        self.behind: Any = None  # the machine's state without them
+        self.ahead: dict[Slot, bytes] = {}  # values applied tentatively
+        self.behind: Any = None  # the state before the tentative values
         self.newest: Slot = 0  # the newest snapshot that the node knows of
-        self.receiving: Slot | None = None  # of the snapshot that came with the message at hand
-        self.installs = False  # whether the node takes that snapshot over
+        self.receiving: Slot | None = None  # the slot of the snapshot being delivered
+        self.installs = False  # whether the node installs that snapshot
         self.waiting: dict[bytes, Op] = {}
         self.reads: dict[int, Op] = {}
         self.parked: list[tuple[Slot, Op]] = []
 
-        # The clock: parts in 1,024 of true time, and what it shows at time 0.
+        # The clock: its speed in 1,024ths of true time, and its reading at time 0.
         self.rate = 1024
         self.offset = 0
 
@@ -125,7 +125,7 @@ class Host(Out):
         self.restore: StableCodec | None = None
 
     def boot(self, node: Node) -> None:
-        """Give `node`, fresh from its factory, the state on disk and the machine's snapshot."""
+        """Restore the fresh `node` from the disk, and the state machine from its snapshot."""
         check_node(node)
         if self.restore is None:
             kind: Any = type(node)
@@ -148,7 +148,7 @@ class Host(Out):
         self.incarnation += 1
 
     def clear(self) -> None:
-        """Clear everything that was only in memory: the process died."""
+        """Discard all volatile state, as a crash does."""
         self.node = None
         self.outputs = []
         self.pending = []
@@ -158,7 +158,7 @@ class Host(Out):
         self.reads.clear()
         self.parked.clear()
 
-    # The vocabulary of `Out`.
+    # The methods of `Out`.
 
     @property
     def now(self) -> Micros:
@@ -173,7 +173,7 @@ class Host(Out):
             append((SEND, node, message))
 
     def send_early(self, to: NodeId, message: Message) -> None:
-        # On the wire at once: a crash may lose the state of this very step, never this message.
+        # Sent before the sync: a crash may lose the state of this step, but not this message.
         self.cluster.check_sendable(message)
         self.cluster.post(self.id, to, message)
 
@@ -186,7 +186,7 @@ class Host(Out):
     def install(self, slot: Slot) -> None:
         assert slot == self.receiving, f"n{self.id} installs {slot}, but {self.receiving} came"
         self.installs = True
-        self.newest = max(self.newest, slot)  # it may be passed on before this disk has the rest
+        self.newest = max(self.newest, slot)  # it may be sent on before the next sync
         self.outputs.append((INSTALL, slot, self.snapshots[slot]))
 
     def keep(self, slot: Slot) -> None:
@@ -221,5 +221,5 @@ class Host(Out):
 
 @cache
 def _codec(kind: type[Node]) -> StableCodec:
-    """Return the codec of a class of nodes, cached: a seed starts too many nodes to ask anew."""
+    """Return the codec for the stable state of a node class; cached, as nodes restart often."""
     return StableCodec(kind)

@@ -1,4 +1,4 @@
-"""The invariants of a run: each is checked after the events that can break it."""
+"""Checks the invariants of a simulation, each only after the events that can violate it."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ HOOKS = ("on_request", "on_deliver", "on_answer", "on_restart")
 
 
 class InvariantMonitor:
-    """Knows which invariant watches which attributes."""
+    """Calls each invariant after the steps that change an attribute that it watches."""
 
     def __init__(self, promises: Sequence[Invariant]) -> None:
         self.promises = tuple(invariant for invariant in promises if not invariant.released)
         self.late = tuple(invariant for invariant in promises if invariant.released)
-        """Invariants that see a step when it is on disk."""
+        """The invariants that observe a step only once it is durable."""
         self.current: Invariant | None = None
-        """The invariant checked last: the one to name when it raises."""
+        """The invariant that was called last, to which an exception is attributed."""
         names = tuple(sorted({name for invariant in self.promises for name in invariant.watch}))
         self.read_watched: Callable[[Any], tuple[Any, ...]] = tuple_of(names)
         self.watchers = [
@@ -28,8 +28,8 @@ class InvariantMonitor:
             if invariant.watch
         ]
         self.concerned: dict[int, tuple[list[Invariant], list[Invariant]]] = {}
-        """By the set of watched attributes that changed, as bits: the invariants concerned, and
-        those of them that depend on time.
+        """By bit mask of changed attributes: the invariants to call with `on_step` and
+        `on_step_at`.
         """
         self.always = [invariant for invariant in self.promises if not invariant.watch]
         self.hooks = {
@@ -48,9 +48,10 @@ class InvariantMonitor:
         before: tuple[Any, ...] | None,
         out: Out,
     ) -> tuple[Any, ...]:
-        """`node` took a step; check the invariants that it concerns.  `out` has its clock.
+        """Check the invariants that a step of `node` affects; return its watched attributes.
 
-        `before` is the return value after the previous step; None after a start.
+        `before` is the result of the previous call for this node, or None after a start.  `out`
+        supplies the node's clock.
         """
         watched = self.read_watched(node)
         if watched != before:
@@ -86,20 +87,20 @@ class InvariantMonitor:
         return concerned
 
     def released(self, node: Node, nodes: Mapping[NodeId, Node]) -> None:
-        """A step that led to `node` is on disk; tell the invariants that wait for this."""
+        """Check the invariants that observe only durable steps, now that `node` is on disk."""
         for invariant in self.late:
             self.current = invariant
             invariant.on_step(node, nodes)
 
     def notify(self, hook: str, *what: Any) -> None:
-        """Report another event, which invariants receive through `hook`."""
+        """Call the method `hook` with `what` on every invariant that overrides it."""
         for invariant, callback in self.hooks[hook]:
             self.current = invariant
             callback(*what)
 
 
 def overrides(invariant: Invariant, hook: str) -> bool:
-    """Return whether the class of `promise` overrides `hook`."""
+    """Return whether the class of `invariant` overrides the method `hook`."""
     return getattr(type(invariant), hook) is not getattr(Invariant, hook)
 
 

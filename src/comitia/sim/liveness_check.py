@@ -1,15 +1,13 @@
-"""After the chaos everything heals: the cluster must serve all clients and agree, and then stay
-calm.
+"""Checks liveness: after all faults are healed, the cluster must recover and stay stable.
 
-Three invariants of every protocol, none of which a single step can break:
+These three invariants apply to every protocol, and no single step can violate them:
 
-- **Liveness**: within a limit of virtual time every client is served and all members have applied
+- **Liveness**: within a limit of virtual time, every client is served and all members have applied
   the same values.
-- **LeaderStays**: when all faults are over, leaders are not deposed time and again.  With a
-  leader that forgets its heartbeats, or voters that any candidate can turn away from a leader they
-  hear, clients are served all the same, a little late: only the succession of leaders shows it.
-- **CatchesUp**: a member that was away catches up while clients write; see
-`faults/lagging_member.py`.
+- **LeaderStays**: without faults, leaders are not deposed again and again.  If a leader forgets its
+  heartbeats, or any candidate can disrupt a live leader, clients are still served, a little late;
+  only the frequent elections reveal the bug.
+- **CatchesUp**: a lagging member catches up while clients write (`faults/lagging_member.py`).
 """
 
 from __future__ import annotations
@@ -24,31 +22,28 @@ from comitia.sim.log_invariants import Violation
 from comitia.sim.simulation import Simulation
 
 LIVENESS_INVARIANTS: Final = ("Liveness", "LeaderStays", "CatchesUp")
-"""Invariants that only a whole run can break: no single part of its tape is the reason."""
+"""The invariants that only a whole run can violate, and no single step."""
 
 LIVENESS_BOUND: Final = 200
-"""After healing, every client must be served within this many times the cluster's patience."""
+"""After healing, every client must be served within this many base timeouts (see `Plan`)."""
 
 STEPS_BOUND: Final = 20_000
-"""And within this many steps, for clusters that are busy without time passing; ..."""
+"""The most steps for the recovery; this catches livelocks in which no time passes."""
 PAIR_STEPS: Final = 1500
-"""... or this many for each pair of hosts, where all hosts talk to each other."""
+"""The most steps for the recovery per pair of hosts, if that gives more than `STEPS_BOUND`."""
 
 CALM: Final = 6
-"""LeaderStays is watched for this many times the cluster's patience, in one of CALM_SEEDS seeds."""
+"""LeaderStays is checked for this many base timeouts, in one of every `CALM_SEEDS` seeds."""
 CALM_SEEDS: Final = 4
 CALM_CHANGES: Final = 3
-"""This many elections may still follow from earlier events."""
+"""The number of leader changes that LeaderStays tolerates as after-effects of the faults."""
 
 LeaderView = Callable[[], View | None]
 """Returns the view of the latest leader; None while no node leads."""
 
 
 def recover(sim: Simulation, latest: LeaderView, bound: int = LIVENESS_BOUND) -> None:
-    """End the chaos and check that the cluster recovers, within `bound` times its patience.
-
-    Raises Violation when it does not.
-    """
+    """Heal all faults, and raise Violation unless the cluster recovers in `bound` base timeouts."""
     core, since = sim.injector.heal(), sim.time
     last, changes = _last_step(sim), not set(CHANGES).isdisjoint(sim.plan.faults)
     while sim.time - since <= bound * 1000 * sim.unit and sim.steps <= last:
@@ -88,7 +83,7 @@ def _too_busy(sim: Simulation, since: int) -> str:
 
 
 def converged(sim: Simulation, core: Sequence[NodeId]) -> bool:
-    """Return whether every client has written since, and the hosts of `core` have applied it."""
+    """Return whether each client has written since healing, and the hosts `core` are in sync."""
     if not all(client.served for client in sim.clients):
         return False
     if sim.workload.alone:
@@ -97,7 +92,7 @@ def converged(sim: Simulation, core: Sequence[NodeId]) -> bool:
 
 
 def check_leader_stability(sim: Simulation, latest: LeaderView) -> None:
-    """Let time pass without faults.  Raises Violation when leaders come and go."""
+    """Run on without faults, and raise Violation if the leader changes too often."""
     since, epochs, leaders, last = sim.time, set[int](), list[str](), _last_step(sim)
     while sim.heap and sim.time - since < CALM * 1000 * sim.unit:
         sim.run(20)

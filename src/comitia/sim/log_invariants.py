@@ -1,16 +1,16 @@
-"""The decisions of a cluster and its answers to clients: the invariants of every replicated log.
+"""Checks the invariants that every replicated log must satisfy, in a simulation.
 
-These hold for any protocol whose nodes deliver a log of values, so they are checked here once, as
-the values are delivered, in constant time each:
+They hold for any protocol whose nodes deliver a log of values, so they are checked here once, in
+constant time per delivered value:
 
-- **Agreement**: no two nodes deliver different values at one slot, in any lifetime.
-- **TotalOrder**: no node skips a slot that another delivered.
-- **Validity**: a client asked for each delivered value (or it is empty, a protocol's no-op).
-- **Refusal**: a value is decided no more often than nodes accepted it: if a node refuses a value as
-  certainly not decided, it never is.
-- **Linearizability**: an operation that began after another ended takes effect after it.  The log
-  is the witness: an operation's place in it is known, so comparing places is enough.  The ledger
-  also keeps the history, for a checker that knows nothing of logs.
+- **Agreement**: no two nodes deliver different values at one slot, even across restarts.
+- **TotalOrder**: no node skips a slot that another has delivered.
+- **Validity**: a client has asked for each delivered value (or it is empty, a protocol's no-op).
+- **Refusal**: a value is decided no more often than nodes have accepted it; a proposal that a node
+  refuses is never decided.
+- **Linearizability**: an operation that began after another ended takes effect after it.  The slot
+  of each operation is known, so it suffices to compare slots.  The history is also kept, for an
+  independent checker that knows nothing of logs.
 """
 
 from __future__ import annotations
@@ -32,27 +32,25 @@ class Violation(Exception):
 
 
 class LogChecker:
-    """The decisions and answers of the whole cluster."""
+    """Records the decisions and client operations of a cluster, and checks them as they occur."""
 
     def __init__(self, has_clients: bool = True) -> None:
         self.values: dict[Slot, bytes] = {}
         self.before: dict[Slot, Slot] = {}
         self.has_clients = has_clients
-        """Without any, nodes decide values of their own."""
+        """If False, nodes decide values of their own, and Validity is not checked."""
         self.asked: dict[bytes, Op] = {}
         self.copies: dict[bytes, int] = {}
-        """How often a value was handed to a node, to be put into its log, minus how often it was
-        refused or decided since.
-        """
+        """By value: how often it was proposed to a node, minus its refusals and decisions."""
         self.open: dict[int, tuple[Op, Slot]] = {}
-        """By client: its operation, and the place that must come before its effect."""
+        """By client: its operation in flight, and the `frontier` at the time of its invocation."""
         self.frontier: Slot = 0
-        """The last place in the log that a client knows of."""
+        """The highest slot that any completed operation has observed."""
         self.history: list[Event] = []
         self.done = 0
 
     def invoke(self, op: Op, time: int) -> None:
-        """Let a client begin `op`."""
+        """Record that a client invokes `op`."""
         assert op.client not in self.open, "a client does one thing at a time"
         self.open[op.client] = op, self.frontier
         if op.data:
@@ -60,11 +58,13 @@ class LogChecker:
         self.history.append(Event("invoke", op.client, op.f, op.value, op.key, time * 1000))
 
     def handed(self, value: bytes, copies: int = 1) -> None:
-        """Take note that a node is to decide `value`; a liar may have it decided many times."""
+        """Record a proposal of `value`, which may be decided `copies` times (many if Byzantine)."""
         self.copies[value] = self.copies.get(value, 0) + copies
 
     def spent(self, node: NodeId, value: bytes, what: str) -> None:
-        """Take note that one of the copies of `value` handed to nodes was decided or refused."""
+        """Record that a proposal of `value` was decided or refused; raise Violation if none is
+        left.
+        """
         self.copies[value] = left = self.copies[value] - 1
         if left < 0:
             raise Violation(
@@ -72,7 +72,7 @@ class LogChecker:
             )
 
     def decided(self, node: NodeId, slot: Slot, previous: Slot, value: bytes) -> Op | None:
-        """`node` delivers `value` at `slot`, after `previous`; return its operation."""
+        """Check if `node` may deliver `value` at `slot` after `previous`; return its operation."""
         known = self.values.get(slot)
         if known is None:
             self.values[slot] = value
@@ -93,13 +93,13 @@ class LogChecker:
         return self.asked.get(value)
 
     def complete(self, node: NodeId, op: Op, place: Slot, result: Any, time: int) -> bool:
-        """`node` answers `op`, whose effect is at `place`; return False if its client moved on."""
+        """Check and record that `op` took effect at slot `place`; return False if it had ended."""
         waiting = self.open.get(op.client)
         if waiting is None or waiting[0] is not op:
             return False
         after = waiting[1]
         if op.ask is not None:
-            pass  # there is no log as a witness: the history is judged at the end of the run
+            pass  # without a log, `judge` checks the history at the end of the run
         elif place < after or (op.data and place == after):
             raise Violation(
                 "Linearizability",
@@ -114,19 +114,19 @@ class LogChecker:
         return True
 
     def end(self, op: Op, happened: str, time: int) -> None:
-        """The client of `op` learnt that it failed (`fail`) or gave up (`info`)."""
+        """Record that `op` has definitely failed (`fail`) or has timed out (`info`)."""
         del self.open[op.client]
         self.history.append(Event(happened, op.client, op.f, None, op.key, time * 1000))
 
     def judge(self) -> None:
-        """Let a checker that knows nothing of logs judge what clients saw.  Raises Violation."""
+        """Check the clients' history with the linearizability checker.  Raises Violation."""
         verdict = check(operations(self.history), Register(), expired=_SearchBudget())
         if verdict.ok is False:
             raise Violation("Linearizability", str(verdict))
 
 
 class _SearchBudget:
-    """Ends a search that takes too long; it counts instead of timing, so that a seed is a seed."""
+    """A deadline for the history checker that counts calls, not time, to stay deterministic."""
 
     def __init__(self, questions: int = 20) -> None:
         self.left = questions

@@ -1,4 +1,4 @@
-"""Mutants: a protocol with one line broken.  A simulator that does not notice proves nothing.
+"""Mutation testing: inject a bug into a protocol, and check that the simulator finds it.
 
 MUTANTS = [
     edited("acknowledgements of any term count", Raft.answering, "term != self", "term > self"),
@@ -27,24 +27,24 @@ from comitia.sim.run import Failure, Settings, simulate
 
 @dataclass(frozen=True)
 class Mutant:
-    """Some attributes of a class of nodes, broken."""
+    """A deliberate bug: replacements for some attributes or methods of a node class."""
 
     says: str
     """A sentence that says what is broken."""
     attributes: dict[str, Any]
     """The attributes that a subclass overrides."""
     owner: type | None = None
-    """The class whose attributes are broken, if not a node's: one that the whole run shares."""
+    """If set, the class that is patched in place during the run, instead of a node class."""
 
     def __str__(self) -> str:
         return self.says
 
     def of(self, sane: type[Node]) -> type[Node]:
-        """Return the class `sane` with the mutation applied."""
+        """Return a subclass of `sane` that has the mutation."""
         return type(sane.__name__, (sane,), self.attributes)
 
     def infect(self, protocol: Protocol) -> Protocol:
-        """Return `protocol` with every node class mutated that has all these attributes."""
+        """Return `protocol` with each node mutated whose class has all these attributes."""
         if self.owner is not None:
             return protocol
         make, broken = protocol.make, self.attributes
@@ -63,7 +63,7 @@ class Mutant:
 
     @contextmanager
     def at_work(self) -> Iterator[None]:
-        """Break `owner` while this context lasts."""
+        """Patch the class `owner`, if there is one, for the duration of the block."""
         sane = {name: vars(self.owner)[name] for name in self.attributes if self.owner}
         for name in sane:
             setattr(self.owner, name, self.attributes[name])
@@ -75,12 +75,12 @@ class Mutant:
 
 
 def replaced(says: str, **attributes: Any) -> Mutant:
-    """Return a mutant with other attributes: methods, or the names of the stable attributes."""
+    """Return a mutant that overrides attributes of a node class, such as methods or `stable`."""
     return Mutant(says, attributes)
 
 
 def edited(says: str, method: FunctionType, old: str, new: str) -> Mutant:
-    """Return a mutant with `new` in the source of `method` in place of the only `old`."""
+    """Return a mutant in which `new` replaces `old`, which must occur once, in `method`."""
     source = textwrap.dedent(inspect.getsource(method))
     assert source.count(old) == 1, f"{method.__qualname__} has {old!r} {source.count(old)} times"
     scope: dict[str, Any] = {}
@@ -102,12 +102,10 @@ def kill(
     settings: Settings | None = None,
     first: int | None = None,
 ) -> Failure:
-    """Return the first failure that the mutant causes; its seed says how many runs it took.
+    """Simulate the mutant with one seed after the other, and return the first failure.
 
-    `first`, a seed that has killed the mutant before, is tried before all others.
-
-    Raises Survived after `seeds`, AssertionError when the protocol fails at that seed without the
-    mutation.
+    `first`, a seed that has killed the mutant before, is tried before all others.  Raises Survived
+    if `seeds` seeds pass, and AssertionError if the seed also fails without the mutation.
     """
     infected = mutant.infect(protocol)
     for seed in (*(() if first is None else (first,)), *range(seeds)):

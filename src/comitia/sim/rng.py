@@ -1,4 +1,4 @@
-"""The dice of a simulation: the same numbers from the same seed on every machine and Python.
+"""The simulator's random numbers: a seed gives the same stream on every machine and Python.
 
 The stream is SHAKE-128 (FIPS 202) of the seed's text and a block number, cut into little-endian
 32-bit numbers.  `random.Random` would be as fast, but its methods have changed between versions of
@@ -20,11 +20,11 @@ _WORDS = 512
 _unpack = struct.Struct(f"<{_WORDS}I").unpack
 
 ALWAYS = 1 << 32
-"""The threshold that `chance` always meets; thresholds are 32-bit fractions of it."""
+"""The probability 1 for `Rng.chance`, which takes probabilities as fractions of 2**32."""
 
 
 def threshold(parts: int, of: int) -> int:
-    """Return the threshold for a chance of `parts` in `of`."""
+    """Return the probability `parts` / `of` in the form that `Rng.chance` takes."""
     return parts * ALWAYS // of
 
 
@@ -37,19 +37,19 @@ def _stream(seed: bytes) -> Iterator[int]:
 
 
 class Rng:
-    """An endless stream of numbers; streams of different texts are independent."""
+    """A deterministic random number generator, with an independent stream per seed and purpose."""
 
     __slots__ = ("bits",)
 
     bits: Callable[[], int]
-    """The next 32 bits."""
+    """Returns the next 32 random bits."""
 
     def __init__(self, seed: int, purpose: str) -> None:
-        """The stream of `seed` for one `purpose`: draws for one purpose never shift others."""
+        """Each `purpose` has its own stream, so extra draws for one do not shift the others."""
         self.bits = _stream(f"{purpose}/{seed}/".encode()).__next__
 
     def below(self, n: int) -> int:
-        """Return a number in 0..n-1.  The bias is at most n in 2**32, too small for tests."""
+        """Return a number in 0..n-1.  The bias is at most n in 2**32, which is negligible here."""
         assert 0 < n < ALWAYS, n
         return self.bits() * n >> 32
 

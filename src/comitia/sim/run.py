@@ -1,4 +1,4 @@
-"""One seed from beginning to end: draw its plan, run it, and report the outcome."""
+"""Simulates one seed: draws its plan, runs it, and reports the outcome."""
 
 from __future__ import annotations
 
@@ -28,27 +28,27 @@ class Settings:
     faults: tuple[str, ...] = ALL
     """The faults that a seed may draw; see `faults/kinds.py`."""
     nodes: int | None = None
-    """The number of voters at the start; None: drawn."""
+    """The number of voters at the start; None lets each seed draw it."""
     clients: int | None = None
     steps: int = DEFAULT_STEPS
-    """The number of steps until everything is healed."""
+    """The number of steps with faults, after which everything is healed."""
     options: Mapping[str, Any] = field(default_factory=dict)
     """Options of the protocol."""
     workload: Callable[[], Workload] = Registers
     liveness: bool = True
-    """After the steps, heal and demand that the cluster recovers."""
+    """Whether to heal all faults after `steps`, and check that the cluster recovers."""
     target: str = ""
-    """The name that users type for a protocol of their own: MODULE:NAME."""
+    """For a user's own protocol: its MODULE:NAME, as shown in the command that replays a seed."""
     hashes: str = ""
     """PYTHONHASHSEED of this process, on which a user's protocol may depend."""
     twice: bool = False
     """Run every seed twice and compare, as is always done with failing seeds."""
     liars: int | None = None
-    """The number of members that lie; None: drawn, at most as many as the protocol tolerates."""
+    """The number of Byzantine nodes; None draws it, up to what the protocol tolerates."""
     attacks: tuple[str, ...] = ()
-    """The attacks that liars use; empty: all attacks of the protocol's `lies`."""
+    """The attacks that Byzantine nodes may use; empty allows all those of the protocol."""
     refines: str | None = None
-    """The file of the TLA+ specification that is also checked; empty: the protocol's own."""
+    """The TLA+ file that each step must refine; empty for the protocol's own, None for no check."""
 
     def as_dict(self) -> dict[str, Any]:
         """Return the settings as they are written into a trace."""
@@ -63,7 +63,7 @@ class Settings:
         }
 
     def command(self, protocol: str, which: str) -> str:
-        """Return the command that runs `which` seeds (`--seed 4711`) with these settings."""
+        """Return the command with these settings, for the seeds `which`, such as `--seed 7`."""
         words = [f"PYTHONHASHSEED={self.hashes}"] if self.target and self.hashes else []
         words.append(f"comitia sim {self.target or protocol} {which}")
         if self.faults != ALL:
@@ -89,7 +89,7 @@ class Settings:
 
 @dataclass(frozen=True)
 class Failure:
-    """A broken invariant and its details."""
+    """The violation of an invariant by one seed, with its message and its step number."""
 
     seed: int
     promise: str
@@ -106,9 +106,9 @@ class Outcome:
 
     seed: int
     steps: int
-    """Steps of nodes."""
+    """The number of steps that nodes have taken."""
     events: int
-    """All events: steps, and messages that were lost, late, in vain or between clients."""
+    """The number of events handled, including those that led to no step, such as stale timers."""
     served: int
     """Operations of clients that were answered."""
     virtual_ms: int
@@ -124,11 +124,11 @@ def build(
     kind: type[Simulation] = Simulation,
     adversary: Adversary | None = None,
 ) -> Simulation:
-    """Return the simulation of `seed`, not yet begun."""
+    """Draw the plan of `seed`, and return its simulation, not yet started."""
     rng = Rng(seed, "plan")
     faults = tuple(fault for fault in settings.faults if fault not in protocol.spared)
     idle = not serves(protocol, settings)
-    if protocol.ask is not None or idle:  # no log to cut, no leader to move
+    if protocol.ask is not None or idle:  # no log to compact, no leader to move
         impossible = {*OPERATOR, *CHANGES}
         if not idle and hasattr(protocol.make(1, (1, 2, 3)), "members"):
             impossible -= {*CHANGES}
@@ -138,7 +138,7 @@ def build(
     plan = draw_plan(rng, faults, sizes, clients, Rng(seed, "identity"))
     drawn = {name: rng.choose(values) for name, values in sorted(protocol.stress.items())}
     if rng.below(2):
-        drawn = {}  # production's options are tested as well
+        drawn = {}  # half of the seeds test the default options
     voters = tuple(range(1, plan.voters + 1))
     makers = dict.fromkeys(voters, protocol.make)
     if adversary is None and protocol.lies is not None:
@@ -153,9 +153,8 @@ def build(
         workload = RequestWorkload(protocol.ask, protocol.verbs)
     elif idle:
         workload = NoWorkload()
-    # The law of values costs more than everything else: the first seed checks it at every step, and
-    # then one seed in 64; the others check, at the end of the run, the values that a step may have
-    # shared.
+    # The immutability check costs more than everything else, so only seed 0 and one seed in 64 run
+    # it at every step.  The others check the types of the nodes' attributes at the end.
     laws = rng.below(64) == 0 or seed == 0
     rolling = {
         name: values for name, values in protocol.stress.items() if name not in protocol.alike
@@ -192,7 +191,7 @@ def _make(
 
 
 def corrupt(sim: Simulation, lies: ByzantineFaults, id: NodeId) -> None:
-    """Let member `id` lie after its next start, with its present disk."""
+    """Make member `id` Byzantine from its next start on; it keeps its disk."""
     assert isinstance(sim.make, partial) and sim.make.func is _make
     make, makers, *rest = sim.make.args
     sim.liars |= {id}
@@ -220,14 +219,17 @@ def run_to_end(protocol: Protocol, sim: Simulation, settings: Settings) -> Viola
         for node in sim.nodes.values():
             check_attribute_types(node)
         sim.log_checker.judge()
-    # Any exception of a node is a finding, an assertion most of all.
+    # Any exception from a node, above all a failed assertion, is a failure of the run.
     except USER_ERRORS as error:
         return sim.name(error)
     return None
 
 
 def latest_leader(protocol: Protocol, sim: Simulation) -> View | None:
-    """Return the view of the latest leader, or of a liar's follower; None while no node leads."""
+    """Return the view of the leader with the highest epoch; None while no node leads.
+
+    A follower's view stands in for a Byzantine leader.
+    """
     views = [
         protocol.view(node)
         for node in sim.nodes.values()

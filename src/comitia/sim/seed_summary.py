@@ -1,4 +1,4 @@
-"""The tally of many seeds; `comitia.campaigns` runs them on many processes."""
+"""Sums up the outcomes of many seeds."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from comitia.sim.run import Failure, Outcome
 
 @dataclass
 class Tally:
-    """The results of a campaign so far; of the failures, it keeps the first per invariant."""
+    """The totals over many seeds, with the first failure of each invariant."""
 
     seeds: int = 0
     steps: int = 0

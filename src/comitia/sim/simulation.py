@@ -1,12 +1,10 @@
-"""The order of events: virtual time, with every moment drawn from one seed.
+"""The simulator's event loop: it orders all events in virtual time, as one seed determines.
 
-The loop takes the next event off a heap, lets the world carry it out, and looks at the
-consequences.  An event is a tuple (time, number, kind, host, ...) and nothing more; the number
-makes the order of events total.  Nothing is recorded unless asked: a failing seed is simply run
-again.
+The loop takes the next event from a heap, executes it on the cluster, and checks the invariants.
+An event is a plain tuple (time, number, kind, host, ...); the number breaks ties.  Nothing is
+recorded by default: a failing seed is simply run again.
 
-After `steps` steps the chaos ends, everything heals, and the cluster must recover:
-`liveness_check.py`.
+After `steps` steps all faults are healed, and the cluster must recover (`liveness_check.py`).
 """
 
 from __future__ import annotations
@@ -43,11 +41,11 @@ from comitia.sim.rng import Rng
 from comitia.sim.workload import Op, Workload
 
 DEFAULT_BASE_TIMEOUT_MS: Final = 300
-"""The assumed patience if nodes set no timer when they start."""
+"""The base timeout (see `Plan`) for protocols whose nodes set no timer when they start."""
 
 
 class Simulation(Cluster):
-    """One run of one seed."""
+    """A cluster whose events, delays and faults are all drawn from one seed."""
 
     def __init__(
         self,
@@ -61,8 +59,9 @@ class Simulation(Cluster):
         adversary: Adversary | None = None,
         rolling: Mapping[str, Sequence[Any]] | None = None,
     ) -> None:
-        """`view` returns an operator's view of a node; `rolling` are options, with their values, in
-        which members may differ.
+        """`view` returns an operator's view of a node.
+
+        `rolling` has the options that a rolling upgrade may change, each with its possible values.
         """
         ids = range(1, plan.voters + plan.spares + 1)
         liars = adversary.liars if adversary else frozenset()
@@ -90,7 +89,7 @@ class Simulation(Cluster):
         self.loss, self.duplicate = plan.loss, plan.duplicate
         self.delay = self.delay_tail = self.sync_least = self.sync_tail = self.hold = 0
 
-        # Hosts: until when they are stopped, whether the disk is busy, whether a turn is open.
+        # Per host: when its pause ends, the state of its disk, and whether a turn is open.
         self.stopped = dict.fromkeys(ids, 0)
         self.slow_sync = dict.fromkeys(ids, 1)
         self.disk_free_at = dict.fromkeys(ids, 0)
@@ -98,20 +97,21 @@ class Simulation(Cluster):
         self.open_turns: set[NodeId] = set()
         self.streaming: set[tuple[NodeId, NodeId]] = set()
         self.transfer = 0
-        """How much longer a snapshot takes than a message."""
+        """The extra time that a snapshot takes over the network, compared with a message."""
         self.installs: Counter[NodeId] = Counter()
-        """How many snapshots each host has taken over."""
+        """How many snapshots each host has installed."""
         self.writing = False
-        """Whether clients continue after everything has healed."""
+        """Whether clients keep writing after everything has healed."""
         self.clients = [SimulatedClient(number) for number in range(1, plan.clients + 1)]
         self.by_process = {client.process: client for client in self.clients}
         self.members: Sequence[NodeId] = ()
         """The members that clients ask after healing: a removed member hears of no decisions."""
         self.lies: ByzantineFaults | None = None
-        """The attacks of a protocol that tolerates lying members."""
+        """The protocol's Byzantine faults, if it tolerates any."""
         self.tolerated = 0
-        """This many members may lie, or have forgotten their state, at the same time; if it is not
-        0, a member that has lost its disk may rejoin.
+        """How many members may be Byzantine or have lost their state at the same time.
+
+        If it is not 0, a member that has lost its disk may rejoin.
         """
         self.rejoins = bool(getattr(make(1, {}), "rejoins", False))
         if not self.rejoins and not IDENTITY.keys().isdisjoint(plan.faults):
@@ -131,13 +131,15 @@ class Simulation(Cluster):
         self.injector.begin()
 
     def keep_pace(self, unit: int) -> None:
-        """Set `unit`, in which the plan counts: a 1,000th of the patience, in microseconds."""
+        """Set `unit`, a thousandth of the base timeout in microseconds, and scale the plan's
+        delays.
+        """
         plan, self.unit = self.plan, unit
         self.delay, self.delay_tail = plan.delay[0] * unit, plan.delay[1] * unit
         self.sync_least, self.sync_tail = plan.sync[0] * unit, plan.sync[1] * unit
 
     def run(self, steps: int) -> None:
-        """Handle events until nodes have taken `steps` steps, or nothing (but noise) is left."""
+        """Handle events until nodes have taken `steps` more steps, or events stop causing steps."""
         heap = self.heap
         until = self.steps + steps
         quiet = 1_000 + 20 * steps
@@ -146,7 +148,7 @@ class Simulation(Cluster):
             self.take(heappop(heap))
 
     def take(self, event: tuple[Any, ...]) -> None:
-        """Carry out `event`, which has been taken off the heap."""
+        """Advance the time to `event`, which was taken from the heap, and execute it."""
         self.events += 1
         self.time = event[0]
         kind, host = event[2], event[3]
@@ -170,7 +172,7 @@ class Simulation(Cluster):
         heappush(self.heap, (self.time + delay, self.number, kind, host, a, b))
 
     def handle_host_event(self, kind: int, host: Host, a: Any, b: Any) -> None:
-        """Handle the rarer events of a host that is up."""
+        """Handle an event of a running host other than a message or a timer."""
         if kind == SYNC:
             if a == host.incarnation:
                 self.sync_done(host)
@@ -198,7 +200,7 @@ class Simulation(Cluster):
             self.injector.strike(a, b)
 
     def lost(self, kind: int, host: Host, event: tuple[Any, ...]) -> None:
-        """Handle an event of a host that is down."""
+        """Discard an event of a host that is down."""
         if kind == SNAPSHOT:
             self.streaming.discard((event[4], host.id))
 
@@ -213,11 +215,11 @@ class Simulation(Cluster):
             self.transmit(src, to, message, kind)
 
     def transmit(self, src: NodeId, to: NodeId, message: Any, kind: int) -> None:
-        """Put `message` on the wire, where the network may delay, lose or repeat it."""
+        """Schedule the arrival of `message`, which the network may delay, lose or duplicate."""
         if type(message) is Received:
             kind = SNAPSHOT
             if (src, to) in self.streaming:
-                return  # resumed, not begun anew
+                return  # a transfer is already in flight, and continues
             self.streaming.add((src, to))
         if src == to:
             self.number += 1
@@ -242,7 +244,7 @@ class Simulation(Cluster):
         if self.fifo:
             self.clear_at[link] = arrival
         if kind == SNAPSHOT:
-            arrival += self.transfer  # in pieces, between which messages pass
+            arrival += self.transfer  # sent in chunks, so later messages overtake it
         self.number += 1
         host = self.hosts[to]
         heappush(self.heap, (arrival, self.number, kind, host, src, message))
@@ -259,7 +261,7 @@ class Simulation(Cluster):
         self.post(src, to, op, FORWARD)
 
     def take_forwarded(self, host: Host, op: Op) -> None:
-        """Hand a client's forwarded operation to the host of the present or former leader."""
+        """Propose a client's forwarded operation at `host`, which may no longer be the leader."""
         self.request(host, Propose(op.data))
 
     def keep(self, host: Host) -> None:
@@ -268,13 +270,12 @@ class Simulation(Cluster):
             self.injector.save_later(host)
 
     def snapshot_arrived(self, host: Host, src: NodeId, received: Received) -> None:
-        """A snapshot has arrived completely and is durable: tell the node."""
+        """End the transfer of a snapshot from `src`, and deliver it to the node of `host`."""
         self.streaming.discard((src, host.id))
         self.receive_snapshot(host, src, received)
 
-    # Timers.  Setting one again usually only moves it back, so the event stays in the heap and
-    # checks, when it is handled, whether its time has come: `host.timers` holds [due, time of the
-    # event].
+    # Timers.  Resetting a timer usually only postpones it, so its event stays in the heap and is
+    # rescheduled when it comes up early.  `host.timers` holds [due time, time of the event].
 
     def draw(self, host: Host, options: Sequence[Any]) -> int:
         return self.node_rng.below(len(options))
@@ -296,7 +297,7 @@ class Simulation(Cluster):
         heappush(self.heap, (due, self.number, TIMER, host, timer, entry))
 
     def handle_timer(self, host: Host, timer: Timer, entry: list[int]) -> None:
-        """Handle a timer's event: fire, wait on if the timer was set again, or do nothing."""
+        """Fire the timer, reschedule it if it was postponed, or ignore it if it was cancelled."""
         if host.timers.get(timer) is not entry:
             return
         if entry[0] > self.time:
@@ -328,7 +329,7 @@ class Simulation(Cluster):
             self.begin_sync(host)
 
     def begin_sync(self, host: Host) -> None:
-        """Write everything handed to the disk so far in one sync; later writes wait."""
+        """Begin one sync for all writes in flight; later writes wait for the next one."""
         self.syncing[host.id] = len(host.pending)
         delay = self.sync_least + self.rng.waiting(self.sync_tail)
         delay *= self.slow_sync[host.id]
@@ -336,7 +337,7 @@ class Simulation(Cluster):
         self.at(delay, SYNC, host, host.incarnation, None)
 
     def sync_done(self, host: Host) -> None:
-        """The sync under way is over."""
+        """Complete the sync in flight, and begin the next one if more writes are waiting."""
         self.sync(host, self.syncing.pop(host.id))
         if host.pending:
             self.begin_sync(host)
@@ -359,10 +360,9 @@ class Simulation(Cluster):
         self.cut_off(host)
 
     def cut_off(self, host: Host) -> None:
-        """Take everything off the wire that was sent to the last process of `host`."""
-        # Messages under way to the host are meant for the lost disk: a connection ends with the
-        # process that was greeted on it, and a host that comes back with another disk is greeted
-        # anew.
+        """Drop all messages in flight to `host`, whose disk has been lost or replaced."""
+        # These messages were meant for the old disk: a connection ends with its process, and a host
+        # that returns with another disk needs a new handshake.
         self.heap[:] = [
             event
             for event in self.heap
@@ -372,7 +372,7 @@ class Simulation(Cluster):
         self.streaming = {(src, to) for src, to in self.streaming if to != host.id}
 
     def later(self, mean: int, call: Callable[[Any], None], argument: Any, rng: Rng) -> None:
-        """Call a part of the simulation after a while: `mean` is in parts of the patience."""
+        """Schedule `call(argument)` after a random delay, whose `mean` is in units of `unit`."""
         self.at(1 + rng.waiting(mean * self.unit), CALL, None, call, argument)
 
     def operator_answered(self, request: Request) -> None:
@@ -380,21 +380,21 @@ class Simulation(Cluster):
             self.disk_losses.done(request)
 
     def ask(self, host: Host, request: Request) -> None:
-        """Let an operator ask the node of `host`, unless its process is stopped."""
+        """Pass an operator's `request` to the node of `host`, unless its process is paused."""
         if self.stopped[host.id] <= self.time:
             self.request(host, request)
 
     # Clients.
 
     def resume_writes(self, think: int) -> None:
-        """Let the clients that had finished continue, with pauses of about `think`."""
+        """Make the clients issue operations again after healing, with a mean pause of `think`."""
         self.writing, self.plan = True, replace(self.plan, think=think)
         for client in self.clients:
             if client.op is None:
                 self.at(1, CLIENT, None, client, client.attempt)
 
     def client_acts(self, client: SimulatedClient, attempt: int) -> None:
-        """Let a client begin its next operation, or try its open one again."""
+        """Let a client begin its next operation, or retry the one in flight."""
         if attempt != client.attempt:
             return
         client.attempt += 1
@@ -413,7 +413,7 @@ class Simulation(Cluster):
             return
         client.refused = False
         client.tries += 1
-        # Patience grows: more attempts do not help an overloaded cluster.
+        # Back off, since more attempts do not help an overloaded cluster.
         backoff = 8 if op.ask is not None else min(client.tries, 8)
         self.at(
             unit * 500 * backoff + rng.waiting(unit * 200),
@@ -430,7 +430,7 @@ class Simulation(Cluster):
             client.refused = True
 
     def give_up(self, client: SimulatedClient, op: Op) -> None:
-        """The client never learns the outcome of `op`; a new client takes its place."""
+        """Time out `op`, whose outcome stays unknown; the client continues under a new ID."""
         self.end(op, "info")
         del self.by_process[client.process]
         client.op, client.seq = None, 0

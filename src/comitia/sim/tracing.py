@@ -1,4 +1,4 @@
-"""A world that writes down its events: a trace, each event with its cause."""
+"""Records the events of a simulated cluster as a trace, each with the event that caused it."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ INITIAL_VIEW: dict[str, Any] = {"proposer": 0, "state": ""}
 
 
 class TracingCluster(Cluster):
-    """A mixin that gives any world a trace."""
+    """A mixin for any `Cluster` that records its events as a trace in `told`."""
 
     def __init__(self, *arguments: Any, view: Callable[[Any], View]) -> None:
         super().__init__(*arguments)
@@ -31,7 +31,9 @@ class TracingCluster(Cluster):
         self.views: dict[NodeId, dict[str, Any]] = {}
         self.told: list[TraceEvent] = []
         self.step: int | None = None
-        """The event being handled; it is the cause of everything sent and delivered meanwhile."""
+        """The index of the event being handled, which is the cause of the events recorded
+        meanwhile.
+        """
         self.sent: dict[tuple[NodeId, NodeId], list[tuple[Any, int]]] = defaultdict(list)
 
     def record(self, kind: str, node: NodeId | None = None, **fields: Any) -> TraceEvent:
@@ -176,7 +178,7 @@ class TracingCluster(Cluster):
         self.record("install", host.id, what=slot)
         super().installed(host, slot, state)
 
-    # Clients, and the world around.
+    # Clients and faults.
 
     def invoke(self, op: Op) -> None:
         self.record("invoke", what=_op_fields(op), text=f"client {op.client}")

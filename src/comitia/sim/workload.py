@@ -1,8 +1,8 @@
-"""The operations that clients of a replicated log ask for, and the machine that executes them.
+"""The workloads of simulated clients, and the state machine that executes their operations.
 
-A workload makes operations, each with an identity of its own, and the machine to which every host
-applies them.  The machine is exactly-once: an operation that was proposed again, because its client
-had no answer, changes nothing the second time.
+A workload generates unique operations, and supplies the state machine to which every host applies
+them.  The state machine executes each operation exactly once: one that a client has retried, for
+lack of an answer, changes nothing the second time.
 """
 
 from __future__ import annotations
@@ -26,46 +26,48 @@ class Op:
     value: Any
     data: bytes
     ask: Callable[[int], Request] | None = None
-    """ask(token): the request to make, where the protocol has no log.  It is made once: a client
-    without an answer does not know whether the request had an effect, and no machine recognizes a
-    repetition.
+    """For a protocol without a log: builds the request from a token.
+
+    Such a request is retried only if it was refused, since nothing would deduplicate it.
     """
 
 
 class SimulatedStateMachine(Protocol):
-    """The replicated machine, as the simulator's hosts see it."""
+    """The replicated state machine of a simulated host."""
 
     def apply(self, slot: Slot, op: Op) -> tuple[Slot, Any]:
-        """Apply `op`; return the slot of its effect, this one or an earlier one, and its result."""
+        """Apply `op`; return the slot of its effect (an earlier one for a duplicate) and its
+        result.
+        """
 
     def read(self, op: Op) -> Any:
         """Return the result of the read `op` at this moment."""
 
     def save(self) -> Any:
-        """Return the whole state as a value that never changes."""
+        """Return an immutable snapshot of the whole state."""
 
     def load(self, state: Any) -> None:
         """Replace the whole state; None stands for the initial one."""
 
 
 class Workload(Protocol):
-    """The operations of clients."""
+    """Generates the operations of simulated clients, and supplies their state machine."""
 
     model: str
     """The name of the sequential model that the history is checked against."""
 
     alone: bool
-    """Every operation is independent: there is no log that all hosts must have applied."""
+    """Whether operations are independent requests, without a log that all hosts must apply."""
 
     def operation(self, client: int, seq: int, rng: Rng) -> Op:
         """Return the next operation of `client`."""
 
     def machine(self) -> SimulatedStateMachine:
-        """Return a machine in its initial state."""
+        """Return a state machine in its initial state."""
 
 
 class Registers:
-    """A few registers, each written with values that occur once, read, and compared-and-set."""
+    """A workload that reads and writes a few registers; every written value is unique."""
 
     model = "register"
     alone = False
@@ -88,7 +90,7 @@ class Registers:
 
 
 class RegisterMachine:
-    """Registers, and the last operation of every client with its place and result."""
+    """A state machine of registers; it deduplicates by each client's last operation."""
 
     def __init__(self) -> None:
         self.registers: dict[str, Any] = {}
@@ -97,7 +99,7 @@ class RegisterMachine:
     def apply(self, slot: Slot, op: Op) -> tuple[Slot, Any]:
         last = self.sessions.get(op.client)
         if last is not None and op.seq <= last[0]:
-            return last[1], last[2]  # a repetition: no client waits for an answer to it
+            return last[1], last[2]  # a duplicate
         self.registers[op.key] = op.value
         self.sessions[op.client] = (op.seq, slot, None)
         return slot, None
@@ -114,7 +116,7 @@ class RegisterMachine:
 
 
 class RequestWorkload(Registers):
-    """The same for a protocol without a log: every operation is a separate request."""
+    """The register workload for a protocol without a log: each operation is a direct request."""
 
     alone = True
 
@@ -140,6 +142,6 @@ class RequestWorkload(Registers):
 
 
 class NoWorkload(Registers):
-    """For protocols without clients: there is no log that all hosts apply."""
+    """The empty workload, for protocols that have neither clients nor a log."""
 
     alone = True

@@ -1,4 +1,4 @@
-"""Clients of a model: the order of their requests, and the requests already handed over."""
+"""The clients of a model: each sends the requests of its script, one after the other."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from comitia.kernel.model import Script
 
 
 class ClientScripts:
-    """All requests of a model, numbered; sets of them are bit masks."""
+    """Numbers all client requests of a model, so that a set of requests is a bit mask."""
 
     def __init__(self, scripts: Sequence[Script]) -> None:
         self.requests: list[tuple[NodeId, Request]] = []
@@ -33,15 +33,15 @@ class ClientScripts:
                     self._first.append(number)
 
     def first(self, node: NodeId) -> int:
-        """Return the requests that wait for `node` from the start."""
+        """Return the bit mask of the requests that clients send to `node` at the start."""
         return sum(1 << number for number in self._first if self.requests[number][0] == node)
 
     def number(self, request: Request) -> int | None:
-        """Return the number of `request`, None when no client asks it."""
+        """Return the number of `request`; None if it is in no client's script."""
         return self._number.get(request)
 
     def after(self, end: tuple[object, ...]) -> tuple[NodeId, int] | None:
-        """Return the (node, request) pairs that clients ask next, after the output `end`."""
+        """Return (node, request number) of the request that follows the output `end`, if any."""
         match end:
             case ("answer", _, Request() as request, _):
                 done = self._number.get(request)

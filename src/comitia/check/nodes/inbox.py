@@ -1,7 +1,7 @@
-"""The messages that wait for one node: the network, split by receiver, under each of its semantics.
+"""The messages in flight to one node, under each of the network semantics that a model can have.
 
-A box is a tuple of envelope numbers.  Where order does not matter it is sorted, so that equal
-contents are equal boxes.
+A *box* is a tuple of the numbers of envelopes.  Where order does not matter it is sorted, so that
+equal contents give equal boxes.
 """
 
 from __future__ import annotations
@@ -16,10 +16,12 @@ Box = tuple[int, ...]
 
 
 class Inbox(Protocol):
-    """Determines how messages wait, arrive and get lost."""
+    """The network semantics: which messages in flight to a node may arrive or be lost next."""
 
     ordered: bool
-    """Whether a message that the receiver ignores must still be taken away."""
+    """Whether links are FIFO, so that even an ignored message must be delivered to unblock the
+    rest.
+    """
 
     def put(self, box: Box, envelopes: Iterable[int]) -> Box:
         """Return `box` after `envelopes` were sent to it, in this order."""
@@ -40,7 +42,7 @@ def _each_but_one(box: Box) -> list[tuple[int, Box]]:
 
 
 class BagInbox:
-    """Messages arrive in any order, every copy once."""
+    """Messages arrive in any order, and each copy arrives once."""
 
     ordered = False
 
@@ -58,7 +60,7 @@ class BagInbox:
 
 
 class SetInbox(BagInbox):
-    """Messages arrive in any order; equal messages in flight are one."""
+    """Messages arrive in any order; equal messages in flight collapse into one."""
 
     def put(self, box: Box, envelopes: Iterable[int]) -> Box:
         return tuple(sorted({*box, *envelopes}))
@@ -72,7 +74,7 @@ class DuplicatingInbox(SetInbox):
 
 
 class FifoInbox:
-    """Messages arrive in order on each link: the box holds one run of envelopes per sender."""
+    """Messages arrive in order on each link; the box is grouped by sender."""
 
     ordered = True
 
@@ -98,7 +100,7 @@ class FifoInbox:
 
 
 def inbox_of(network: Network, sender: Callable[[int], int]) -> Inbox:
-    """Return the inbox for these semantics."""
+    """Return the `Inbox` that implements the semantics `network`."""
     match network:
         case Network.SET:
             return SetInbox()

@@ -1,7 +1,8 @@
-"""Invariants inside a search: their memories are part of a state, and their verdicts are cached.
+"""Evaluates invariants during a search, and caches their verdicts.
 
-The memories of all invariants in one state form one *record*, which is numbered; invariants without
-memory therefore add nothing to the state.
+An invariant may have attributes, its *memory*, which are part of the global state.  The memories of
+all invariants in one state form one *record*, which is interned; invariants without memory
+therefore add no states.
 """
 
 from __future__ import annotations
@@ -18,16 +19,16 @@ from comitia.kernel.model import Script
 from comitia.kernel.node_contract import describe_mutable
 
 MAX_CACHED_VERDICTS = 1 << 20
-"""The cache is emptied at this many verdicts, which bounds its memory and changes nothing else."""
+"""The cache of verdicts is cleared at this size, to bound its memory; results do not change."""
 
 _BEFORE = ("request", "restart", "messages")
-"""The hooks that invariants hear before the step; the others come after it."""
+"""The hooks of an invariant that are called before `on_step`; the others are called after it."""
 
 _HOOKS = ("on_request", "on_restart", "on_messages", "on_step", "on_deliver", "on_answer")
 
 
 class InvariantTable:
-    """The invariants of a model."""
+    """Evaluates a model's invariants, interns their memories, and caches their verdicts."""
 
     def __init__(
         self,
@@ -35,8 +36,9 @@ class InvariantTable:
         clients: Sequence[Script],
         nodes: Callable[[tuple[int, ...]], Mapping[NodeId, Node]],
     ) -> None:
-        """`clients`: the requests in the model, see `comitia.check.nodes.log_invariants`.  `nodes`
-        returns the nodes of some faces, when an invariant must see them.
+        """Create the invariants, and add the standard ones for logs that the `clients` call for.
+
+        `nodes` maps a tuple of value IDs to the nodes, for invariants that inspect them.
         """
         self._nodes = nodes
         for make in promises:
@@ -60,12 +62,12 @@ class InvariantTable:
         self._promises: list[list[Invariant]] = [[] for _ in first]
         self._records: Interner[tuple[int, ...]] = Interner()
         self.first = self.record(first)
-        """The record at the start."""
+        """The number of the record of the invariants' initial memories."""
         self._observations: Interner[tuple[tuple[Any, ...], tuple[int, ...]]] = ExactInterner()
         self._verdicts: dict[Any, int | Violation] = {}
 
     def numbers(self) -> list[Interner[Any]]:
-        """Return all that gives out numbers here."""
+        """Return the interners that this table uses."""
         return [*self._memories, self._records, self._observations]
 
     def _keep(self, which: int, invariant: Invariant) -> int:
@@ -93,22 +95,22 @@ class InvariantTable:
         return any(getattr(before, name, None) != getattr(after, name, None) for name in watch)
 
     def promises(self, record: int) -> list[Invariant]:
-        """Return the invariants of `record`, with their memories; never call their hooks."""
+        """Return the invariants with the memories of `record`; callers must clone them first."""
         numbers = self._records.values[record]
         return [self._promises[which][number] for which, number in enumerate(numbers)]
 
     def record(self, promises: Sequence[Invariant]) -> int:
-        """Return the number of the record that the memories of these invariants form."""
+        """Intern the memories of these invariants as one record, and return its number."""
         return self._records.number(tuple(self._keep(k, p) for k, p in enumerate(promises)))
 
     def observation(
         self, heard: Sequence[tuple[Any, ...]], before: Node | None, after: Node | None
     ) -> int | None:
-        """Return a number for the information that a step gives to invariants, None if there is
-        none.
+        """Intern what the invariants observe of a step, and return its number; None if nothing.
 
-        `heard`: ("request", node, request) and so on, with the arguments of the hooks.  `before` is
-        None at a start: everything about the node is new.
+        `heard` has the calls of hooks, such as ("request", node, request).  `before` and `after`
+        are the node around the step; `before` is None at a start, when all attributes count as
+        changed.
         """
         told = tuple(event for event in heard if self._listen[f"on_{event[0]}"])
         woken = self._woken(before, after)

@@ -1,8 +1,8 @@
-"""Linearizability as a property of a model: the observations of clients are part of the state.
+"""Linearizability as an invariant of a model: the clients' history is part of the state.
 
-The state does not hold a history as a list of events, but only its meaning: each operation with the
-set of operations that had returned before it was called.  Orders of events that no client can tell
-apart are therefore one state.  Each history is judged once, however many states it is part of.
+The state holds the history as a partial order: each operation with the set of operations that had
+returned before it was called.  Orders of events that no client can distinguish are therefore one
+state.  Each history is checked once, however many states contain it.
 
     class RegisterIsLinearizable(Linearizable):
         sequential = Register()
@@ -41,12 +41,12 @@ class ClientCall(Record):
 
 
 class Linearizable(Invariant):
-    """Clients get the answers that a single object would give if it were asked in some order."""
+    """The invariant that the clients' history is linearizable for the model `sequential`."""
 
     sequential: ClassVar[Model]
-    """The object that the clients believe they talk to."""
+    """The sequential specification of the object that the clients use."""
 
-    watch: ClassVar[tuple[str, ...]] = ("id",)  # so that the search never reports steps here
+    watch: ClassVar[tuple[str, ...]] = ("id",)  # never changes, so steps are not observed
 
     def __init__(self) -> None:
         self.calls: frozenset[ClientCall] = frozenset()
@@ -66,12 +66,12 @@ class Linearizable(Invariant):
             self.give(request, result)
 
     def call(self, id: Hashable, f: str, value: Any) -> None:
-        """A client calls; a call that was refused had no effect and is called anew."""
+        """Record the invocation of an operation; it replaces an earlier one that was refused."""
         others = frozenset(call for call in self.calls if call.id != id)
         self.calls = others | {ClientCall(id, f, value, PendingOutput(), self.returned)}
 
     def give(self, id: Hashable, output: Any) -> None:
-        """A call returns; raise Broken when no order of the operations explains all outputs."""
+        """Record an operation's return; raise Broken if the history is no longer linearizable."""
         if id in self.returned or all(call.id != id for call in self.calls):
             return  # a repeated answer, or one that no client waits for
         self.returned |= {id}
@@ -83,7 +83,7 @@ class Linearizable(Invariant):
             raise Broken(str(verdict))
 
     def history(self) -> list[Operation]:
-        """Return the operations; their calls and ends are numbered in order of occurrence."""
+        """Return the history as operations, with logical times for their calls and returns."""
         # In real time the sets of earlier operations are nested, so their sizes order them.
         moments = sorted({len(call.after): call.after for call in self.calls}.items())
         found = []
@@ -99,9 +99,9 @@ class Linearizable(Invariant):
 
 
 class LinearizableLog(Linearizable):
-    """A replicated log is a list: `Propose` appends to it, `Read` sees all of it.
+    """Linearizability of a replicated log, seen as a list: `Propose` appends, `Read` returns it.
 
-    A client knows that its value is in the list when the node that it asked delivers the value.
+    An append returns when the node that the client asked delivers the value.
     """
 
     sequential = AppendLog()

@@ -1,14 +1,13 @@
-"""One node's place in a model: the states that it can be in, and every possible step, made only
-once.
+"""The local states of one node of a model, and a cache of the steps between them.
 
-A big model has few distinct *local* states and many combinations of them.  So the step of a node
-for an event is made once and its outcome remembered, and the search only adds numbers.  This is
-sound because of the law of values: a step depends on nothing but the node's attributes and the
-event.
+A large model has few distinct local states, but many combinations of them.  So a node executes each
+event once per local state, the result is cached, and the search only adds integers.  This is sound
+because nodes are deterministic: a step depends only on the node's attributes and the event.  Three
+levels of state are interned:
 
-- a *face* is the node itself: its class and the values of its attributes;
-- a *local* is a face with its host's data: armed timers, the slot applied, the snapshot;
-- a *seat* is a local with everything that waits for it: messages, and clients' requests.
+- a *value ID* stands for the node object: its class and the values of its attributes;
+- a *local state* is a value ID plus the host's data: armed timers, applied slot and snapshot;
+- a *seat* is a local state plus the node's pending input: messages and client requests.
 """
 
 from __future__ import annotations
@@ -40,11 +39,11 @@ from comitia.kernel.node_contract import (
 )
 
 DOWN = -1
-"""The face of a node that died for good."""
+"""The value ID of a node that has stopped permanently."""
 
 
 class LocalState(NamedTuple):
-    """A node and the data that its host keeps for it."""
+    """The state of one node, plus its host's armed timers, applied slot and snapshot slot."""
 
     value_id: int
     timers: tuple[Timer, ...]
@@ -53,14 +52,14 @@ class LocalState(NamedTuple):
 
 
 class Seat(NamedTuple):
-    """A local state and everything that waits for it."""
+    """One node's share of a global state: its local state, its inbox and its pending requests."""
 
     local: int
     box: Box
     waiting: int
-    """The requests that may be handed over, as a mask."""
+    """The bit mask of the client requests that the node may receive next."""
     offered: int
-    """The requests ever offered here: a script goes on once, even if its last answer repeats."""
+    """The bit mask of all requests offered so far, so that a repeated answer offers none twice."""
 
 
 class NodeEvent(NamedTuple):
@@ -72,15 +71,13 @@ class NodeEvent(NamedTuple):
     in the middle of a step, the event of that step.
     """
     written: int = 0
-    """For a crash within a step: how many of the groups of `Node.apart` are on disk already."""
+    """For a crash within a step: how many of the groups in `Node.apart` have reached the disk."""
     chosen: tuple[int, ...] = ()
-    """The options that the random choices of the step get, as in `OutputRecorder.chosen`; for a
-    crash, those of the restart.
-    """
+    """The index of the option for each random choice of the step; for a crash, of the restart."""
 
 
 class StepResult(NamedTuple):
-    """The outcome of an event for a node in some local state."""
+    """The result of one event at one node: the next local state and all outputs."""
 
     local: int
     sent: tuple[tuple[NodeId, int], ...]
@@ -91,15 +88,15 @@ class StepResult(NamedTuple):
     error: str
     choices: tuple[Choice, ...] = ()
     real: int | None = None
-    """The local state with its dead values, unless the step has failed or stopped the node."""
+    """The next local state before dead attributes are reset; None if stopped or illegal."""
 
     def is_silent(self, before: int) -> bool:
-        """Return whether the step neither changes the local state `before` nor has an output."""
+        """Return whether the step leaves the local state `before` unchanged and has no output."""
         return self.local == before and not (self.sent or self.ends or self.error)
 
 
 class NodeSpace:
-    """The states and steps of one node."""
+    """Interns the local states of one node, and executes and caches its steps."""
 
     def __init__(
         self,
@@ -112,12 +109,12 @@ class NodeSpace:
         crashes: int,
         codec: Codec | None = None,
     ) -> None:
-        """`codec`: the codec that a network would use for the messages, where it is known."""
+        """If `codec` is given, it must be able to encode every message that the node sends."""
         self.id, self.make, self._within = id, make, within
         self.envelopes, self.scripts, self._codec = envelopes, scripts, codec
         self.node_values: Interner[Any] = ExactInterner()
         self.nodes: list[Node] = []
-        """The node of each face; it never takes a step itself, only its clones do."""
+        """The node object for each value ID. These are never mutated: steps run on clones."""
         self.locals: Interner[LocalState] = Interner()
         self.seats: Interner[Seat] = Interner()
         self.read_clock = False
@@ -129,7 +126,7 @@ class NodeSpace:
         """The kinds of events that have changed only dead attributes in some step."""
 
     def keep_dead_values(self) -> None:
-        """From now on, tell apart nodes that differ only in dead attributes."""
+        """Turn off the dead-value reduction: distinguish nodes that differ in dead attributes."""
         self._dead, self._steps, self.twins, self.idle = (
             {},
             {},
@@ -138,9 +135,10 @@ class NodeSpace:
         )
 
     def number_node(self, node: Node) -> int:
-        """Return the number of `node`, which must not take any step from then on."""
+        """Intern `node` and return its value ID; the caller must not mutate the node afterwards."""
         attributes = vars(node)
-        # Nodes of one class differ in their names as well: a default in the class is bound late.
+        # The names of attributes are part of the value, too: an attribute with a default in the
+        # class appears in `vars` only once it is assigned.
         bound = tuple(attributes)
         if bound not in self._names:
             self._names[bound] = " ".join(sorted(bound)), sorted(bound)
@@ -158,7 +156,7 @@ class NodeSpace:
 
     @assigns_numbers
     def start(self, chosen: tuple[int, ...] = ()) -> StepResult:
-        """Return the outcome of the first start."""
+        """Start a fresh node, with the random choices `chosen`, and return the result."""
         node = self.make()
         try:
             check_node(node)
@@ -169,7 +167,7 @@ class NodeSpace:
             raise WrongModel(str(error)) from error
 
     def starts(self) -> list[NodeEvent]:
-        """Return the first start, once for each outcome of its random choices."""
+        """Return the node's initial start event, once for each outcome of its random choices."""
         return self._variants(NodeEvent("start"), lambda event: self.start(event.chosen))
 
     def variants(self, local: int, event: NodeEvent) -> list[NodeEvent]:
@@ -191,7 +189,7 @@ class NodeSpace:
         return events
 
     def step(self, local: int, event: NodeEvent) -> StepResult:
-        """Return the outcome of `event` in `local`."""
+        """Return the result of `event` in the local state `local`, from the cache if possible."""
         found = self._steps.get((local, event))
         if found is None:
             found = self._learn(local, event)
@@ -209,19 +207,19 @@ class NodeSpace:
             self.idle.add(event.kind)
 
     def compare_twins(self) -> None:
-        """Raise NotDead unless the twins take their steps like the states that they represent."""
+        """Raise NotDead if resetting dead attributes changes the result of any known step."""
         for local, twin, event in self.twins.unproven():
             step = self._make_step(local, event)
             self.twins.compare(self, twin, event, self._steps[twin, event], step)
             self._note_idle(local, twin, event, step)
             if self._crashes and event.kind not in ("crash", "stop"):
-                # With its dead values, a node may have more to write than its twin.
+                # With its real dead values, a node may write more to disk than its normalized twin.
                 for written in self._halfway(local, step):
                     if (twin, crash := NodeEvent("crash", event, written)) not in self._steps:
                         self._learn(twin, crash)
 
     def outcome(self, local: int, event: NodeEvent) -> StepResult:
-        """Return the outcome of `event` in `local`, without comparing it with those of twins."""
+        """Like `step`, but neither cache a new result nor check dead attributes."""
         return self._steps.get((local, event)) or self._make_step(local, event)
 
     @assigns_numbers
@@ -236,7 +234,8 @@ class NodeSpace:
         armed = frozenset(timers)
         if event.kind == "timer":
             armed -= {event.what}
-            # Notes name a timer by its text, and the node gets the object that it has set.
+            # A cache delta has the timer's name as plain text; pass the node the object that it
+            # set.
             name = next((timer for timer in timers if timer == event.what), event.what)
             event = event._replace(what=name)
         law = ImmutabilityCheck(before)
@@ -252,7 +251,7 @@ class NodeSpace:
 
     @assigns_numbers
     def restored(self, local: int, crash: NodeEvent) -> Node:
-        """Return the node of `local` after `crash`, about to start; only clones may take steps."""
+        """Return the node as it is restored from disk after `crash`; callers must not mutate it."""
         before, node = self._node(local), self.make()
         for name in node.stable:
             setattr(node, name, getattr(before, name))
@@ -267,12 +266,13 @@ class NodeSpace:
         return self.nodes[self.locals.values[local].value_id]
 
     def _after(self, step: StepResult) -> Node:
-        """Return the node as `step` has left it: the disk gets dead values, too."""
+        """Return the node after `step` with its real dead values, which reach the disk too."""
         return self._node(step.local if step.real is None else step.real)
 
     def halfway(self, local: int, event: NodeEvent) -> list[int]:
-        """Return how many groups of `Node.apart` may be on disk when a crash within the step leaves
-        a state there that differs from those before and after it.
+        """Return the crash points within a step that leave a partly written state on disk.
+
+        Each point is the number of groups of `Node.apart` that have been written.
         """
         return self._halfway(local, self.step(local, event))
 
@@ -293,8 +293,7 @@ class NodeSpace:
         step = self._run(node, OutputRecorder(self.id, frozenset(), snapshot, snapshot), start)
         if event.what is None:
             return step
-        # The step was lost with its messages and answers, except those that did not wait for the
-        # disk.
+        # The interrupted step loses its messages and answers, except messages sent before the sync.
         return step._replace(sent=self.outcome(local, event.what).early + step.sent)
 
     def _run(self, node: Node, out: OutputRecorder, event: NodeEvent) -> StepResult:
@@ -337,7 +336,7 @@ class NodeSpace:
                 raise LawBroken(f"{type(node).__name__} {hook}s {said}")
 
     def _settle(self, node: Node, local: LocalState) -> int:
-        """Return the number of `local`, the state of `node`, without its dead values."""
+        """Reset the dead attributes of `node`, and return the resulting local state's number."""
         number = self.locals.number(local)
         dead = next((self._dead[kind] for kind in type(node).__mro__ if kind in self._dead), None)
         if dead is None:
@@ -366,12 +365,12 @@ class NodeSpace:
                 raise AssertionError(f"{event.kind} is no event that a node can receive")
 
     def request(self, event: NodeEvent) -> Request:
-        """Return the request that `event` hands over."""
+        """Return the client request that the event `event` carries."""
         number: int = event.what
         return self.scripts.requests[number][1]
 
     def events(self, seat: int, inbox: Inbox) -> list[tuple[NodeEvent, Box, int]]:
-        """Return (event, box after, waiting after) for all events that are possible in `seat`."""
+        """Return (event, remaining inbox, remaining requests) for each event enabled in `seat`."""
         local_number, box, waiting, _ = self.seats.values[seat]
         local = self.locals.values[local_number]
         if local.value_id == DOWN:

@@ -1,8 +1,7 @@
-"""Rules for every replicated log, whoever wrote its model; the simulator's ledger has the same
-rules.
+"""The invariants that every replicated log must satisfy; the simulator checks the same ones.
 
-If the author of a model forgets to ask for agreement, the report must not say that everything
-holds.
+They are added to every model, so that a report cannot say "holds" merely because the author of the
+model forgot to ask for agreement.
 """
 
 from __future__ import annotations
@@ -24,15 +23,15 @@ from comitia.kernel.model import Script
 
 
 class LogInvariant(Invariant):
-    """Remembers values that clients have proposed."""
+    """A built-in invariant of logs, which remembers proposed values that symmetry may permute."""
 
     def rename(self, new: Mapping[bytes, bytes]) -> None:
-        """Exchange some nodes, and with them the values that only their clients propose."""
+        """Replace each remembered value by its image in `new`, when symmetry permutes the nodes."""
         raise NotImplementedError
 
 
 class Agreement(LogInvariant):
-    """No two nodes deliver different values at one slot, in any lifetime."""
+    """No two nodes deliver different values at the same slot, even across restarts."""
 
     def __init__(self) -> None:
         self.values: Map[Slot, bytes] = Map()
@@ -49,9 +48,9 @@ class Agreement(LogInvariant):
 
 
 class Refusal(LogInvariant):
-    """A value is decided no more often than it was asked for: once, since no script repeats it.
+    """A value that a client proposes is decided at most once, since no script repeats it.
 
-    The rule does not cover other values: the nodes of a model may propose some of their own.
+    Other values are exempt: the nodes of a model may propose some of their own.
     """
 
     def __init__(self, proposed: frozenset[bytes]) -> None:
@@ -77,7 +76,7 @@ class Refusal(LogInvariant):
 def missing_log_invariants(
     promises: Sequence[Invariant], clients: Sequence[Script]
 ) -> list[Invariant]:
-    """Return the parts of this contract that `promises` leave out."""
+    """Return the standard invariants of logs that apply to `clients` and are not listed yet."""
     asked = [request for script in clients for _, request in script]
     proposed = frozenset(request.value for request in asked if isinstance(request, Propose))
     more: list[Invariant] = []

@@ -1,4 +1,4 @@
-"""The nodes of a model, the events that wait for them, and the possible moves in every seat."""
+"""Caches the moves of each node, given its local state and pending input (its seat)."""
 
 from __future__ import annotations
 
@@ -27,46 +27,46 @@ from comitia.kernel import Codec, Fate, Invariant, Model, Network, Node, NodeId
 from comitia.kernel.model import anything
 
 CRASH, STOP = 1, 1 << 8
-"""One crash and one stop, in the part of a state that counts how many are still allowed."""
+"""One crash and one stop, as amounts in the fault budget that every packed state contains."""
 
 
 class MessageBatch(NamedTuple):
-    """The messages that one move sends to another node."""
+    """The messages, and the client requests, that one move adds to the input of another node."""
 
     to: int
-    """The index of that node."""
+    """The index of the receiving node."""
     envelopes: tuple[int, ...]
     requests: int
 
 
 class Move(NamedTuple):
-    """One possible move from a seat."""
+    """One enabled transition of one node, precomputed as changes to the packed global state."""
 
     delta: int
-    """The number to add to the state: the new seat of the moving node, and the cost of the move."""
+    """The amount to add to the packed state: it updates the node's seat and the fault budget."""
     sends: tuple[tuple[int, int], ...]
-    """(index of the node, number of the bundle)."""
+    """For each receiver: its index, and the number of the `MessageBatch` that it gets."""
     observation: int | None
-    """The information for invariants, numbered by the observers."""
+    """The number of what the invariants observe (`InvariantTable.observation`); None if nothing."""
     value_id: int
     error: str
     event: NodeEvent
 
 
 class MoveEffect(NamedTuple):
-    """The part of a move that is the same in all seats of a local state."""
+    """The part of a move that depends only on the local state and the event, not on the inbox."""
 
     step: StepResult
     own: tuple[int, ...]
     """The envelopes that the node sends to itself."""
     asked: int
-    """The requests that clients next ask of the node."""
+    """The bit mask of the requests that clients send to this node as a result."""
     sends: tuple[tuple[int, int], ...]
     observation: int | None
 
 
 class Memo(dict[int, Any]):
-    """A function of numbers that remembers its results."""
+    """A dict that computes and caches missing entries on demand, unless numbering is frozen."""
 
     def __init__(self, function: Callable[[int], Any]) -> None:
         self._function = function
@@ -79,7 +79,7 @@ class Memo(dict[int, Any]):
 
 
 class NodeTable:
-    """The nodes of a model, the events that wait for them, and the possible moves in every seat."""
+    """The nodes of a model, with the cached moves per seat (local state plus pending input)."""
 
     def __init__(
         self,
@@ -107,14 +107,14 @@ class NodeTable:
         self.envelopes: Interner[Envelope] = ExactInterner()
         self.scripts = ClientScripts(model.clients)
         self.inbox = inbox_of(model.network, lambda number: self.envelopes.values[number].src)
-        # Models that do not ask how their runs end start with the shortcuts of
-        # `comitia.check.search.deadlocks`.
+        # Unless the model specifies how runs end, start with the shortcuts that
+        # `comitia.check.search.deadlocks` describes.
         judges_ends = has_liveness_properties(model) or model.ends not in (None, anything)
         self._keeps_cuts, self._dropped_cut = judges_ends, False
         self._only_late = not (judges_ends or self.inbox.ordered)
-        """Whether a message that is lost or ignored counts as late, and so stays in its box."""
+        """Whether lost and ignored messages count as delayed forever, and stay in the inbox."""
         self._ignored: set[type] = set()
-        """The classes of the ignored messages that have stayed for this reason."""
+        """The classes of the ignored messages left in an inbox because of `_only_late`."""
         crashes = model.crashes + sum(line[1] is Fate.CRASH for line in model.prologue)
         self.spaces = [
             NodeSpace(
@@ -131,7 +131,7 @@ class NodeTable:
             StaleMessageFilter(self._has_effect) if drop_stale and not self.inbox.ordered else None
         )
         self.forgotten = 0
-        """How often the seats were forgotten."""
+        """How often `forget_seats` ran; it tells a cache delta that the tables were reset."""
         self.forget_seats()
 
     def _up(self, value_ids: tuple[int, ...]) -> dict[NodeId, Node]:
@@ -142,11 +142,11 @@ class NodeTable:
         }
 
     def brings(self, bundle: int) -> tuple[int, ...]:
-        """Return the envelopes of `bundle`."""
+        """Return the numbers of the envelopes in the message batch `bundle`."""
         return self._bundles.values[bundle].envelopes
 
     def warm(self) -> None:
-        """Find the moves of all known seats, so that a child process need not."""
+        """Precompute the moves of all known seats, so that forked children find them cached."""
         for index, space in enumerate(self.spaces):
             known = len(space.seats.values)
             for seat in range(self._warm[index], known):
@@ -156,7 +156,7 @@ class NodeTable:
             self._warm[index] = known
 
     def forget_seats(self) -> None:
-        """Begin anew, but keep the knowledge of local steps and of stale messages."""
+        """Clear the numbering of seats and their moves; keep local steps and stale-message data."""
         count = range(len(self.ids))
         self.forgotten += 1
         self._warm = [0 for _ in count]
@@ -167,10 +167,12 @@ class NodeTable:
         self._cuts = [Memo(partial(self._find_cuts, index)) for index in count]
         self._value_ids: list[dict[int, int]] = [{} for _ in count]
         self.puts = Memo(lambda bundle: Memo(partial(self._put, bundle)))
-        """For each bundle, and each seat of its receiver: the number to add to the state."""
+        """By message batch and seat of its receiver: the amount that sending adds to the packed
+        state.
+        """
 
     def sit(self, index: int, seat: Seat) -> int:
-        """Return the number of `seat`, without its stale messages."""
+        """Intern `seat` for node `index`, after dropping its stale messages; return its number."""
         if self.stale is not None:
             seat = seat._replace(box=self.stale.trim(index, seat.local, seat.box))
         space = self.spaces[index]
@@ -187,18 +189,19 @@ class NodeTable:
         if step.choices:
             return True
         if not step.within:
-            # A step beyond the bound is still a step: fairness owes it, and the run has not ended.
+            # A step beyond the bound is still enabled: fairness requires it, so the run has not
+            # ended.
             self._dropped_cut |= not (self._keeps_cuts or self.model.final)
             return self._keeps_cuts and not self.model.final
         return bool(step.refused) or not step.is_silent(local)
 
     def _put(self, bundle: int, seat: int) -> int:
-        """Return the change of the state when `bundle` is brought to `seat`."""
+        """Return the change of the packed state when the batch `bundle` is added to `seat`."""
         index = self._bundles.values[bundle].to
         return (self.put(index, seat, bundle) - seat) << self._shifts[index]
 
     def put(self, index: int, seat: int, bundle: int) -> int:
-        """Return the seat that `seat` becomes when `bundle` is brought to it."""
+        """Return the seat of node `index` after the message batch `bundle` is added to `seat`."""
         _, envelopes, requests = self._bundles.values[bundle]
         space = self.spaces[index]
         local, box, waiting, offered = space.seats.values[seat]
@@ -224,14 +227,16 @@ class NodeTable:
         return tuple(move for move in moves if move is not None)
 
     def _find_cuts(self, index: int, seat: int) -> list[NodeEvent]:
-        """Return the events that the bound of the model excludes."""
+        """Return the events in `seat` that the model's bound `within` excludes."""
         space = self.spaces[index]
         local = space.seats.values[seat].local
         events = space.events(seat, self.inbox)
         return [event for event, _, _ in events if not space.step(local, event).within]
 
     def _may_fall_idle(self, index: int, seat: int) -> bool:
-        """Return whether all events of `seat` are messages that may have been lost or ignored."""
+        """Return whether the only events enabled in `seat` deliver messages that may be lost or
+        ignored.
+        """
         events = [move.event for move in self._moves[index][seat]]
         events += () if self.model.final else self._find_cuts(index, seat)
         return all(
@@ -241,7 +246,7 @@ class NodeTable:
         )
 
     def _find_fault_moves(self, index: int, seat: int) -> tuple[tuple[Move, ...], tuple[Move, ...]]:
-        """Return (crashes, stops)."""
+        """Return the moves by which node `index` can fail in `seat`, as (crashes, stops)."""
         space = self.spaces[index]
         now = space.seats.values[seat]
         if space.locals.values[now.local].value_id == DOWN:
@@ -260,7 +265,10 @@ class NodeTable:
         return tuple(move for move in crashes if move), (stop,) if stop else ()
 
     def _left(self, index: int, box: Box) -> Box:
-        """Return the messages on their way to a crashed node, except those it sent to itself."""
+        """Return the messages in `box` that survive a crash of their receiver.
+
+        These are none on a FIFO network, and otherwise all but those that it sent to itself.
+        """
         if self.inbox.ordered:
             return ()
         me = self.ids[index]
@@ -289,21 +297,21 @@ class NodeTable:
         )
 
     def _effect(self, index: int, local: int, event: NodeEvent) -> MoveEffect | None:
-        """Return None if `event` is no move in `local`."""
+        """Return the effect of `event` in `local`; None if it is out of bounds or a no-op."""
         space = self.spaces[index]
         step = space.step(local, event)
         if not step.within or self._is_no_op(space, local, event):
             return None
         own = tuple(e for to, e in step.sent if to == space.id)
         sends = self._sends(index, step, False)
-        # Invariants never hear of an ignored message, which the search may or may not deliver.
+        # Invariants never observe an ignored message, since the search may skip its delivery.
         ignored = event.kind == "deliver" and step.is_silent(local)
         observation = None if ignored else self._observation(index, local, event)
         return MoveEffect(step, own, self._asked(step, space.id), sends, observation)
 
     @assigns_numbers
     def _observation(self, index: int, local: int, event: NodeEvent) -> int | None:
-        """Return the number of the information that a step gives to invariants."""
+        """Return the number of what the invariants observe of a step; None if nothing."""
         space = self.spaces[index]
         step = space.outcome(local, event)
         before: Node | None = space.nodes[space.locals.values[local].value_id]
@@ -343,7 +351,7 @@ class NodeTable:
         return [("messages", space.id, received, sent)]
 
     def _is_no_op(self, space: NodeSpace, local: int, event: NodeEvent) -> bool:
-        """Return whether `event` has no effect, whatever the node chooses, and stays possible."""
+        """Return whether `event` changes nothing and stays enabled, for all random choices."""
         if not space.step(local, event).is_silent(local):
             return False
         steps = [space.step(local, it) for it in space.variants(local, event._replace(chosen=()))]
@@ -363,12 +371,14 @@ class NodeTable:
                 return kind == "timer"
 
     def _asked(self, step: StepResult, node: NodeId) -> int:
-        """Return the requests that clients next ask of `node`, given the answers of `step`."""
+        """Return the bit mask of the requests that clients send to `node` in reaction to `step`."""
         following = (self.scripts.after(end) for end in step.ends)
         return sum({1 << number for to, number in filter(None, following) if to == node})
 
     def _sends(self, index: int, step: StepResult, own: bool) -> tuple[tuple[int, int], ...]:
-        """Return the messages of `step` to the other nodes, and to the node itself if `own`."""
+        """Return (receiver index, batch number) for the messages of `step`; to itself only if
+        `own`.
+        """
         sends = []
         self.unknown_receivers |= {
             (self.ids[index], to) for to, _ in step.sent if to not in self.ids

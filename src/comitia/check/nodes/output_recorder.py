@@ -1,4 +1,4 @@
-"""The outputs of one step of a node, written down instead of carried out."""
+"""Records the outputs of one step of a node, instead of executing them."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ MAX_OUTCOMES = 4_096
 
 
 class Envelope(NamedTuple):
-    """A message on its way; `snapshot` is the slot of the snapshot that travels with it, or 0."""
+    """A message in flight; `snapshot` is the slot of the snapshot that is attached to it, or 0."""
 
     src: NodeId
     message: Message
@@ -30,7 +30,7 @@ class Choice(NamedTuple):
 
 
 class TooManyOutcomes(WrongModel):
-    """The random choices of one step cannot all be explored."""
+    """The random choices of one step have more outcomes than the search can explore."""
 
     def __str__(self) -> str:
         return (
@@ -40,11 +40,11 @@ class TooManyOutcomes(WrongModel):
 
 
 class HostContractError(AssertionError):
-    """The node broke the contract in an output to its host."""
+    """A node has misused its `Out`, for example by delivering slots out of order."""
 
 
 class OutputRecorder(Out):
-    """The `Out` of a node in a model.  It plays the host, too: applies values, takes snapshots."""
+    """The `Out` of a node in a model: it records outputs, and tracks timers and slots as a host."""
 
     __slots__ = (
         "applied",
@@ -63,24 +63,26 @@ class OutputRecorder(Out):
     )
 
     def __init__(self, me: NodeId, timers: frozenset[Timer], applied: Slot, snapshot: Slot) -> None:
-        """`applied`, `snapshot`: the last slots that the host has applied and has in a snapshot."""
+        """`applied` is the last slot that the host has applied, `snapshot` that of its snapshot."""
         self.me, self.timers, self.applied, self.snapshot = me, timers, applied, snapshot
         self.arrived = 0
         """The slot of the snapshot that came with the message being handled."""
         self.sent: list[tuple[NodeId, Envelope]] = []
         self.early: list[tuple[NodeId, Envelope]] = []
         self.ends: list[tuple[object, ...]] = []
-        """("deliver", node, slot, value) and ("answer", node, request, result), in their order."""
+        """The outputs to clients: ("deliver", node, slot, value), ("answer", node, request,
+        result).
+        """
         self.refused: list[Request] = []
         self.chosen: tuple[int, ...] = ()
-        """The options that the first choices get; later ones get their first option."""
+        """The index of the option to return for each random choice; later choices get option 0."""
         self.choices: list[Choice] = []
         self.delivered = False
         self.read_clock = False
 
     @property
     def now(self) -> Micros:
-        """Clocks stand still in a model."""
+        """Always 0, since a model has no time."""
         self.read_clock = True
         return 0
 

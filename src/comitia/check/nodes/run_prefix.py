@@ -1,9 +1,9 @@
-"""The beginning of a run, given by the model: the search continues from there.
+"""Executes the prologue of a model: a scripted run prefix after which the search begins.
 
-A mistake that takes four terms is out of reach of a search that has to find the first two as well.
-A model may give them, line by line (`Model.prologue`); every line is a step that its nodes can take
-at that point, so the search begins with a reachable state.  Where nodes make random choices, it
-begins with every outcome in which all lines are possible.
+A bug that needs four terms is out of reach if the search must also find the first two.  So a model
+may script them, line by line (`Model.prologue`).  Every line must be an enabled step, so the search
+begins in a reachable state.  Where nodes make random choices, it begins with every outcome in which
+all lines are enabled.
 """
 
 from __future__ import annotations
@@ -23,11 +23,11 @@ if TYPE_CHECKING:
     from comitia.check.nodes.world import World
 
 PrefixStep = tuple[State, int, Move]
-"""A state, the index of the node that takes a step in it, and the step."""
+"""One step of a prefix: the state before it, the index of the node, and its move."""
 
 
 class RunPrefix(NamedTuple):
-    """One way to a state in which the search begins."""
+    """The starts and the prologue steps that lead to one initial state of the search."""
 
     starts: tuple[NodeEvent, ...]
     """The first start of each node."""
@@ -36,13 +36,13 @@ class RunPrefix(NamedTuple):
 
 
 class NoSuchStep(WrongModel):
-    """A line of a prologue matches no step, or more than one, at its place in the run."""
+    """A line of a prologue matches no enabled step, or more than one."""
 
 
 def apply_prologue(
     world: World, openings: list[RunPrefix], lines: Iterable[ScriptedStep]
 ) -> list[RunPrefix]:
-    """Return `openings` after the steps that the lines describe, one for each state."""
+    """Extend the prefixes `openings` by the steps in `lines`; return one for each state reached."""
     for number, line in enumerate(lines, 1):
         after: dict[State, RunPrefix] = {}
         for starts, told, state in openings:
@@ -63,7 +63,7 @@ def apply_prologue(
 
 
 def _is_silent(world: World, state: State, index: int, move: Move) -> bool:
-    """Return whether the node ignores the event: a line means another one if it can."""
+    """Return whether the node ignores the event of `move`; a prologue prefers other matches."""
     space = world.spaces[index]
     local = space.seats.values[world.seats(state)[index]].local
     step = space.step(local, move.event)

@@ -1,14 +1,14 @@
-"""Notes: a world passes on what it has learned, so that another need not find it out again.
+"""Copies the caches of a `World` to other processes, so that they need not recompute them.
 
-Most of what a world learns are tables of numbers: the moves of a seat, or the seat after a message
-has arrived.  The notes hold their new entries as they are.  The model's own values, such as nodes,
-messages and the memories of invariants, cannot be copied to another process, since their classes
-may be local and their parts may be compared by identity.  For them the notes name the calls that
-have met them first (`comitia.check.state_encoding.assigns_numbers`), and the reader repeats these
-few.
+Most caches are tables of integers, such as the moves of a seat (a local state plus its pending
+input), and a *delta* simply holds their new entries.  The model's own values, such as nodes,
+messages and the memories of invariants, cannot be copied to another process: their classes may be
+local, and their parts may be compared by identity.  For them the delta lists the few calls that
+first produced them (`comitia.check.state_encoding.assigns_numbers`), and the receiver replays
+these.
 
-A world that reads notes can expand states while it does not learn, and tell their properties.  It
-does not know what a seat consists of, so it must not be asked anything else.
+A world that applies deltas can expand states while numbering is frozen, and evaluate their
+properties.  It does not know the contents of its seats, so it supports nothing else.
 """
 
 from __future__ import annotations
@@ -25,12 +25,12 @@ from comitia.check.state_space import State
 
 @dataclass(frozen=True)
 class CacheDelta:
-    """All that a world has learned since its last notes, as plain data."""
+    """The entries that a `World` added to its caches since the previous delta, as plain data."""
 
     calls: list[tuple[int, str, tuple[Any, ...]]]
-    """The position of the owner in `World.owners`, the method, and its arguments."""
+    """The calls to replay: the object's index in `World.owners`, the method, and its arguments."""
     counts: list[int]
-    """How many values each of `World.numbers` has after these calls."""
+    """The size that each interner of `World.numbers` must have after these calls."""
     forgotten: int
     tables: list[dict[int, Any]]
     puts: dict[int, dict[int, int]]
@@ -38,7 +38,7 @@ class CacheDelta:
     keeps_dead_values: bool
 
     def apply_to(self, world: World) -> Iterator[None]:
-        """Teach `world`, which has read all earlier notes; yield after each call."""
+        """Apply this delta to `world`, which has all earlier ones; yield after each call."""
         owners = world.owners()
         for owner, method, arguments in self.calls:
             getattr(owners[owner], method)(*arguments)
@@ -54,20 +54,20 @@ class CacheDelta:
             world.keep_dead_values()
 
     def matches(self, world: World) -> bool:
-        """Return whether `world` has numbered as many values as the writer of these notes."""
+        """Return whether `world` has numbered as many values as the world that wrote this delta."""
         return _counts(world) == self.counts
 
 
 class CacheDeltaWriter:
-    """Writes the notes of a world."""
+    """Produces the successive cache deltas of one `World`."""
 
     def __init__(self, world: World) -> None:
         self._world, self._forgotten = world, world.forgotten
         self._noted: dict[int, int] = {}
-        """By the identity of a table: how many of its entries are in earlier notes."""
+        """By the `id` of a table: how many of its entries are in earlier deltas."""
 
     def next_delta(self, sources: Iterable[NumberingCall]) -> CacheDelta:
-        """Return the next notes; `sources` are those since the last ones."""
+        """Return the next delta; `sources` are the calls that numbered values since the last."""
         world = self._world
         if self._forgotten != world.forgotten:
             self._noted, self._forgotten = {}, world.forgotten

@@ -1,9 +1,10 @@
-"""A bounded model of a protocol, ready for a search: every order of events.
+"""The state space of a bounded model of a protocol, with every order of events.
 
-A state packs one number for the seat of each node (`comitia.check.nodes.local_states`), one for the
-memories of the invariants (`comitia.check.nodes.invariants`) and the number of crashes still
-allowed.  The possible moves of a node depend on its seat alone, so they are found once per seat; a
-step of the search is then a few additions.
+A state packs one number for each node's seat, which is its local state plus its pending input
+(`comitia.check.nodes.local_states`), one for the memories of the invariants
+(`comitia.check.nodes.invariants`), and the remaining budget of crashes and stops.  The moves of a
+node depend only on its seat, so they are computed once per seat; a step of the search is then a few
+integer additions.
 """
 
 from __future__ import annotations
@@ -27,14 +28,14 @@ from comitia.kernel import Codec, Fate, Invariant, Model, Network, Node, NodeId
 
 
 class World(NodeTable):
-    """The space of a `Model`."""
+    """The state space of a `Model`: all interleavings of its nodes, network and clients."""
 
     _symmetry: SymmetryGroup | None = None
     _start_alike = True
     _hid_an_end = False
     keeps_dead_values = False
     tried: tuple[NodeEvent, ...] = ()
-    """The latest starts of the nodes: if a start breaks a property, the guilty ones."""
+    """The start events tried last; if a start violates a property, they are its cause."""
 
     @old_keywords("promises")
     def __init__(
@@ -47,15 +48,16 @@ class World(NodeTable):
         subsume: bool = True,
         codec: Codec | None = None,
     ) -> None:
-        """`invariants`: those of the protocol, which hold in all its models.  `drop_stale`: leave
-        messages that no node will heed again out of the state, see
-        `comitia.check.reductions.stale_messages`.  `symmetric`: use the symmetry of the model, if
-        it has one and asks for no eventual properties, since fairness must tell nodes apart.
-        `subsume`: leave out states that differ from a known one only by fewer remaining crashes or
-        stops; again, not with eventual properties.  `codec`: it must be able to encode every
-        message.
+        """Build the state space of `model`, which must also satisfy its protocol's `invariants`.
 
-        Raises NotSymmetric when the model does not have the symmetry that it claims.
+        - `drop_stale`: drop messages that can never have an effect again
+          (`comitia.check.reductions.stale_messages`).
+        - `symmetric`: use symmetry reduction, if the model declares a symmetry.
+        - `subsume`: skip states that differ from a visited one only by a smaller fault budget.
+        - `codec`: if given, it must be able to encode every message.
+
+        Liveness properties turn off symmetry and subsumption, since fairness needs the exact
+        states.  Raises NotSymmetric if the model does not have the symmetry that it declares.
         """
         super().__init__(model, invariants, drop_stale, codec)
         self.sometimes, self.eventually = model.sometimes, model.eventually
@@ -83,19 +85,21 @@ class World(NodeTable):
         return self._hid_an_end or (self.dead_end is not None and self._lacks_steps())
 
     def _lacks_steps(self) -> bool:
-        """Return whether the pass has left out steps by which a run might go on for ever."""
+        """Return whether this pass has omitted steps that might continue a run forever."""
         return self._dropped_cut or self._idles()
 
     def _idles(self) -> bool:
-        """Return whether an event that can repeat itself has changed only dead attributes."""
+        """Return whether a repeatable event, such as a timer, has changed only dead attributes."""
         repeats = {"timer", "request"}
         if self.model.network == Network.DUPLICATING:
             repeats.add("deliver")
         return any(space.idle & repeats for space in self.spaces)
 
     def may_hide_an_end(self, states: Iterable[State]) -> bool:
-        """Return whether one of `states`, all those of a pass, would be an unexpected end without
-        its messages that may have been lost or ignored.
+        """Return whether modelling lost messages as delayed may have hidden a deadlock in `states`.
+
+        That is so if a state would be an unexpected end of a run once its lost or ignored messages
+        are removed.  `states` are all states of a pass.
         """
         if not self._only_late or self.model.ends or not (self.model.lossy or self._ignored):
             return False
@@ -111,7 +115,7 @@ class World(NodeTable):
         )
 
     def doubt_ends(self, all_end: bool) -> None:
-        """Reject a pass that may hide an end, unless all runs end: then no end is a deadlock."""
+        """Mark this pass for repetition without shortcuts, unless all runs provably terminate."""
         self._hid_an_end = not all_end or self._lacks_steps()
 
     def confirmed(self) -> bool:
@@ -130,7 +134,7 @@ class World(NodeTable):
         return not wrong
 
     def keep_dead_values(self) -> None:
-        """Ignore the model's `dead` from now on."""
+        """Turn off the dead-value reduction: ignore `Model.dead` from now on."""
         self.keeps_dead_values = True
         for space in self.spaces:
             space.keep_dead_values()
@@ -141,16 +145,18 @@ class World(NodeTable):
             self._symmetry.forget_seats()
 
     def tables(self) -> list[dict[int, Any]]:
-        """Return all that `expand` knows about seats, except `puts`."""
+        """Return the caches, indexed by seat, that `expand` reads, except `puts`."""
         images = [] if self._symmetry is None else self._symmetry.tables()
         return [*self._moves, *self._fault_moves, *self._cuts, *self._value_ids, *images]
 
     def owners(self) -> list[object]:
-        """Return the objects that have a `source`."""
+        """Return the objects whose methods are marked with `assigns_numbers`, in a fixed order."""
         return [self, self.invariant_table, self._symmetry, *self.spaces]
 
     def numbers(self) -> list[Interner[Any]]:
-        """Return all that gives numbers to the model's own values."""
+        """Return the interners of the model's own values: envelopes, nodes and invariants'
+        memories.
+        """
         local = [it for space in self.spaces for it in (space.node_values, space.locals)]
         return [self.envelopes, *local, *self.invariant_table.numbers()]
 
@@ -160,17 +166,17 @@ class World(NodeTable):
         return self._symmetry is not None
 
     def representative(self, state: State) -> State:
-        """Return the state that represents all states equal to `state` by symmetry."""
+        """Return the canonical representative of `state` under the model's symmetry."""
         return state if self._symmetry is None else self._symmetry.representative(state)
 
     # ---- states ----
 
     def seats(self, state: State) -> list[int]:
-        """Return the seat of every node, in order of ids."""
+        """Unpack `state` into the number of each node's seat (local state plus pending input)."""
         return [state >> shift & MASK for shift in self._shifts]
 
     def nodes(self, state: State) -> dict[NodeId, Node]:
-        """Return the nodes that are up in `state`; callers must not let them take steps."""
+        """Return the nodes that are up in `state`; callers must not mutate them."""
         return self._up(
             tuple(memo[seat] for memo, seat in zip(self._value_ids, self.seats(state), strict=True))
         )
@@ -179,20 +185,20 @@ class World(NodeTable):
         return list(dict.fromkeys(self.representative(it.state) for it in self.openings()))
 
     def start(self) -> State:
-        """Return the first state in which the search begins, not its representative."""
+        """Return the first initial state, without symmetry reduction."""
         return self.openings()[0].state
 
     def opening(self) -> list[tuple[PrefixStep, State]]:
-        """Return the steps of the prologue towards `start`, each with the state after it."""
+        """Return the prologue's steps that lead to `start()`, each with the state after it."""
         _, steps, last = self.openings()[0]
         states = [*(state for state, _, _ in steps), last]
         return list(zip(steps, states[1:], strict=True))
 
     def openings(self) -> list[RunPrefix]:
-        """Return the ways to the states in which the search begins: the starts of the nodes and the
-        model's prologue, with each outcome of their random choices.
+        """Return the run prefixes that lead to the initial states of the search.
 
-        Raises NoSuchStep when a line does not match a step.
+        Each consists of the starts of the nodes and the model's prologue, for one outcome of their
+        random choices.  Raises NoSuchStep if a line of the prologue matches no step.
         """
         lines = self.model.prologue
         fates = [line[1] for line in lines]
@@ -204,8 +210,8 @@ class World(NodeTable):
         try:
             return apply_prologue(self, begun, lines)
         except NoSuchStep:
-            # The line may be about a message that was taken for stale: from here on its use is
-            # known.
+            # The line may refer to a message that was wrongly dropped as stale; the next try keeps
+            # it.
             if self.stale is None or not self.stale.next_pass():
                 raise
         self.forget_seats()
@@ -276,11 +282,11 @@ class World(NodeTable):
         )
 
     def _end(self, state: State) -> None:
-        """Handle a `state` with no possible event, except crashes and events beyond the bound."""
+        """Check if a run may end in `state`, where only faults or out-of-bound steps remain."""
         cut = not self.model.final and any(
             self._cuts[index][seat] for index, seat in enumerate(self.seats(state))
         )
-        # A crashed node may have forgotten its obligations: only the `ends` of a model covers that.
+        # A crashed node may have forgotten its work, so such an end is checked only against `ends`.
         if cut or not (self._is_fault_free(state) or self.model.ends):
             return
         images = self._images(self.nodes(state))
@@ -293,7 +299,7 @@ class World(NodeTable):
             if not all(is_expected(self.model, it) for it in images):
                 self._note_dead_end(state)
         except Violation:
-            self._note_dead_end(state)  # `confirmed` asks whether the run really ends here
+            self._note_dead_end(state)  # `confirmed` checks if the run really ends here
             raise
 
     def _note_dead_end(self, state: State) -> None:
@@ -307,12 +313,15 @@ class World(NodeTable):
         return state >> self._budget_shift == self.model.crashes * CRASH + self.model.stops * STOP
 
     def _images(self, nodes: dict[NodeId, Node]) -> list[dict[NodeId, Node]]:
-        """Return the nodes of a state, and of the others that it represents by symmetry."""
+        """Return `nodes`, followed by their permutations under the model's symmetry."""
         return [nodes] if self._symmetry is None else [nodes, *self._symmetry.exchanged(nodes)]
 
     def steps(self, state: State) -> list[tuple[int, Move, State | None]]:
-        """Return (index of the node, move, successor) in the order of `expand`, whose slower but
-        complete twin this is: a successor of None stands for a step that breaks an invariant.
+        """Return (node index, move, successor) for each step from `state`, in the order of
+        `expand`.
+
+        This is slower than `expand`, and never raises Violation: a step that violates an invariant
+        has the successor None.
         """
         found: list[tuple[int, Move, State | None]] = []
         seats, budget = self.seats(state), state >> self._budget_shift
@@ -369,7 +378,7 @@ class World(NodeTable):
 
     def _allowed_faults(self, index: int, seat: int, budget: int) -> tuple[Move, ...]:
         if not budget:
-            return ()  # not even looked at: the consequences of a crash must not count as possible
+            return ()  # not even computed, or the reductions would count its results as reachable
         crashes, stops = self._fault_moves[index][seat]
         return (crashes if budget % STOP else ()) + (stops if budget >= STOP else ())
 
@@ -381,14 +390,14 @@ class World(NodeTable):
         return state + ((after - record) << self._record_shift)
 
     def inspect(self, state: State) -> None:
-        """Do nothing: invariants are checked on the way to a state."""
+        """Do nothing: a world checks its invariants during the steps, in `expand`."""
 
     def richer(self, state: State) -> Sequence[State]:
-        """Return the same state with more crashes or stops left."""
+        """Return the states that equal `state` except for a larger budget of crashes or stops."""
         return [state + more for more in self._spare.get(state >> self._budget_shift, ())]
 
     def holds(self, property: Callable[[Mapping[NodeId, Any]], bool], state: State) -> bool:
-        """Many states differ only in their messages, so the answers are remembered."""
+        """Evaluate `property` on the nodes of `state`; cached, as many states share their nodes."""
         asked: tuple[int, ...] = (id(property),)
         for memo, shift in zip(self._value_ids, self._shifts, strict=False):
             asked += (memo[state >> shift & MASK],)
@@ -405,7 +414,7 @@ class World(NodeTable):
                 raise NotSymmetric(
                     "`sometimes` tells apart the nodes of its `symmetry`, which start differently"
                 )
-            known = self._answers[asked] = any(answers), property  # so that no other gets its id
+            known = self._answers[asked] = any(answers), property  # keeps the `id` in use
         return known[0]
 
     def edges(self, state: State) -> list[tuple[object, State | None]]:
@@ -422,7 +431,7 @@ class World(NodeTable):
 
 
 def _spare(model: Model, shift: int) -> Mapping[int, list[int]]:
-    """For every number of crashes and stops left: the differences to states with more."""
+    """Map each fault budget to the amounts that turn a packed state into ones with more."""
     budgets = [
         (crashes, stops) for crashes in range(model.crashes + 1) for stops in range(model.stops + 1)
     ]
@@ -437,8 +446,8 @@ def _spare(model: Model, shift: int) -> Mapping[int, list[int]]:
 
 
 def _fairness_action(node: NodeId, event: NodeEvent) -> object:
-    """Return the action for the purpose of fairness: None for crashes, stops and losses.
+    """Return the action that weak fairness applies to; None for crashes, stops and losses.
 
-    Fairness owes the event, and no particular outcome of its random choices.
+    Fairness requires the event to occur, but no particular outcome of its random choices.
     """
     return None if event.kind in ("crash", "stop", "lose") else (node, event[:2])

@@ -1,1 +1,1 @@
-"""Reductions of the state space; each gives the verdict of the full search."""
+"""Reductions of the state space; each preserves the verdict of the full search."""

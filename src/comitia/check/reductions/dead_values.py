@@ -1,14 +1,14 @@
-"""Dead values: attributes that no step will read again, taken out of the state.
+"""Dead-value reduction: resets attributes that no step will read again, to merge states.
 
-The remains of a role that a node has given up, or a counter that nothing in a model compares, turn
-one local state into many.  A model may name such attributes (`Model.dead`), but the search checks
-the claim: when a step leads to a node with dead values, the search continues with its twin, which
-holds fixed values in their place, and it repeats every step of the twin on the original node.  Both
-must say the same and lead to the same twin.
+Leftovers of an earlier role, or a counter that the model never compares, multiply the local states.
+A model may declare such attributes (`Model.dead`), and the search verifies the claim.  When a step
+leads to a node with dead values, the search continues with its *twin*, a copy in which they are
+reset, and it repeats every step of the twin on the original node.  Both must have the same outputs
+and lead to the same twin.
 
-Sound: by induction over the steps, all nodes that one twin represents can take the same steps and
-say the same for ever.  Invariants see the twin, so they may not look at dead attributes.  Nor does
-the twin show whether steps that change only dead attributes come to an end, see
+Soundness: by induction over the steps, all nodes that one twin represents have the same steps and
+outputs forever.  Invariants see the twin, so they must not read dead attributes.  The twin also
+does not show whether steps that change only dead attributes terminate; see
 `comitia.check.search.deadlocks`.
 """
 
@@ -29,19 +29,24 @@ class NotDead(WrongModel):
 
 
 class DeadValueCheck:
-    """Knows which local states each twin represents, and which steps are still to be compared."""
+    """Verifies that resetting dead attributes does not change a node's behaviour.
+
+    It tracks the local states that each *twin* (a state with dead attributes reset) represents, and
+    the steps that must still be compared between the two.
+    """
 
     def __init__(self, crashes: int) -> None:
-        """`crashes`: how many a run may have; a dead attribute may count them for ever."""
+        """`crashes` is the most crashes in a run; it bounds a dead attribute that counts them."""
         self._most, self._crashes = crashes, 0
-        # For each twin: the local states it represents, and the fewest crashes after which they
-        # became one.
+        # For each twin: the local states that it represents, each with the fewest crashes needed.
         self._stands_for: dict[int, dict[int, int]] = {}
         self._made: dict[int, list[NodeEvent]] = {}
         self._waiting: list[tuple[int, int, NodeEvent]] = []
 
     def met(self, local: int, twin: int, crashes: int = 0) -> bool:
-        """Let `twin` represent `local`, `crashes` after this moment; return whether that is new."""
+        """Record that `twin` represents `local` after `crashes` more crashes; return whether it is
+        new.
+        """
         known, crashes = self._stands_for.setdefault(twin, {}), self._crashes + crashes
         if crashes >= known.get(local, self._most + 1):
             return False
@@ -50,12 +55,12 @@ class DeadValueCheck:
         return True
 
     def pairs(self) -> list[tuple[int, int, int]]:
-        """Return the arguments of `met` for all that is known."""
+        """Return all known triples (local state, its twin, number of crashes)."""
         known = self._stands_for.items()
         return [(local, twin, n) for twin, locals in known for local, n in locals.items()]
 
     def made(self, twin: int, event: NodeEvent) -> None:
-        """Take note that the search has given `event` to `twin`."""
+        """Record that the search has executed `event` in `twin`, and queue its comparisons."""
         self._made.setdefault(twin, []).append(event)
         self._waiting += [(local, twin, event) for local in self._stands_for.get(twin, ())]
 
@@ -79,7 +84,7 @@ class DeadValueCheck:
 
 
 def _differences(space: NodeSpace, twin: int, others: dict[int, int]) -> set[str]:
-    """Return the attributes in which a twin differs from the nodes that it represents."""
+    """Return the names of the attributes in which `twin` differs from the local states `others`."""
     value_ids = [space.locals.values[local].value_id for local in (twin, *others)]
     first, *rest = (attributes_of(space.nodes[value_id]) for value_id in value_ids)
     names: set[str] = {k for other in rest for k in first if first[k] != other.get(k)}

@@ -1,22 +1,22 @@
-"""Partial order reduction: two independent steps lead to the same state in both orders.
+"""Partial-order reduction with sleep sets: independent steps are explored in one order only.
 
-Sleep sets (Godefroid, "Partial-Order Methods for the Verification of Concurrent Systems", 1996,
-chapter 5) leave out the second order.  An action that was tried before in a state *sleeps* in the
-successors by independent actions, until an action that depends on it has happened.  Every state is
-still seen, at its depth; the search saves the steps between them.
+Two independent steps lead to the same state in both orders.  Sleep sets (Godefroid, "Partial-Order
+Methods for the Verification of Concurrent Systems", 1996, chapter 5) skip the second order.  An
+action that was already tried in a state *sleeps* in the successors by independent actions, until a
+dependent action occurs.  Every state is still visited, at its true depth; the search only saves
+transitions.
 
-Two steps are independent when different nodes make them, at most one of them gives invariants any
-information (so attributes left out of `watch` must not matter to an invariant, which is its
-meaning), at most one spends a crash, and neither sends the very message that the other takes: a
-copy of a message still in flight merges with it.  On a FIFO network, where a crash loses the
-messages on their way, neither sends to a node that the other crashes.  Then each leaves the other
-possible, with the same outcome.
+Two steps are independent if different nodes take them, at most one is visible to invariants (so an
+invariant must not depend on attributes outside its `watch`), at most one uses the fault budget, and
+neither sends the same message that the other receives, since a copy merges with one in flight.  On
+a FIFO network, where a crash loses the messages in flight, neither may send to a node that the
+other crashes.  Then each step leaves the other enabled, with the same result.
 
-When the search meets a state again, fewer actions may sleep there than before; it then tries those
-that are awake.
+When the search reaches a state again with a smaller sleep set, it tries the actions that have woken
+up.
 
-Keeping the sets costs more than a step does where local steps are remembered: a third of the steps
-takes twice the time.  It pays where steps are expensive; `breadth_first` is the default.
+Local steps are cached, so maintaining the sets costs more than it saves: a third of the transitions
+takes twice the time.  It pays only where steps are expensive; `breadth_first` is the default.
 """
 
 from __future__ import annotations
@@ -41,22 +41,22 @@ class ActionFootprint(NamedTuple):
     event: object
     visible: bool
     spends_fault: bool
-    """Whether the action spends a crash."""
+    """Whether the action uses up a crash or a stop of the fault budget."""
     takes: int
-    """The envelope that the action takes away, -1 for none."""
+    """The number of the envelope that the action removes from the inbox; -1 for none."""
     sends: frozenset[tuple[int, int]]
-    """(node, envelope)."""
+    """The messages that the action sends, as (index of the receiver, number of the envelope)."""
 
 
 class SleepSets(BreadthFirst):
-    """Breadth-first search without the second order of independent steps."""
+    """Breadth-first search with partial-order reduction by sleep sets."""
 
     space: World
 
     def __init__(
         self, world: World, limits: Limits | None = None, on_progress: OnProgress | None = None
     ) -> None:
-        """Raises ValueError for a world that uses symmetry: sleeping nodes would be exchanged."""
+        """Raises ValueError if `world` uses symmetry reduction, which permutes sleeping nodes."""
         if world.symmetric:
             raise ValueError("sleep sets and symmetry do not go together; make it symmetric=False")
         super().__init__(world, limits, on_progress)
@@ -90,7 +90,7 @@ class SleepSets(BreadthFirst):
         return self.verdict()
 
     def _try(self, state: State, awake: SleepSet | None) -> None:
-        asleep = skipped = self._asleep[state]  # one action may have several steps: a lost copy
+        asleep = skipped = self._asleep[state]  # an action may occur twice in `steps`
         steps = self.space.steps(state)
         if all(move.event.kind in ("crash", "stop") for _, move, _ in steps):
             self.space.expand(state)  # notes that a run may end here
@@ -115,7 +115,7 @@ class SleepSets(BreadthFirst):
         elif woken := known - asleep:
             self._asleep[state] = known & asleep
             before = self._next.get(state, frozenset())
-            # A state whose actions are all still to be tried will find its smaller sleep set.
+            # A state that is still to be expanded in full will use its smaller sleep set then.
             self._next[state] = None if before is None else before | woken
 
     def _action(self, index: int, move: Move) -> int:
@@ -127,7 +127,7 @@ class SleepSets(BreadthFirst):
             for other, bundle in move.sends
             for envelope in self.space.brings(bundle)
         )
-        # A stop wakes no invariant, but they see one node fewer after it.
+        # A stop calls no invariant, but it is visible: they see one node fewer after it.
         visible, spends_fault = (
             move.observation is not None or kind == "stop",
             kind in ("crash", "stop"),
@@ -153,12 +153,12 @@ class SleepSets(BreadthFirst):
 
 
 def _loses(crash: ActionFootprint, other: ActionFootprint) -> bool:
-    """Return whether `crash` ends a node to which `other` sends."""
+    """Return whether `crash` is a crash or stop of a node to which `other` sends a message."""
     return crash.spends_fault and any(to == crash.node for to, _ in other.sends)
 
 
 def with_sleep_sets(
     world: World, limits: Limits | None = None, on_progress: OnProgress | None = None
 ) -> Report:
-    """Explore `world` breadth first, with fewer steps between the same states."""
+    """Explore `world` breadth first with partial-order reduction: all states, fewer transitions."""
     return SleepSets(world, limits, on_progress).run()

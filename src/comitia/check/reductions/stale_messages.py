@@ -1,21 +1,21 @@
-"""Messages that no node will ever heed, taken out of the state.
+"""Stale-message reduction: drops messages in flight that can never have an effect again.
 
-A late message that its receiver ignores in its present state and in every later one changes
-nothing, yet every copy of it doubles the states.  Which messages are stale is not known before the
-search is over.  So the search assumes it: a message that is ignored at arrival is dropped.  Every
-drop is checked against all later local states that the search finds: if one of them would heed the
-message, the assumption was wrong, the search remembers which states follow which, and starts again.
+A late message that its receiver ignores, now and in every later state, changes nothing, yet each
+one doubles the number of states.  Which messages are stale is not known until the search ends, so
+the search is optimistic: it drops a message that the receiver would ignore now.  It checks every
+drop against all later local states that it finds.  If one of them would react to the message, the
+assumption was wrong, and the search starts a new pass with what it has learned.
 
-Sound: in a pass without a wrong assumption, each state represents itself with any of the dropped
-messages added, whose delivery is no transition in any reached state; so both have the same runs,
-except for these non-transitions.  A wrong pass only loses behaviours, as if the message were late
-for ever, so a violation that it finds is real, though its run may not be the shortest.
+Soundness: in a pass without a wrong assumption, each state also stands for itself plus any dropped
+messages, whose delivery is a no-op in every reached state; so both have the same runs, up to
+no-ops.  A wrong pass only loses behaviours, as if a message were delayed forever, so a violation
+that it finds is real, though its counterexample may not be the shortest.
 
-With symmetry, a run may continue in another node's place, so every assumption about one node, and
-every successor found for it, applies to all nodes that could stand in its place.
+With symmetry reduction, a run may continue with the nodes permuted, so every assumption about one
+node, and every successor found for it, applies to all symmetric nodes.
 
-Messages are dropped only where order does not matter: on a FIFO link an ignored message must still
-be taken away.
+Messages are dropped only where order does not matter: on a FIFO link, an ignored message blocks the
+later ones until it is delivered.
 """
 
 from __future__ import annotations
@@ -31,21 +31,21 @@ Local = tuple[int, int]
 
 
 class StaleMessageFilter:
-    """Knows the messages that nodes will never heed again."""
+    """Drops messages that their receiver seems to ignore forever, and detects wrong drops."""
 
     def __init__(self, has_effect: Callable[[int, int, int], bool]) -> None:
-        """`heeds(index, local, envelope)` returns whether the delivery would be a transition."""
+        """`has_effect(index, local, envelope)` returns whether that delivery changes anything."""
         self._has_effect = has_effect
         self.mirror: Mirror | None = None
-        """With symmetry: the equivalents of these local states and envelopes at other nodes."""
+        """With symmetry: maps a node's local states and envelopes to images at other nodes."""
         self._after: dict[Local, set[Local]] = {}
         self._before: dict[Local, set[Local]] = {}
-        # The envelopes that are heeded in a local state or in a known later one.
+        # By local state: the envelopes that have an effect there or in a known later state.
         self._live: dict[Local, set[int]] = {}
         # The envelopes dropped in this pass, in a local state or in an earlier one.
         self._dropped: dict[Local, set[int]] = {}
         self.wrong = 0
-        """Assumptions of this pass that did not hold."""
+        """The number of drops in this pass that have turned out to be wrong."""
 
     def trim(self, index: int, local: int, box: Box) -> Box:
         """Return `box` without the messages that are stale for node `index` in `local`."""
@@ -61,7 +61,7 @@ class StaleMessageFilter:
         return box if live.issuperset(box) else tuple(e for e in box if e in live)
 
     def leads(self, index: int, local: int, after: int) -> None:
-        """Take note that `after` can follow `local`."""
+        """Record that node `index` can step from the local state `local` to `after`."""
         if local == after or (index, after) in self._after.setdefault((index, local), set()):
             return
         self._link((index, local), (index, after))
@@ -100,7 +100,7 @@ class StaleMessageFilter:
                 waiting += self._after.get(local, ())
 
     def next_pass(self) -> bool:
-        """Forget the drops, keep the knowledge; return whether any drop was wrong."""
+        """Start a new pass, keeping what is known about drops; return whether one was wrong."""
         wrong, self.wrong = self.wrong, 0
         self._dropped.clear()
         return wrong > 0

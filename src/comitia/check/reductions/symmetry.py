@@ -1,8 +1,8 @@
-"""Symmetry: states that differ only by an exchange of nodes count as one.
+"""Symmetry reduction: states that differ only by a permutation of nodes count as one.
 
-Exchanging interchangeable nodes turns one state into several others; the search keeps the smallest
-of them.  The model claims which nodes are interchangeable (`Model.symmetry`) and where their ids
-are mentioned; `check_symmetry` checks both claims against the first states of the model.
+Permuting interchangeable nodes turns a state into several others; the search keeps the smallest of
+them.  The model declares which nodes are interchangeable (`Model.symmetry`) and where their IDs
+occur; `check_symmetry` tests both claims on a sample of the model's states.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ class NotSymmetric(WrongModel):
 
 
 class SymmetryGroup:
-    """The exchanges of nodes that a symmetry allows."""
+    """The permutations of nodes that a model's symmetry allows, applied to packed states."""
 
     def __init__(self, table: NodeTable, symmetry: Symmetry) -> None:
         self._table, self._renames = table, symmetry.renames
@@ -50,7 +50,7 @@ class SymmetryGroup:
         self.forget_seats()
 
     def forget_seats(self) -> None:
-        """Forget the numbers of seats, which have lost their meaning."""
+        """Clear the cached images of seats, because the world has reset their numbering."""
         self._plans = []
         for change, targets in enumerate(self._targets):
             moves = [
@@ -67,16 +67,14 @@ class SymmetryGroup:
     def mirror(
         self, index: int, locals: tuple[int, ...], envelopes: tuple[int, ...]
     ) -> Iterator[tuple[int, tuple[int, ...], tuple[int, ...]]]:
-        """For each exchange, yield the equivalents of node `index` in `locals`, and of `envelopes`,
-        as (index, locals, envelopes).
-        """
+        """Yield, for each permutation, the image of node `index`, its `locals` and `envelopes`."""
         for change, targets in enumerate(self._targets):
             rename = self._locals[change][index]
             images = tuple(rename[local] for local in locals)
             yield targets[index], images, tuple(self._envelopes[change][e] for e in envelopes)
 
     def compare_twins(self) -> None:
-        """Raise NotDead if a dead value is read once its node has changed places with another."""
+        """Raise NotDead if a dead attribute is read in some permutation of a visited state."""
         spaces, news = self._table.spaces, True
         while news:
             news = False
@@ -88,11 +86,11 @@ class SymmetryGroup:
                 space.compare_twins()
 
     def representative(self, state: State) -> State:
-        """Return the smallest of all states that an exchange makes of `state`."""
+        """Return the smallest state among `state` and all its permutations."""
         return min((state, *self.images(state)))
 
     def images(self, state: State) -> list[State]:
-        """Return the image of `state` under each exchange."""
+        """Return the image of `state` under each permutation except the identity."""
         record, rest = state >> self._record_shift & MASK, state >> self._rest_shift
         rest <<= self._rest_shift
         found = []
@@ -104,9 +102,9 @@ class SymmetryGroup:
         return found
 
     def exchanged(self, nodes: Mapping[NodeId, Node]) -> list[dict[NodeId, Node]]:
-        """Return `nodes`, those of a state, after each exchange."""
+        """Return the image of a state's `nodes` under each permutation except the identity."""
         for node in nodes.values():
-            if id(node) not in self._twins:  # the entry keeps the node, so no other gets its id
+            if id(node) not in self._twins:  # the entry keeps the node alive, so its `id` is unique
                 self._twins[id(node)] = node, [self._node(new, node) for new in self.changes]
         images = zip(*(self._twins[id(node)][1] for node in nodes.values()), strict=True)
         return [{twin.id: twin for twin in twins} for twins in images]
@@ -173,17 +171,17 @@ class SymmetryGroup:
         return self._table.invariant_table.record(twins)
 
     def _values(self, new: Mapping[NodeId, NodeId]) -> Mapping[bytes, bytes]:
-        """Return the proposals of clients, each with the one that takes its place."""
+        """Map each value that clients propose to its image under the permutation `new`."""
         proposals = [r for _, r in self._table.scripts.requests if isinstance(r, Propose)]
         return {r.value: self._changed(new, r).get("value", r.value) for r in proposals}
 
 
 def check_symmetry(world: Space, group: SymmetryGroup, states: int = 300) -> None:
-    """Raise NotSymmetric when an exchange of nodes is no symmetry for some states of `world`: the
-    first ones, and as many again on random runs, since an omission in a model may only show later.
+    """Raise NotSymmetric if `group` is no symmetry of `world` on a sample of its states.
 
-    `world` must not use the symmetry, nor drop stale messages.  A state and its image must have
-    successors that are images of each other.
+    The sample has the first `states` states and as many from random walks, since an omission in a
+    model may show only later.  A state and its image must have successors that are images of each
+    other.  `world` must neither use the symmetry nor drop stale messages.
     """
     seen = set(world.initial())
     waiting = sorted(seen)
@@ -199,9 +197,9 @@ def check_symmetry(world: Space, group: SymmetryGroup, states: int = 300) -> Non
 
 
 def _compared(world: Space, group: SymmetryGroup, state: State) -> list[State]:
-    """Return the successors of `state`, which represent those of its images as well; none where a
-    step breaks an invariant, as a step of every image must: the search will reach it, and tell the
-    story.
+    """Return the successors of `state`; raise NotSymmetric if its images behave differently.
+
+    The list is empty if a step violates an invariant, which the search itself will report.
     """
     successors = _expanded(world, state)
     images = [group.images(after) for after in successors or ()]

@@ -1,4 +1,4 @@
-"""The common part of all searches: limits, progress, passes, and the report."""
+"""The base class of all searches: limits, progress, repeated passes, and the report."""
 
 from __future__ import annotations
 
@@ -22,14 +22,14 @@ from comitia.check.search.liveness import find_fair_counterexample
 from comitia.check.state_space import Space, State, Violation
 
 POLL_EVERY = 2048
-"""States expanded between two checks of the time, the memory and the progress display."""
+"""The number of states expanded between two checks of the limits and updates of the progress."""
 
 
 class Search(ABC):
-    """One search of a space."""
+    """The base class of search strategies; an instance searches one state space once."""
 
     bound_by = "`within`"
-    """The means by which the author of a model keeps it finite."""
+    """What the report advises the author of a model to use to keep it finite."""
 
     def __init__(
         self, space: Space, limits: Limits | None = None, on_progress: OnProgress | None = None
@@ -47,11 +47,11 @@ class Search(ABC):
     def run(self) -> Report:
         """Search until every state was seen, a property is broken, or a limit is reached."""
         collecting = gc.isenabled()
-        gc.disable()  # there are no cycles to collect, and walking millions of integers is not free
+        gc.disable()  # there are no cycles to collect, and scanning millions of integers is slow
         try:
             while True:
                 report = self.one_pass()
-                # The story must be built before the space forgets its states.
+                # `one_pass` builds the counterexample, because `confirmed` invalidates the states.
                 if report.outcome == Outcome.CUT or self.space.confirmed():
                     return report
                 self.generated = self.depth = 0
@@ -74,14 +74,14 @@ class Search(ABC):
         """Return the number of distinct states that this pass has seen."""
 
     def see(self, state: State) -> None:
-        """Remove the properties that `state` has from those that some state must still show."""
+        """Mark the `sometimes` properties that hold in `state` as satisfied."""
         holds = self.space.holds
         for name, property in list(self.unseen.items()):
             if holds(property, state):
                 del self.unseen[name]
 
     def look(self, waiting: int) -> bool:
-        """Show progress; return whether a limit is reached, which `cut` then names."""
+        """Report progress; return whether a limit is reached, and if so, name it in `cut`."""
         limits, states = self.limits, self.count()
         seconds = time.monotonic() - self._began
         if self.on_progress is not None:
@@ -95,7 +95,7 @@ class Search(ABC):
         return bool(self.cut)
 
     def end(self) -> Report:
-        """Return the report of a search that has found nothing wrong on its way."""
+        """Return the report of a pass without safety violations, after checking `sometimes`."""
         if self.cut:
             return self.report(Outcome.CUT)
         for name in self.unseen:
@@ -104,19 +104,21 @@ class Search(ABC):
         return self.report(Outcome.HOLDS)
 
     def reached(self) -> Collection[State]:
-        """Return all states that were seen, if this search keeps them."""
+        """Return all visited states, if this search keeps them in memory."""
         return ()
 
     def every_state(self) -> Iterable[State]:
-        """Return all states that were seen, wherever this search keeps them."""
+        """Iterate over all visited states, whether they are in memory or on disk."""
         return self.reached()
 
     def goes_on(self, budget: int | None) -> bool | None:
-        """Return whether some run never ends; None if `budget` states do not show it."""
+        """Return whether an infinite run exists; None if `budget` states do not decide it."""
         return has_infinite_run(self.space, budget)
 
     def _doubt_ends(self) -> None:
-        """Have the pass repeated if a `World` may have hidden a deadlock, see `deadlocks.py`."""
+        """Request another pass if a `World`'s shortcuts may have hidden a deadlock
+        (`deadlocks.py`).
+        """
         world: Any = self.space
         if self._all_end or not hasattr(world, "may_hide_an_end"):
             return
@@ -124,7 +126,7 @@ class Search(ABC):
             world.doubt_ends(self.goes_on(None) is False)
 
     def verdict(self) -> Report:
-        """Return the report of a search that has found nothing wrong on its way."""
+        """Return the final report of a pass, after checking deadlocks and liveness properties."""
         report = self.end()
         if report.outcome == Outcome.BROKEN:
             return report
@@ -143,7 +145,11 @@ class Search(ABC):
         return self.report(Outcome.HOLDS)
 
     def deadlock(self, budget: int | None) -> Report | None:
-        """Return the report of a run that ends where it should not, if `budget` states show one."""
+        """Return a report if the search has found a deadlock, and None otherwise.
+
+        An unexpected end is a deadlock only if another run is infinite; at most `budget` states are
+        explored to find one.
+        """
         end = self.space.dead_end
         if end is None or self._all_end:
             return None
@@ -155,17 +161,19 @@ class Search(ABC):
         return self.broken(self.way(end), Violation(DEADLOCK, reason))
 
     def note_end(self, path: list[State]) -> None:
-        """The last state of `path` was expanded: remember the way to the first dead end."""
+        """Remember `path` if expanding its last state has just revealed the first dead end."""
         if self._way is None and self.space.dead_end is not None:
             self._way = list(path)
 
     def way(self, state: State) -> list[State]:
-        """Return the run to `state`, the dead end of the space."""
+        """Return the path from an initial state to `state`, which must be `space.dead_end`."""
         assert self._way is not None and self._way[-1] == state
         return self._way
 
     def _never(self, name: str, path: list[State], due: int, loop: list[State]) -> Report:
-        """Return the report that a fair run through `path`, then `loop`, misses its goal."""
+        """Return the report that the fair run `path`, followed by the cycle `loop`, violates
+        `name`.
+        """
         how = f"goes round from step {len(path) - 1} on" if loop else "ends"
         when = f", due since step {due}" if due else ""
         violation = Violation(name, f"a fair run {how} without it{when}")
@@ -176,7 +184,7 @@ class Search(ABC):
         return report
 
     def broken(self, path: list[State], violation: Violation) -> Report:
-        """Return the report that the run through `path` leads to `violation`."""
+        """Return the report of `violation`, with the counterexample through `path`."""
         report = self.report(Outcome.BROKEN, violation)
         report.depth = len(path) + (violation.action is not None)
         report.counterexample = self.space.story(path, violation)

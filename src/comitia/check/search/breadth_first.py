@@ -1,4 +1,4 @@
-"""Breadth-first search: every reachable state, and the shortest run to what is broken."""
+"""Breadth-first search: it visits every reachable state, and finds a shortest counterexample."""
 
 from __future__ import annotations
 
@@ -9,21 +9,22 @@ from comitia.check.search.algorithm import POLL_EVERY, Search
 from comitia.check.state_space import Space, State, Violation
 
 FIRST_RECHECK = 1 << 12
-"""The number of states after which the search first considers giving up a pass that must be
-repeated, and then each time the number has doubled: most mistakes show themselves early.
+"""After this many states, the search first checks whether its pass is already invalid.
+
+It checks again whenever the number has doubled, since most wrong assumptions show early.
 """
 
 
 class BreadthFirst(Search):
-    """`parents` maps every state seen to the state from which it was first reached."""
+    """Breadth-first search in one process; `parents` maps each visited state to its predecessor."""
 
     parents: dict[State, State | None]
     level: list[State]
-    """The states that are to be expanded next."""
+    """The frontier: the states to expand next."""
     here: State
     """The state being expanded."""
     _doubt = FIRST_RECHECK
-    """At this many states the search checks whether this pass can still be the last."""
+    """The number of states at which the search next checks whether this pass is invalid."""
 
     def count(self) -> int:
         return len(self.parents)
@@ -47,7 +48,7 @@ class BreadthFirst(Search):
         return broken
 
     def begin(self) -> Report | None:
-        """Make the first level; return a report if one of its states breaks a property."""
+        """Build the initial frontier; return a report if one of its states violates a property."""
         self.parents = {}
         try:
             self.level = self.enter(self.space.initial(), None)
@@ -56,7 +57,7 @@ class BreadthFirst(Search):
         return None
 
     def advance(self) -> Report | None:
-        """Make the next level; return a report if a step to it breaks a property."""
+        """Expand the frontier by one level; return a report if a step violates a property."""
         following: list[State] = []
         try:
             for fresh in self.expand_level(self.level):
@@ -67,11 +68,11 @@ class BreadthFirst(Search):
         return None
 
     def waiting(self) -> int:
-        """Return the number of states in the last level."""
+        """Return the size of the frontier."""
         return len(self.level)
 
     def expand_level(self, level: list[State]) -> Iterator[list[State]]:
-        """Yield the new states that the states of `level` lead to, until a limit is reached."""
+        """Expand each state of `level` and yield its new successors, until a limit is reached."""
         for index, state in enumerate(level):
             if index % POLL_EVERY == 0 and self.look(len(level) - index):
                 return
@@ -79,7 +80,7 @@ class BreadthFirst(Search):
             yield self.enter(self.space.expand(state), state)
 
     def enter(self, successors: list[State], parent: State | None) -> list[State]:
-        """Return the new states among `successors`; raise Violation when one breaks a property."""
+        """Mark `successors` as visited and return the new ones.  Raises Violation if one is bad."""
         parents, inspect = self.parents, self.space.inspect
         self.generated += self.made(successors)
         fresh = []
@@ -98,11 +99,11 @@ class BreadthFirst(Search):
         return fresh
 
     def made(self, successors: list[State]) -> int:
-        """Return how many states the last step of the search has generated."""
+        """Return how much the expansion that gave `successors` adds to `generated`."""
         return len(successors)
 
     def surpassed(self, state: State) -> bool:
-        """Return whether the search has met a state that can do all that `state` can, and more."""
+        """Return whether a visited state subsumes `state`, so that it need not be explored."""
         return not self.parents.keys().isdisjoint(self.space.richer(state))
 
     def reached(self) -> Collection[State]:
@@ -123,5 +124,5 @@ class BreadthFirst(Search):
 def breadth_first(
     space: Space, limits: Limits | None = None, on_progress: OnProgress | None = None
 ) -> Report:
-    """Explore `space` breadth first; the run in the report is as short as any."""
+    """Explore `space` breadth first; a counterexample in the report is a shortest one."""
     return BreadthFirst(space, limits, on_progress).run()

@@ -1,20 +1,21 @@
-"""The ends of runs: expected ends and deadlocks.
+"""Deadlock detection: decides whether a state without enabled steps is an expected end.
 
-A model may say which ends it expects (`ends`).  If it does not, an end where one of `sometimes` is
-true counts as the goal of the model.  Any other end is a deadlock when other runs can go on for
-ever: philosophers who think and eat for ever must not starve, while a counter that counts to three
-may stop there.  If no run goes on for ever, the search cannot tell, so the report says that all
-runs end, and how to have the ends judged.
+A model may say which ends it expects (`ends`).  If it does not, an end in which a `sometimes`
+property holds counts as the goal of the model.  Any other end is a deadlock if some other run is
+infinite: philosophers who can eat forever must not starve, while a counter that counts to three may
+stop there.  If all runs are finite, the search cannot decide, so the report says that all runs end
+and suggests defining `ends`.
 
-A `World` takes three shortcuts that no invariant can notice, but an end can.  Most models never
-come near an unexpected end.  For the others, the search is repeated without the shortcut:
+A `World` takes three shortcuts that cannot affect invariants, but can affect ends.  Most models
+never come near an unexpected end.  For the others, the search is repeated without the shortcut:
 
-- It drops a message that leads beyond the bound, though the run has not ended while that waits.
-- It leaves out a step that changes only dead attributes, though such steps may go on for ever.
-- It treats a message that is lost or ignored as late, though the receiver may wait for it in vain.
+- It drops a message whose delivery would leave the bound, though a run with that message in flight
+  has not ended.
+- It omits a step that changes only dead attributes, though such steps may repeat forever.
+- It treats a lost or ignored message as delayed, though the receiver may wait for it in vain.
 
 The first two only add ends and shorten runs, so they matter once a run ends unexpectedly.  The last
-only hides ends, namely states in which nothing but such messages could still arrive.
+only hides ends, namely states in which only such messages could still arrive.
 """
 
 from __future__ import annotations
@@ -31,7 +32,7 @@ Predicate = Callable[[Any], bool]
 
 
 class RunProperties(Protocol):
-    """The questions about runs that a `Model` and a `System` share."""
+    """The properties of runs that both a `Model` and a `System` can specify."""
 
     @property
     def sometimes(self) -> Mapping[str, Predicate]: ...
@@ -44,14 +45,17 @@ class RunProperties(Protocol):
 
 
 def has_liveness_properties(what: RunProperties) -> bool:
-    """Return whether the model asks about fair runs, and not only about reachable states."""
+    """Return whether the model has an `eventually` or a `leads_to` property."""
     return bool(what.eventually or what.leads_to)
 
 
 def is_expected(what: RunProperties, state: Any) -> bool:
-    """Return whether `what` allows a run to end in `state`.  Raises Violation if it does not."""
+    """Return whether the model `what` expects a run to end in `state`.
+
+    Raises Violation if the model has an `ends` predicate, and it is false.
+    """
     if what.ends is None:
-        # A run that ends without reaching its goal is found by the search for that goal.
+        # With liveness properties, the liveness check finds a run that ends too early.
         asked = has_liveness_properties(what) or getattr(what, "breaks", False)
         return bool(asked) or any(
             evaluate_predicate("sometimes", it, state) for it in what.sometimes.values()
@@ -62,9 +66,7 @@ def is_expected(what: RunProperties, state: Any) -> bool:
 
 
 def has_infinite_run(space: Space, budget: int | None) -> bool | None:
-    """Return whether some run never ends, or leaves the bound of the model; None if `budget` states
-    do not show it.
-    """
+    """Return whether some run has a cycle or leaves the bound; None if `budget` runs out."""
     open_states: set[State] = set()
     seen: set[State] = set()
     for first in space.initial():

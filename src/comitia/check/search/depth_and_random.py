@@ -1,4 +1,4 @@
-"""Searches of spaces that are too large to be seen whole: depth first, and at random."""
+"""Depth-first search and random walks, for state spaces that are too large to exhaust."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from comitia.check.state_space import Space, State, Violation
 
 
 class DepthFirst(Search):
-    """Goes deep at once; finds a run, not the shortest, and remembers only the states seen."""
+    """Depth-first search: it reaches deep states early, but its counterexamples may be long."""
 
     def count(self) -> int:
         return len(self._seen)
@@ -22,7 +22,7 @@ class DepthFirst(Search):
     def one_pass(self) -> Report:
         self._seen: set[State] = set()
         self._way = None
-        # The actions still to be tried after each state of the current run, the last first.
+        # The current run, and for each of its states the successors still to try, in reverse.
         path: list[State] = []
         waiting: list[list[State]] = []
         steps = 0
@@ -67,7 +67,7 @@ class DepthFirst(Search):
 
 
 class RandomWalks(Search):
-    """Makes run after run from the start, each with random choices."""
+    """Explores random runs from the initial states, without remembering visited states."""
 
     def __init__(
         self,
@@ -76,10 +76,10 @@ class RandomWalks(Search):
         seed: int,
         on_progress: OnProgress | None = None,
     ) -> None:
-        """`limits.depth`: the length of a walk; without it a walk ends where nothing can happen.
+        """`limits.depth` is the length of a walk; without it, a walk ends where no step is enabled.
 
-        Some other limit must be set, or the walks never end: a number of states, which counts
-        repetitions, or of seconds.
+        `limits.states`, which counts repetitions, or `limits.seconds` must be set to end the
+        search.
         """
         super().__init__(space, limits, on_progress)
         assert limits.states is not None or limits.seconds is not None, "walks need a limit"

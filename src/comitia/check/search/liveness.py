@@ -1,11 +1,11 @@
-"""Eventual properties: the search for fair runs that never do what every run must do.
+"""Liveness checking: finds a fair run that never satisfies an `eventually` or `leads_to` property.
 
 On a finite graph, a run that never reaches a state with the property either stops in a state
-without steps, or stays for ever in a strongly connected set of states.  It is fair (weakly: no
-action stays possible for ever without being taken) iff each action is impossible in some state of
-the set or taken by some step inside it; a run that visits the whole set again and again is then a
-witness.  So it is enough to look at maximal sets, among the states that are reached without meeting
-the property.
+without steps, or stays forever in a strongly connected component.  Under weak fairness, no action
+stays enabled forever without being taken.  So a component has a fair run iff each action is
+disabled in one of its states or taken by one of its steps; a cycle through the whole component is
+then the counterexample.  It suffices to check the maximal components among the states that are
+reachable without satisfying the property.
 """
 
 from __future__ import annotations
@@ -22,11 +22,12 @@ Edges = list[tuple[object, State | None]]
 def find_fair_counterexample(
     space: Space, states: Collection[State], property: Any, since: Any = None
 ) -> tuple[list[State], int, list[State]] | None:
-    """Return (path, due, loop) of a fair run without `property`, or None when there is none.
+    """Return a fair run that never satisfies `property`, as (path, due, loop); None if there is
+    none.
 
-    The property is due from the start, or, with `since`, wherever that is true: at path[due].  An
-    empty loop means that the run ends.  `states` are all reachable states; a state that a limit of
-    the model cuts short is no end, since the run might go on outside.
+    The property is required from the start or, with `since`, from any state where that holds, which
+    is `path[due]`.  An empty loop means that the run ends.  `states` are all reachable states.  A
+    state with a step beyond the model's bound is no end, since the run might continue there.
     """
     parents: dict[State, State | None] = {}
     level: list[State] = []
@@ -50,10 +51,10 @@ def _escape(
     parents: dict[State, State | None],
     level: list[State],
 ) -> tuple[list[State], list[State]] | None:
-    """Return the fair run without `property` that begins in one of `level`."""
+    """Return (path, loop) of a fair run from a state in `level` that avoids `property`, if any."""
     for state in level:  # grows while it is read: breadth first
         edges = space.edges(state)
-        if all(action is None for action, _ in edges):  # no action is owed: the run may end
+        if all(action is None for action, _ in edges):  # only faults are enabled: the run may end
             return _path(parents, state), []
         for _, after in edges:
             if after is not None and after not in parents and not space.holds(property, after):
@@ -110,7 +111,7 @@ def _successors(space: Space, state: State, among: Collection[State]) -> list[St
 
 
 def _cycle_through(space: Space, component: list[State]) -> list[State]:
-    """Return a walk from the first state of `component` through all its states and back."""
+    """Return a cycle that begins in the first state of `component` and visits all its states."""
     inside, missing = set(component), set(component[1:])
     walk, here = [], component[0]
     while missing:
@@ -128,7 +129,7 @@ def _shortest(space: Space, start: State, inside: set[State], goals: set[State])
     for state in level:  # grows while it is read: breadth first
         for after in _successors(space, state, inside):
             if after not in parents:
-                # The start may be a goal, too: it has no predecessor, or the walk would be empty.
+                # The start may be a goal too; it gets no predecessor, or the walk would be empty.
                 parents[after] = None if state == start else state
                 if after in goals:
                     return _path(parents, after)

@@ -1,10 +1,9 @@
-"""Breadth-first search on all cores, state for state the same search.
+"""Breadth-first search on all cores, with the same results as on one.
 
-Each large level is cut into slices.  A child process is forked for each slice, so it knows
-everything learned so far and only calculates.  Where a child would have to learn something new (a
-local step, a new part of a state) it leaves the state to the parent, which then knows it for the
-next level.  So only one process gives numbers, and parents, counts and stories are those of a
-search on one core.
+Each large frontier is cut into slices.  A child process is forked for each slice, so it inherits
+all caches and only reads them.  If a state needs a value or a local step that is not cached, the
+child leaves it to the parent, which then has it for the next level.  So only one process numbers
+values, and predecessors, counts and counterexamples are those of a sequential search.
 """
 
 from __future__ import annotations
@@ -23,32 +22,31 @@ from comitia.check.state_encoding import Numbering, NumberingFrozenError
 from comitia.check.state_space import Space, State, Violation
 
 MIN_FORK_STATES = 4096
-"""For levels with fewer states than this, one process is faster."""
+"""A frontier with fewer states than this is faster to expand without forking."""
 
 PROBE_RATIO = 16
-"""One in this many states is expanded in the slower way, to check whether it is still slower."""
+"""One in this many states is expanded in the slower mode, to check that it is still slower."""
 FIRST_PROBE_INTERVAL = 1 << 15
-"""The number of states until both ways are tried again."""
+"""The initial number of states between two measurements of the slower mode."""
 
 SLICE = 1 << 17
 """The most states given to one child, which bounds the size of its result."""
 
 LEFT = -1
-"""Takes the place of the number of new successors: the child leaves this state to the parent."""
+"""In a child's list of counts, this marks a state that the parent must expand itself."""
 
 
 class ForkPolicy:
-    """Chooses the faster way: alone, or with children.  The speeds depend on the model, on the
-    memory to fork, and on the load of the machine, so the search tries both and continues with the
-    faster.
+    """Decides whether forking pays, by measuring the speed with and without child processes.
 
-    Trying costs little: the slower way gets one in `PROBE_RATIO` of the expanded states, and the
-    time between two tries doubles.
+    The speeds depend on the model, on the memory to fork, and on the load of the machine.
+    Measuring costs little: the slower mode gets one in `PROBE_RATIO` states, and the interval
+    between two measurements doubles.
     """
 
     def __init__(self) -> None:
         self._seconds: dict[bool, float] = {}
-        """The time per state at the last try; by whether there were children."""
+        """The last measured time per state, with forking (True) and without (False)."""
         self._next, self._wait = 0, FIRST_PROBE_INTERVAL
         self._done = 0
 
@@ -65,20 +63,20 @@ class ForkPolicy:
         return faster, min(waiting, SLICE * jobs if faster else SLICE)
 
     def took(self, forks: bool, states: int, seconds: float) -> None:
-        """Take note that the search expanded `states` in this many `seconds`."""
+        """Record that expanding `states` states took `seconds`, with or without forking."""
         self._done += states
         if states >= MIN_FORK_STATES:
             self._seconds[forks] = seconds / states
 
 
 def cores() -> int:
-    """Return on how many cores this process may run."""
+    """Return the number of cores on which this process may run."""
     affinity = getattr(os, "sched_getaffinity", None)  # not on macOS
     return len(affinity(0)) if affinity is not None else os.cpu_count() or 1
 
 
 class ParallelBreadthFirst(BreadthFirst):
-    """Breadth-first search with several children per level."""
+    """Breadth-first search that forks child processes to expand large frontiers."""
 
     def __init__(
         self,
@@ -109,7 +107,7 @@ class ParallelBreadthFirst(BreadthFirst):
                 self.look(len(level) - at)
 
     def _with_children(self, part: list[State]) -> Iterator[list[State]]:
-        """Do the work of `expand_level` with as many children as there are jobs."""
+        """Expand `part` in one child process per job, and yield the new states in order."""
         size = -(-len(part) // self.jobs)
         slices = [part[start : start + size] for start in range(0, len(part), size)]
         children = [self._fork(each) for each in slices]
@@ -119,7 +117,7 @@ class ParallelBreadthFirst(BreadthFirst):
         finally:
             for pid, pipe in children:
                 os.close(pipe)
-                os.kill(pid, signal.SIGKILL)  # children that still work do so in vain
+                os.kill(pid, signal.SIGKILL)  # its result is no longer needed
                 os.waitpid(pid, 0)
 
     def _fork(self, part: list[State]) -> tuple[int, int]:
@@ -142,7 +140,7 @@ class ParallelBreadthFirst(BreadthFirst):
             os._exit(0)  # a child never returns into the parent's code, whatever happens
 
     def _work(self, part: list[State]) -> Iterator[bytes]:
-        """Return how many successors each state of `part` has, how many are new, and those."""
+        """In a child: yield each state's counts of all and new successors, then the new ones."""
         expand, inspect, known = self.space.expand, self.space.inspect, self.parents
         generated, counts = array("q"), array("q")
         fresh: dict[State, None] = {}
@@ -159,7 +157,7 @@ class ParallelBreadthFirst(BreadthFirst):
             except (
                 NumberingFrozenError,
                 Violation,
-            ):  # the parent repeats it, and meets the violation
+            ):  # the parent redoes it
                 while len(fresh) > before:
                     fresh.popitem()
                 made = 0

@@ -1,4 +1,4 @@
-"""Byzantine members: an adversary speaks for them, or they are nodes that lie by themselves."""
+"""Byzantine nodes: chooses them for a seed, and lets an adversary rewrite their messages."""
 
 from __future__ import annotations
 
@@ -11,21 +11,21 @@ from comitia.sim.rng import Rng
 def draw_byzantine_nodes(
     lies: ByzantineFaults, seed: int, voters: tuple[NodeId, ...], count: int | None
 ) -> frozenset[NodeId]:
-    """Return the lying members of the run of `seed`: `count`, or as many as the dice say."""
+    """Choose the Byzantine nodes for `seed`: `count` of them, or a random tolerated number."""
     rng = Rng(seed, "liars")
     drawn = rng.between(0, lies.borne(len(voters)))
     return frozenset(rng.some(list(voters), drawn if count is None else count))
 
 
 class Adversary:
-    """Rewrites the messages of some nodes.  These nodes run the protocol and know nothing of it.
+    """Rewrites the messages of the Byzantine nodes, which themselves run the correct protocol.
 
-    A subclass draws its random choices from `comitia.sim.rng.Rng`, may keep messages it has seen
-    to replay them later, and sees every message that its nodes send to others, one at a time.
+    A subclass sees every message that these nodes send to others, one at a time, and may keep
+    messages to replay them later.  It must draw its random choices from `comitia.sim.rng.Rng`.
     """
 
     def __init__(self, liars: Iterable[NodeId]) -> None:
-        """The adversary speaks for the members `liars`."""
+        """`liars` are the Byzantine nodes that this adversary controls."""
         self.liars = frozenset(liars)
 
     def rewrite(

@@ -1,9 +1,9 @@
-"""Reading a disk back: the bytes that a crash leaves, with a torn tail or a flipped bit.
+"""Simulates damaged storage after a crash: torn writes, bit rot and misdirected writes.
 
-A run keeps values, not bytes: values share their common parts, and a crash requires no encoding.
-Where a run has the fault `torn`, `rot` or `misdirected`, the bytes that would be on the disk are
-made at that moment, damaged, and read back as a host does.  The checksum of a record covers its
-place, so that a record written to the wrong place is not accepted there.
+A simulated disk normally holds Python values, which share structure and need no encoding.  For the
+faults `torn`, `rot` and `misdirected`, this module encodes them at the moment of a crash, damages
+the bytes, and reads them back as a real host does.  The checksum of a record covers its position,
+so a record that lands in the wrong position is rejected.
 """
 
 from __future__ import annotations
@@ -16,13 +16,13 @@ from comitia.sim.rng import Rng
 
 
 def _frame(payload: bytes, place: int) -> bytes:
-    """Return the encoded record of a difference."""
+    """Frame `payload` as record number `place`, with its checksum and its length."""
     head = zlib.crc32(payload, place).to_bytes(4, "little") + len(payload).to_bytes(4, "little")
     return head + payload
 
 
 def _recover(codec: StableCodec, data: bytes) -> tuple[Values | None, int]:
-    """Return the state given by the whole records of `data`, and the number of those records."""
+    """Replay the intact records at the start of `data`; return the state and their number."""
     values, position, count = None, 0, 0
     while position + 8 <= len(data):
         checksum = int.from_bytes(data[position : position + 4], "little")
@@ -36,7 +36,7 @@ def _recover(codec: StableCodec, data: bytes) -> tuple[Values | None, int]:
 
 
 def _records(host: Host, count: int) -> list[bytes]:
-    """Return one record of everything durable, followed by the first `count` writes under way."""
+    """Encode the disk of `host` as records: the durable state, then `count` writes in flight."""
     codec = host.restore
     assert codec is not None
     if not codec.names:
@@ -52,10 +52,9 @@ def _records(host: Host, count: int) -> list[bytes]:
 
 
 def check_torn_write(host: Host, survive: int, rng: Rng) -> None:
-    """Check that the bytes left by a crash that `survive` writes outlive give exactly their state
-    back.
+    """Assert that recovery after a crash restores exactly the first `survive` writes in flight.
 
-    The next record, if one is under way, is torn: only some of its bytes are on disk.
+    The next write, if there is one, is torn: only some of its bytes are on disk.
     """
     codec = host.restore
     assert codec is not None
@@ -70,7 +69,7 @@ def check_torn_write(host: Host, survive: int, rng: Rng) -> None:
 
 
 def detects_bit_rot(host: Host, survive: int, rng: Rng) -> bool:
-    """Flip one bit of the bytes that a crash leaves; return whether reading them back notices."""
+    """Flip a random bit on the disk of a crashed `host`; return whether recovery detects it."""
     records = _records(host, survive)
     data = bytearray(b"".join(records))
     if not data:
@@ -81,8 +80,9 @@ def detects_bit_rot(host: Host, survive: int, rng: Rng) -> bool:
 
 
 def detects_misdirected_write(host: Host, survive: int, rng: Rng) -> bool:
-    """Write one record of those that a crash leaves to the place of another; return whether reading
-    notices.  If there is only one record, one from an earlier use of its place replaces it.
+    """Overwrite one record on the disk with another; return whether recovery detects it.
+
+    If there is only one record, a copy that is meant for the next position overwrites it.
     """
     records = _records(host, survive)
     if not records:

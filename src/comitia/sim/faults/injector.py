@@ -1,4 +1,4 @@
-"""The faults of a run: each strikes again and again, at moments from the seed, until healed."""
+"""Fault injection: each fault of a run recurs at random times, until everything is healed."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from comitia.sim.simulation import Simulation
 
 PARTITIONS = ("partition", "oneway", "bridge", "flap")
-"""Faults that cut links: a new one replaces the last."""
+"""The faults that cut links; each new one replaces the previous one."""
 
 RECURRING = (
     *PARTITIONS,
@@ -43,27 +43,27 @@ DAMAGES = {"rot": detects_bit_rot, "misdirected": detects_misdirected_write}
 """The kinds of damage that a record may show when it is read back after a crash."""
 
 FAULTS_OVER = "the faults are over"
-"""The name of the event from which on everything must recover."""
+"""The text of the trace note that marks the end of all faults; the cluster must then recover."""
 
 RARER = {"blackout": 4, "membership": 2, "transfer": 2, "amnesia": 2, "upgrade": 4}
-"""These faults strike this many times less often than the others."""
+"""How many times less often than the other faults each of these occurs."""
 
 
 class FaultInjector:
-    """Chooses the faults of a run and their moments."""
+    """Injects the faults of one run, at times and on hosts that the seed determines."""
 
     def __init__(self, simulation: Simulation, rolling: Mapping[str, Sequence[Any]]) -> None:
         self.sim, self.plan = simulation, simulation.plan
         self.rng = Rng(simulation.seed, "chaos")
         self.on = set(self.plan.faults)
         self.dead: set[NodeId] = set()
-        """Hosts that found a damaged record and refuse to start again."""
+        """Hosts that never start again, for example because they found a damaged record."""
         self.cuts = 0
         self.pairs: set[tuple[NodeId, NodeId]] = set()
         """The links that are cut."""
 
         self.eager = False
-        """Whether an operator is waiting for the next leader."""
+        """Whether an operator waits to change the members as soon as a new leader is elected."""
 
         self.rolling = rolling
         self.wires = dict.fromkeys(simulation.hosts, 0)
@@ -71,10 +71,12 @@ class FaultInjector:
         self.wire = 0
         self.options: dict[str, Any] = {}
         self.outdated: list[NodeId] = []
-        """Hosts that the upgrade under way has not reached yet."""
+        """Hosts that the current rolling upgrade has not reached yet."""
 
     def begin(self) -> None:
-        """The cluster has started: set the constants of the run, and schedule the first strikes."""
+        """Apply the faults that last for the whole run, and schedule the first of each recurring
+        one.
+        """
         sim, rng = self.sim, self.rng
         sim.loss, sim.duplicate, sim.hold = self.plan.loss, self.plan.duplicate, self.plan.batch
         if "slow" in self.on:
@@ -95,26 +97,26 @@ class FaultInjector:
             sim.later(300, self.do_lost_disk, None, rng)
 
     def set_rate(self, host: Host, rate: int) -> None:
-        """Let the clock of `host` run at another speed from this moment, without a jump."""
+        """Change the speed of the clock of `host` to `rate` / 1,024, without a jump."""
         shown = host.now
         host.rate = rate
         host.offset += shown - host.now
 
     def again(self, name: str) -> None:
-        """Schedule the next strike of the fault `name`."""
+        """Schedule the next occurrence of the fault `name`."""
         mean = self.plan.calm * self.sim.unit * RARER.get(name, 1)
         if name == "membership" and self.rng.below(4):
-            mean = 100 * self.sim.unit  # changes come in bursts: one after the other, or refused
+            mean = 100 * self.sim.unit  # changes come in bursts, so some overlap and are refused
         self.sim.at(1 + self.rng.waiting(mean), CHAOS, None, name, None)
 
     def strike(self, name: str, target: Any) -> None:
-        """Let the fault `name` strike; once the chaos is over, only restarts still happen."""
+        """Inject the fault `name`; after healing, only restarts and link repairs still happen."""
         if name in ("restart", "mend"):
             getattr(self, f"do_{name}")(target)
         elif self.sim.faults_on and name == "cut":
             self.cut(target, 1 + self.rng.waiting(self.sim.unit * 100))
         elif self.sim.faults_on and name == "swing":
-            self.set_rate(target, 2048 - target.rate)  # as much too slow as it was too fast
+            self.set_rate(target, 2048 - target.rate)  # from fast to equally slow, or back
             self.sim.at(self.lasting(), CHAOS, None, "swing", target)
         elif self.sim.faults_on and name == "roll":
             self.roll()
@@ -125,7 +127,7 @@ class FaultInjector:
             self.again(name)
 
     def lasting(self) -> int:
-        """Return how long a lasting fault lasts."""
+        """Return a random duration for a fault such as a partition or a pause."""
         return 1 + self.rng.waiting(self.plan.long * self.sim.unit)
 
     def up(self) -> list[Host]:
@@ -133,7 +135,7 @@ class FaultInjector:
         return [host for host in self.sim.hosts.values() if host.node is not None]
 
     def victim(self) -> Host | None:
-        """Return a host that is up, half of the time a leader, where a fault does most harm."""
+        """Choose a running host to hit; half of the time a leader, where a fault does most harm."""
         up, leaders, often = self.up(), self.leaders(), self.rng.below(2)
         if not up:
             return None
@@ -142,7 +144,7 @@ class FaultInjector:
     # Network.
 
     def cut(self, pairs: set[tuple[NodeId, NodeId]], lasts: int) -> None:
-        """Cut exactly these links, for a while."""
+        """Cut the links `pairs`, and no others, for `lasts` microseconds."""
         sim = self.sim
         self.pairs = pairs
         self.link()
@@ -151,7 +153,7 @@ class FaultInjector:
         sim.at(lasts, CHAOS, None, "mend", self.cuts)
 
     def link(self) -> None:
-        """Block links that are cut, or whose ends do not know or understand each other."""
+        """Recompute the blocked links: cut, between other versions, or without a handshake."""
         sim, wires = self.sim, self.wires
         unadmitted = sim.disk_losses.admissions.unadmitted if sim.disk_losses is not None else ()
         sim.blocked = bytearray(len(sim.blocked))
@@ -203,7 +205,7 @@ class FaultInjector:
         sim.clear_at[src * sim.width + to] = sim.time + self.lasting()
 
     def part(self, host: NodeId) -> None:
-        """Cut `host` off until `do_mend`."""
+        """Isolate `host` from all others until `do_mend` is called."""
         self.cuts += 1
         self.pairs = {
             pair for id in self.sim.hosts if id != host for pair in ((id, host), (host, id))
@@ -216,7 +218,7 @@ class FaultInjector:
     def do_crash(self) -> None:
         writing, often = [host for host in self.up() if host.pending], self.rng.below(2)
         if writing and often:
-            self.crash(self.rng.choose(writing))  # a crash during a write does much harm as well
+            self.crash(self.rng.choose(writing))  # a crash during a write is especially risky
         elif victim := self.victim():
             self.crash(victim)
 
@@ -225,7 +227,7 @@ class FaultInjector:
             self.crash(host)
 
     def crash(self, host: Host) -> None:
-        """Kill the process; a supervisor starts it again after a while."""
+        """Crash `host`, possibly damaging its disk; unless it is damaged, schedule its restart."""
         sim, rng = self.sim, self.rng
         survive = rng.between(0, len(host.pending))
         if "torn" in self.on:
@@ -241,7 +243,7 @@ class FaultInjector:
             sim.at(long, CHAOS, None, "restart", host)
 
     def _may_rot(self, host: Host) -> bool:
-        # Enough disks stay good that no decision is lost: then every loss is a bug.
+        # Leave enough intact disks that a correct protocol cannot lose a decision.
         if self.sim.disk_losses is not None:
             return host.durable is not None and self.sim.disk_losses.tolerable(host)
         enough = len(self.dead) < (self.plan.voters - 1) // 2
@@ -255,7 +257,7 @@ class FaultInjector:
                 self.sim.start(host)
 
     def stop(self, host: Host) -> None:
-        """End the process of `host` for good: it never starts again."""
+        """Stop the process of `host` permanently."""
         self.dead.add(host.id)
         if host.node is not None:
             self.sim.crash(host, len(host.pending))
@@ -284,15 +286,16 @@ class FaultInjector:
         self.jump(host, -self.lasting())
 
     def jump(self, host: Host, by: int) -> None:
-        """Let the clock of `host` jump."""
+        """Move the clock of `host` by `by` microseconds."""
         host.offset += by
         self.sim.note("clock", host.id, f"jumps by {by // 1000} ms")
 
     # Disks.
 
     def do_lost_disk(self, _: None = None) -> None:
-        """Restart a host with an empty disk, where the protocol lets it rejoin; the other members
-        tolerate its forgetting as they tolerate liars.
+        """Restart a host with an empty disk, for a protocol that lets it rejoin.
+
+        Until it has rejoined, it counts against the tolerated number of Byzantine nodes.
         """
         sim = self.sim
         if not sim.faults_on:
@@ -320,7 +323,7 @@ class FaultInjector:
     # Operators and hosts.
 
     def do_compact(self) -> None:
-        """Let a host begin a snapshot; the node hears of it when it is on disk."""
+        """Begin a snapshot on a random host; its node is notified when the snapshot is on disk."""
         idle = [
             host
             for host in self.up()
@@ -334,7 +337,7 @@ class FaultInjector:
             self.save_later(host)
 
     def save_later(self, host: Host) -> None:
-        """Schedule the moment at which the snapshot that `host` has begun is on disk."""
+        """Schedule the completion of the snapshot that `host` has begun to write."""
         delay = self.rng.waiting(self.sim.unit * 50)
         self.sim.at(delay, SAVED, host, host.incarnation, None)
 
@@ -343,7 +346,7 @@ class FaultInjector:
         return [host for host in self.up() if getattr(host.node, "leader", None) == host.id]
 
     def do_upgrade(self) -> None:
-        """Begin a rolling upgrade: other options, half of the time another wire format as well."""
+        """Begin a rolling upgrade to new options, and half of the time to a new wire format."""
         if not self.outdated:
             rng = self.rng
             self.options = {name: rng.choose(values) for name, values in self.rolling.items()}
@@ -353,7 +356,7 @@ class FaultInjector:
             self.roll()
 
     def roll(self) -> None:
-        """Stop the next host in an orderly way; it soon comes back with the new version."""
+        """Upgrade the next host: stop it cleanly, and schedule its restart and the next upgrade."""
         if self.outdated:
             host = self.sim.hosts[self.outdated.pop()]
             self.install(host)
@@ -362,7 +365,7 @@ class FaultInjector:
             sim.at(self.lasting(), CHAOS, None, "roll", None)
 
     def install(self, host: Host) -> None:
-        """Stop `host` if it is up, and let it start with the new version."""
+        """Stop `host` if it is up, and give it the new version for its next start."""
         if host.node is not None:
             self.sim.crash(host, len(host.pending))
         self.sim.upgrade(host, self.options)
@@ -370,7 +373,7 @@ class FaultInjector:
         self.link()
 
     def do_membership(self) -> None:
-        """Let an operator change the members: at once, or as soon as the next leader is elected."""
+        """Request a membership change, either now or as soon as the next leader is elected."""
         if leaders := self.leaders():
             if self.rng.below(2):
                 self.reconfigure(self.rng.choose(leaders))
@@ -388,7 +391,10 @@ class FaultInjector:
                 self.sim.ask(host, Reconfigure(-self.sim.tokens, target))
 
     def do_await(self, epoch: int) -> None:
-        """Ask the first leader of a later epoch, at once; it may not know what is committed."""
+        """Poll for a leader after `epoch`, and request a membership change as soon as there is one.
+
+        So new a leader may not know yet what is committed.
+        """
         later = [host for host in self.leaders() if self.sim.view(host.node).epoch > epoch]
         if later:
             self.eager = False
@@ -397,13 +403,13 @@ class FaultInjector:
             self.sim.at(5 * self.sim.unit, CHAOS, None, "await", epoch)
 
     def reconfigure(self, leader: Host) -> None:
-        """Ask `leader` for one member more or less, or, half of the time, for any members."""
+        """Ask `leader` to add or remove one voter or, half of the time, for a random membership."""
         sim, ids = self.sim, list(self.sim.hosts)
         if sim.lies is not None:
             self.reconfigure_by_all(sim.lies, leader)
             return
         if self.rng.below(2):
-            # One more or less than this leader knows of: an operator looks before asking.
+            # Start from the voters that this leader knows, as an operator would.
             known = sim.view(leader.node).voters
             voters = sorted({*known} ^ {self.rng.choose(ids)}) or ids
         else:
@@ -415,8 +421,9 @@ class FaultInjector:
         sim.ask(leader, Reconfigure(-sim.tokens, frozenset(voters), frozenset(learners)))
 
     def reconfigure_by_all(self, lies: ByzantineFaults, leader: Host) -> None:
-        """Where a single member cannot be trusted, the operator asks all of them, for a new set of
-        members that tolerates as many liars as before.
+        """Request a membership change from every host, as a Byzantine protocol requires.
+
+        The new members must tolerate at least as many Byzantine nodes as the initial ones.
         """
         sim, ids = self.sim, list(self.sim.hosts)
         voters = frozenset(sim.view(leader.node).voters) ^ {self.rng.choose(ids)}
@@ -433,10 +440,10 @@ class FaultInjector:
             to = self.rng.between(1, len(self.sim.hosts))
             self.sim.ask(self.rng.choose(leaders), Transfer(-self.sim.tokens, to))
 
-    # The end of it.
+    # Healing.
 
     def heal(self) -> list[NodeId]:
-        """Mend everything that can be mended; return the hosts that must serve and agree."""
+        """End all faults that can be healed; return the hosts that must now serve and agree."""
         sim = self.sim
         sim.faults_on = False
         sim.note("heal", 0, FAULTS_OVER)

@@ -1,8 +1,7 @@
-"""The faults that exist, and how a seed draws them (swarm testing).
+"""The catalogue of faults, and the random plan that each seed draws from it (swarm testing).
 
-Each seed switches every fault that the user allows on or off and draws its rates, the size of the
-cluster and the load of the clients, so that a campaign visits corners that no single setting has.
-
+Each seed switches every allowed fault on or off, and draws its rates, the size of the cluster and
+the load of the clients, so that a campaign reaches corner cases that no single setting would.
 Groce, Zhang, Eide, Chen, Regehr: Swarm Testing, ISSTA 2012.
 """
 
@@ -27,7 +26,7 @@ NETWORK: Final = {
     "flap": "partitions come and go quickly",
 }
 PROCESS: Final = {
-    "crash": "a process dies and starts again; writes under way are lost",
+    "crash": "a process dies and starts again; writes in flight are lost",
     "blackout": "all processes die at once",
     "minority": "after everything else healed, fewer than half of the members stay dead",
     "pause": "a process stops for a while and then goes on as if nothing had been",
@@ -54,14 +53,14 @@ IDENTITY: Final = {
     "old_disk": "a host comes back with an older copy of its disk, also one made while it ran",
     "replace": "who lost its disk is taken out, and another comes in under a new number",
 }
-"""Faults that the protocol does not see: the members notice them (`lost_disks.py`)."""
+"""Disk losses, which the hosts' handshake must detect below the protocol (`lost_disks.py`)."""
 CHANGES: Final = ("membership", "replace")
-"""Faults that change who the members are."""
+"""The faults that change the membership."""
 EXTREME: Final = {
     "amnesia": "a process starts again with an empty disk, and nobody notices",
     "backwards": "a clock jumps back",
 }
-"""Faults that no protocol for crashes survives in general: only by name, never part of `all`."""
+"""Faults that crash-tolerant protocols need not survive; `all` does not include them."""
 
 DRAWN: Final = (*NETWORK, *PROCESS, *DISK, *OPERATOR)
 ALL: Final = (*DRAWN, *IDENTITY)
@@ -77,8 +76,7 @@ GROUPS: Final[dict[str, tuple[str, ...]]] = {
 
 
 def parse_faults(text: str) -> tuple[str, ...]:
-    """Return the faults named by `text`: names and groups, separated by commas; `-name` removes
-    one.
+    """Parse a comma-separated list of faults and groups, in which `-name` removes one.
 
     Raises ValueError for an unknown name.
     """
@@ -97,8 +95,10 @@ def parse_faults(text: str) -> tuple[str, ...]:
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """The choices that one seed has drawn.  Times are parts of the unit, a 1,000th of the cluster's
-    patience: of the longest timer that nodes set when they start.
+    """The random parameters of one run: cluster size, clients, enabled faults and their rates.
+
+    Times are in thousandths of the *base timeout*, the longest timer that nodes set when they
+    start.
     """
 
     voters: int
@@ -110,13 +110,13 @@ class Plan:
     loss: int
     duplicate: int
     delay: tuple[int, int]
-    """The least delay of a message, and the mean of the random part added to it."""
+    """The minimum delay of a message, and the mean of the random delay that is added to it."""
     sync: tuple[int, int]
     batch: int
     calm: int
     """The mean time between two faults of one kind."""
     long: int
-    """How long a partition, a pause, a clogged link lasts on average."""
+    """The mean duration of a partition, a pause or a clogged link."""
 
 
 def draw_plan(
@@ -126,7 +126,7 @@ def draw_plan(
     clients: int | None,
     identity: Rng | None = None,
 ) -> Plan:
-    """Draw the plan of one run; the faults of `IDENTITY` are drawn with dice of their own."""
+    """Draw the plan of one run; the faults of `IDENTITY` use the separate stream `identity`."""
     # One seed in 16 keeps everything on: some bugs need every fault at once.
     density = ALWAYS if rng.below(16) == 0 else ALWAYS // 2
     # Draw for every fault there is, allowed or not: allowing one does not shift the draws of the
@@ -160,9 +160,9 @@ def draw_plan(
 
 
 def _with_lost_disks(rng: Rng, faults: tuple[str, ...], allowed: set[str]) -> tuple[str, ...]:
-    """Return `faults` with some of `IDENTITY` added, in one run out of two.
+    """Return `faults`, in up to half of the runs with some faults of `IDENTITY` added.
 
-    Members then change by replacement only: the simulation must know which of them may lose a disk.
+    These displace `membership`: the simulator must know the members to tell which may lose a disk.
     """
     lost = tuple(name for name in IDENTITY if rng.below(4) and name in allowed)
     if rng.below(2) or not lost or ("membership" in faults and rng.below(2)):

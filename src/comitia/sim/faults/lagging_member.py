@@ -1,12 +1,12 @@
-"""A member returns after an absence while clients keep writing and all members cut their logs.
+"""Checks that a lagging member catches up while clients write and the others compact their logs.
 
-The member lacks more than the logs still hold, so it is sent a snapshot, and this takes as long as
-the member was away.  If the others meanwhile cut their logs as if nobody needed them, they have to
-send another snapshot, and so on: the member never catches up.  Clients do not notice, and once they
-stop writing the problem disappears.  So it has an invariant of its own, **CatchesUp**: the state is
-sent once, and later entries as a log.
+The member has missed more than the logs still hold, so it is sent a snapshot, which takes as long
+as the member was away.  If the others compact their logs meanwhile without regard for it, it needs
+another snapshot, and so on: it never catches up.  Clients do not notice, and the problem disappears
+once they stop writing.  So it has its own invariant, **CatchesUp**: the member gets the state once,
+and later entries from the log.
 
-To decide when to cut, hosts use the same class as on the network, `comitia.kernel.lagging_members`.
+Hosts decide when to compact with the same class as real ones, `comitia.kernel.lagging_members`.
 """
 
 from __future__ import annotations
@@ -25,30 +25,28 @@ if TYPE_CHECKING:
 SNAPSHOT_EVERY: Final = 5
 """Hosts take a snapshot after this many slots."""
 MISSED_SLOTS: Final = 20
-"""This many values are decided while the member is away, and about as many before it has a
-snapshot.
-"""
+"""The slots decided while the member is isolated; about as many pass while a snapshot is sent."""
 CATCH_UP_SLOTS: Final = 4 * MISSED_SLOTS
-"""The member should have caught up after this many more values."""
+"""The slots within which the member must catch up after its return."""
 MAX_SNAPSHOTS: Final = 2
-"""More snapshots are too many.  The second is for a host about to cut its log at the return."""
+"""The most snapshots allowed; the second covers a compaction that began just before the return."""
 
 
 class CatchUpScenario:
-    """The end of a run in which everything else has healed."""
+    """Isolates one member of a healed cluster under load, and checks that it then catches up."""
 
     def __init__(self, sim: Simulation, members: tuple[NodeId, ...], away: NodeId) -> None:
         self.sim, self.members, self.away = sim, members, away
         self.laggards = {id: LaggingMembers() for id in members}
 
     def play(self, last_step: int) -> None:
-        """Run the scenario.  Raises Violation when the member is sent snapshot after snapshot."""
+        """Run the scenario.  Raises Violation if the member needs too many snapshots."""
         sim, began = self.sim, self.sim.time
         sim.resume_writes(think=5)
         sim.members = [id for id in self.members if id != self.away]
         sim.injector.part(self.away)
         if not self.write(MISSED_SLOTS, last_step):
-            return  # few are left to decide anything, and some of them may not hear each other
+            return  # the remaining members cannot decide anything, so there is nothing to check
         sim.transfer = sim.time - began
         sim.injector.do_mend(sim.injector.cuts)
         before = sim.installs[self.away]
@@ -64,7 +62,7 @@ class CatchUpScenario:
             )
 
     def write(self, slots: int, last_step: int) -> bool:
-        """Let clients write this many values; return whether they could."""
+        """Run until `slots` more slots are applied; return False if the cluster stalls first."""
         hosts = self.sim.hosts
         until = max(hosts[id].applied for id in self.members) + slots
         while max(hosts[id].applied for id in self.members) < until:
@@ -75,9 +73,9 @@ class CatchUpScenario:
         return True
 
     def compact_logs(self) -> None:
-        """Let members hear of each other, and cut their logs."""
+        """Update each host's view of lagging peers, and begin a snapshot where none is lagging."""
         sim = self.sim
-        now = sim.time / sim.unit  # quick: simulated logs may keep nothing behind a snapshot
+        now = sim.time / sim.unit  # a fast clock: simulated logs may keep no entries
         for id in self.members:
             host, laggards = sim.hosts[id], self.laggards[id]
             for peer in self.members:
@@ -90,7 +88,7 @@ class CatchUpScenario:
 
 
 def check_catch_up(sim: Simulation, latest: Callable[[], View | None], last_step: int) -> None:
-    """Have a member come back while clients write, if the others can do without it."""
+    """Run the catch-up scenario with a random follower, if the others form a quorum without it."""
     view = latest()
     if view is None or view.leader is None or sim.liars:
         return

@@ -1,17 +1,16 @@
-"""Disks that are lost or replaced by an older copy, and operators who replace the affected members.
+"""Injects disks that are lost or rolled back, and an operator who replaces the affected members.
 
-With a disk, a member loses its promises: votes, ballots, views, epochs, accepted values.  No
-protocol survives a member that forgets and goes on, so the others must refuse to talk to it:
-`comitia.kernel.admission`.  A fault strikes only where that is guaranteed; then every loss is a
-bug.
+With its disk, a member loses its commitments: votes, ballots, views, epochs, accepted values.  No
+protocol survives a member that forgets these and carries on, so the others must refuse it
+(`comitia.kernel.admission`).  A fault is injected only where that refusal is guaranteed, so any
+violation is a bug:
 
-- *Never more disks at once than the protocol tolerates*: a majority of the voters keeps its disk,
-  and none is lost while an operator's change of members is under way.
-- *The others know the disk*: each has noted, on its own disk, which disk this member had; and, for
-  an older copy, that the disk had later progress.  Without this note, another member could not tell
-  the copy from the disk.
-- *The member cannot decide alone*: if it was the only voter when the copy was made, it would ask
-  no other member.
+- *No more disks are lost than the protocol tolerates*: a majority of the voters keeps its disk, and
+  none is lost during a membership change.
+- *The others know the disk*: each has saved which disk this member had and, for an older copy, that
+  the disk has progressed since.  Otherwise they could not tell the copy from the disk.
+- *The member cannot decide alone*: if it was the only voter when the copy was made, it would
+  contact no other member.
 """
 
 from __future__ import annotations
@@ -31,7 +30,7 @@ if TYPE_CHECKING:
     from comitia.sim.simulation import Simulation
 
 COPIES = 3
-"""This many copies of one disk are kept."""
+"""The most backup copies that are kept of each disk."""
 
 
 class DiskCopy(NamedTuple):
@@ -44,7 +43,7 @@ class DiskCopy(NamedTuple):
 
 
 class DiskLossInjector:
-    """Tracks the disks that are gone, and the operator who replaces their members."""
+    """Injects lost and rolled-back disks, and replaces the affected members as an operator does."""
 
     def __init__(self, sim: Simulation, admissions: SimulatedAdmission) -> None:
         self.sim, self.admissions = sim, admissions
@@ -53,17 +52,17 @@ class DiskLossInjector:
         self.voters = frozenset(admissions.initial_members)
         """The members, as far as the operator knows."""
         self.target: frozenset[NodeId] | None = None
-        """The members that the operator wants, until the cluster says that the change is done."""
+        """The voters that the operator has requested; None if no change is in flight."""
         self.unused = [id for id in sim.hosts if id not in self.voters]
-        """Member numbers that were never used."""
+        """The node IDs that have never been members, and are free for replacements."""
 
     @property
     def gone(self) -> set[NodeId]:
-        """The members that have lost their disk."""
+        """The hosts whose disk was replaced or that are permanently dead."""
         return self.sim.disk_replaced | self.sim.injector.dead
 
     def tolerable(self, host: Host) -> bool:
-        """Return whether the disk of `host` may be lost as well."""
+        """Return whether the cluster can tolerate losing the disk of `host` now."""
         lost = (self.gone | {host.id}) & self.voters
         spared = self.target is not None or host.id in self.gone or host.id not in self.voters
         return not spared and len(lost) <= (len(self.voters) - 1) // 2
@@ -73,7 +72,7 @@ class DiskLossInjector:
         return [id for id in self.sim.hosts if id != host.id and id not in self.gone]
 
     def begin(self) -> None:
-        """Let hosts keep meeting, and the faults that the seed has drawn strike again and again."""
+        """Start the rounds of handshakes, and schedule the disk faults that the seed enabled."""
         self.admissions.round()
         on, calm = self.sim.plan.faults, self.sim.plan.calm
         for name, mean, strike in (
@@ -86,11 +85,11 @@ class DiskLossInjector:
                 self.again((mean, strike))
 
     def again(self, what: tuple[int, Callable[[], None]]) -> None:
-        """Schedule the next strike of this fault."""
+        """Schedule the next occurrence of the fault `what`, given as (mean interval, function)."""
         self.sim.later(what[0], self.strike, what, self.rng)
 
     def strike(self, what: tuple[int, Callable[[], None]]) -> None:
-        """Let the fault strike."""
+        """Inject the fault `what` and schedule it again, unless the faults are over."""
         if self.sim.faults_on:
             what[1]()
             self.again(what)
@@ -98,7 +97,7 @@ class DiskLossInjector:
     # Faults.
 
     def do_lost_disk(self) -> None:
-        """Restart a host with an empty disk, under its old number."""
+        """Restart a host with an empty disk and its old ID, if all others would detect that."""
         tolerable = [host for host in self.sim.hosts.values() if self.tolerable(host)]
         if not tolerable:
             return
@@ -108,10 +107,10 @@ class DiskLossInjector:
             self.swap(host, None, {}, self.admissions.new_identity(host.id), 0)
 
     def do_copy(self) -> None:
-        """Copy the disk of a host, possibly in the middle of its work.
+        """Make a backup copy of the disk of a random host, possibly while it is writing.
 
-        Such a copy may hold writes that no sync has made durable yet.  Half of the time the log is
-        copied a while after the identity papers.
+        The copy may hold writes that are not synced yet.  Half of the time, the log is copied a
+        while after the identity.
         """
         host = self.sim.hosts[self.rng.between(1, len(self.sim.hosts))]
         identity = self.admissions.identities[host.id]
@@ -121,7 +120,7 @@ class DiskLossInjector:
             self.sim.later(300, self.copy, (host, identity), self.rng)
 
     def copy(self, begun: tuple[Host, DiskIdentity]) -> None:
-        """Copy the log and the snapshots of a host, after its papers."""
+        """Finish a backup: add the host's log and snapshots to the identity copied earlier."""
         host, identity = begun
         count = self.rng.between(0, len(host.pending))
         values = host.pending[count - 1][0] if count else host.durable
@@ -144,11 +143,10 @@ class DiskLossInjector:
             self.swap(host, copy.values, copy.snapshots, copy.identity, copy.mark)
 
     def is_known_to_be_old(self, host: Host, copy: DiskCopy) -> bool:
-        """Return whether all others have heard of a later state of the disk of `host` than `copy`
-        holds.
+        """Return whether all other hosts know of a later state of `host`'s disk than `copy` has.
 
-        The answer comes from the messages sent, not from `Admission`: otherwise its mistakes would
-        not show.
+        This compares the saved progress reports itself, instead of asking `Admission`, whose bugs
+        would otherwise stay hidden.
         """
         if self.alone(host, copy):
             return False
@@ -196,7 +194,7 @@ class DiskLossInjector:
             self.ask(self.target)
 
     def ask(self, target: frozenset[NodeId]) -> None:
-        """Ask for the members `target`, again and again: the member asked may have died."""
+        """Request the voters `target`; callers repeat this, since the member asked may crash."""
         sim = self.sim
         asked = [sim.hosts[id] for id in sorted(self.voters & target - self.gone)]
         if not sim.workload.alone:
@@ -207,7 +205,7 @@ class DiskLossInjector:
             sim.ask(self.rng.choose(asked), Reconfigure(-sim.tokens, target))
 
     def done(self, request: Request) -> None:
-        """The cluster says that `request` is done: switch the replaced member off."""
+        """If `request` is the pending membership change, complete it and stop the removed hosts."""
         if isinstance(request, Reconfigure) and request.voters == self.target:
             self.voters, self.target = self.target, None
             for id in sorted(self.gone - self.voters):

@@ -1,4 +1,4 @@
-"""The story of a failing seed: shrunk, as a text for people, and as a trace."""
+"""Turns a failing seed into a shrunk counterexample, as text for people and as a trace."""
 
 from __future__ import annotations
 
@@ -24,15 +24,17 @@ from comitia.sim.run import Failure, Settings, build, latest_leader, run_to_end,
 from comitia.sim.tracing import TracedReplay
 
 TAIL = 25
-"""At most this many steps of a story are shown, if shrinking left more."""
+"""The most steps of a counterexample that are printed; the trace has all of them."""
 
 RECOVERY_TRIALS = tuple(
     (bound, attempts, variation)
     for bound, attempts in ((20, 3_000), (LIVENESS_BOUND, 300))
     for variation in range(4)
 )
-"""The recovery bounds with which a story is searched for, and how often: most clusters that fail to
-recover within the whole bound also fail within a tenth of it, which is ten times faster to run.
+"""The attempts to shrink a liveness failure, as (recovery bound, replays, variation).
+
+Most clusters that fail to recover within the whole bound also fail within a tenth of it, which is
+ten times faster to run, so that is tried first.
 """
 
 Defaults = Mapping[str, Mapping[str, Any]]
@@ -41,26 +43,26 @@ Defaults = Mapping[str, Mapping[str, Any]]
 
 @dataclass(frozen=True)
 class ShrunkFailure:
-    """A failure with its shortest known cause."""
+    """A failure with the shortest counterexample that shrinking has found."""
 
     failure: Failure
     settings: Settings
     """The settings with which `failure.seed` fails; for a liveness failure, narrowed ones."""
     steps: int
-    """The inputs left on the tape, without the first starts, which no story mentions."""
+    """The number of inputs that remain after shrinking, without the nodes' first starts."""
     header: Header
     events: list[TraceEvent]
     healed: int | None = None
-    """From this event on everything was healed, and yet the cluster did not recover."""
+    """For a liveness failure: the index in `events` at which all faults were healed."""
     defaults: Defaults = field(default_factory=dict)
     has_view: bool = True
-    """If the protocol declares no view, the story shows the attributes that each step changes."""
+    """Whether the protocol has a view; if not, each step is shown with its changed attributes."""
 
     def __str__(self) -> str:
         return "\n".join(self.lines())
 
     def lines(self) -> Iterator[str]:
-        """Return the story for people: one line per step with its changes, and the failure."""
+        """Yield the counterexample as text: the failure, then a line per step with its changes."""
         failure = self.failure
         yield f"{failure.promise} is broken by seed {failure.seed}, after {failure.step} steps"
         if not self.events:
@@ -86,7 +88,7 @@ class ShrunkFailure:
         yield f"replay:  {self.header.replay}"
 
     def _event_lines(self, events: list[TraceEvent]) -> Iterator[str]:
-        """Return the events that a person is shown: first starts are taken for granted."""
+        """Yield a line for each event, except the `HIDDEN` kinds and the nodes' first starts."""
         for event in events:
             if event.kind not in HIDDEN and (event.kind != "start" or event.text):
                 changes = event.view if self.has_view else event.patch
@@ -96,10 +98,10 @@ class ShrunkFailure:
 def explain(
     protocol: Protocol, failure: Failure, settings: Settings, elsewhere: int = 0
 ) -> ShrunkFailure:
-    """Run the seed of `failure` again, keep its tape, shrink it, and tell it.
+    """Rerun the seed of `failure`, record its inputs, and shrink them to a counterexample.
 
-    If the story stays long, the next `elsewhere` seeds are searched, repeatedly, for a shorter run
-    that breaks the same invariant: most mistakes also show themselves in a few steps.
+    If that stays long, the next `elsewhere` seeds are searched for a shorter run that violates the
+    same invariant, since most bugs can also show in a few steps.
     """
     shown = _shrink_failure(protocol, failure, settings)
     seeds = iter(range(failure.seed + 1, failure.seed + 1 + elsewhere))
@@ -141,7 +143,7 @@ def _shrink_failure(protocol: Protocol, failure: Failure, settings: Settings) ->
         failure = replace(failure, text=text)
     else:
         shrinker = Shrinker(partial(_replay, recording, Replay), failure.promise)
-        if shrinker.fails(tape) is None:  # a cause that no node was told of cannot be on its tape
+        if shrinker.fails(tape) is None:  # the cause is not among the recorded inputs
             return _without_trace(protocol, failure, settings)
         tape = shrinker.shrink(tape)
     traced: TracedReplay = _replay(recording, partial(TracedReplay, view=protocol.view))
@@ -160,7 +162,7 @@ def _shrink_failure(protocol: Protocol, failure: Failure, settings: Settings) ->
 
 
 def _without_trace(protocol: Protocol, failure: Failure, settings: Settings) -> ShrunkFailure:
-    """Return a finding without steps: its runs differ, or it failed outside its nodes."""
+    """Return the failure without steps, if its run is nondeterministic or cannot be replayed."""
     header = Header(
         protocol=protocol.name,
         source="simulator",
@@ -176,8 +178,9 @@ def _without_trace(protocol: Protocol, failure: Failure, settings: Settings) -> 
 def _unrecovered(
     protocol: Protocol, recording: Recording, failure: Failure
 ) -> tuple[list[Input], list[Input], str]:
-    """Return the shortest tape found after which the healed cluster does not recover, with the
-    events that follow and the failure; the whole tape if no healed cluster shows it.
+    """Shrink a liveness failure; return (inputs before healing, inputs after it, message).
+
+    If no replay reproduces the failure, the first list is the whole recording.
     """
     tape, promise = recording.tape, failure.promise
     (end,) = (index for index, input in enumerate(tape) if input.arguments == ("heal", FAULTS_OVER))
@@ -209,13 +212,13 @@ def record(protocol: Protocol, seed: int, settings: Settings) -> tuple[Header, l
 
 
 def narrow(protocol: Protocol, failure: Failure, settings: Settings) -> tuple[Failure, Settings]:
-    """Return narrower settings with which the seed still fails: fewer faults, clients and steps.
+    """Return settings with fewer nodes, faults, clients and steps with which the seed still fails.
 
-    For failures that only whole runs show, such as a cluster that never recovers.
+    This shrinks failures that only whole runs show, such as a cluster that never recovers.
     """
 
     def proposals() -> Iterator[Settings]:
-        if not settings.liars:  # among fewer members the same liars would weigh more
+        if not settings.liars:  # with fewer nodes, too many might be Byzantine
             yield from (replace(settings, nodes=few) for few in range(1, settings.nodes or 6))
         for fault in settings.faults:
             yield replace(settings, faults=tuple(f for f in settings.faults if f != fault))
@@ -264,7 +267,7 @@ def _header(protocol: Protocol, failure: Failure, settings: Settings, replay: Re
 
 
 HIDDEN = frozenset({"send", "sync", "note", "heal", "partition"})
-"""Events that a short story leaves out: a send is visible where the message arrives."""
+"""The kinds of events that the printed counterexample omits; a message shows where it arrives."""
 OPERATIONS = frozenset({"invoke", "ok", "fail", "info"})
 """Events of clients, whose operations may lack a key, a value or a result."""
 
@@ -282,7 +285,7 @@ def _line(event: TraceEvent, changes: Mapping[str, Any], defaults: Defaults) -> 
 
 
 def _brief(value: Any, defaults: Defaults) -> Any:
-    """Leave out the fields that have their declared default."""
+    """Return `value` without the record fields that have their declared default."""
     match value:
         case dict():
             usual = defaults.get(str(value.get("type")), {})

@@ -1,9 +1,8 @@
-"""The run that follows a tape once everything has healed: for invariants that only a recovery can
-break.
+"""Replays a prefix of a run and then heals it, so that liveness failures can be shrunk too.
 
-Part of a tape is replayed without chance, and the resulting cluster continues as a simulation
-without faults, in which it must recover.  In this way, whatever made recovery impossible can be
-shortened like the tape of any other failure.
+The recorded inputs are replayed, and the resulting cluster continues as a simulation without
+faults, in which it must recover.  The inputs that prevent the recovery can then be shrunk like
+those of any other failure.
 """
 
 from __future__ import annotations
@@ -21,14 +20,14 @@ from comitia.sim.replay.tape import Input, Recording
 from comitia.sim.simulation import Simulation
 
 FIRST_NEW_CLIENT = 1_000_000
-"""Client numbers of the aftermath start here: earlier clients have given up."""
+"""The first client ID after healing; it is above those of all earlier clients."""
 
 
 class HealingReplay(Replay):
-    """A world that replays a tape and then suffers no further faults."""
+    """A replay that continues without faults after its last input, and checks that it recovers."""
 
     sim: Recording
-    """The simulation that follows the tape, with a tape of its own."""
+    """The simulation after the replay, which records its own inputs."""
 
     def __init__(
         self,
@@ -37,9 +36,11 @@ class HealingReplay(Replay):
         bound: int,
         variation: int,
     ) -> None:
-        """Continue the cluster of `recording`, which has ended; it must recover within `bound`
-        times its patience.  Hosts that were dead at the end stay dead.  `latest` is the function
-        that `recover` asks; `variation` changes the random choices after the tape.
+        """Prepare to replay inputs of the finished `recording`.
+
+        The cluster must then recover within `bound` base timeouts; hosts that were dead at the end
+        of the recording stay dead.  `latest` makes the function with which `recover` finds the
+        leader, and `variation` changes the random choices after the replay.
         """
         super().__init__(
             list(recording.hosts),
@@ -58,13 +59,13 @@ class HealingReplay(Replay):
         self.sim = self.go_on()
         try:
             recover(self.sim, self.latest(self.sim), self.bound)
-        # As in a tape: every exception that a node raises is a finding.
+        # As during the replay, any exception from a node is a failure of the run.
         except USER_ERRORS as error:
             return self.sim.name(error)
         return None
 
     def go_on(self) -> Recording:
-        """Return a simulation of the cluster as it is; messages under way are lost."""
+        """Return a fault-free simulation that continues from here; messages in flight are lost."""
         was = self.recording
         plan = replace(
             was.plan,

@@ -1,9 +1,8 @@
-"""Run a tape again, whole or in part, without chance: the same steps, or as many as are still
-possible.
+"""Replays all or some of the recorded inputs of a run (its *tape*), without randomness.
 
-An input that has become meaningless (a message that no node sent, a timer that no node set) is
-skipped.  If a message has other contents than on the tape, because an earlier input was left out,
-it is taken in place of the original.
+An input that is no longer possible, such as a message that no node has sent or a timer that is not
+set, is skipped.  If a message differs from the recorded one, because an earlier input was removed,
+the most similar message in flight is delivered instead.
 """
 
 from __future__ import annotations
@@ -24,7 +23,7 @@ from comitia.sim.workload import Op, Workload
 
 
 class Replay(Cluster):
-    """A world that replays a tape."""
+    """A cluster that takes its events from a list of recorded inputs."""
 
     def __init__(
         self,
@@ -34,7 +33,7 @@ class Replay(Cluster):
         workload: Workload,
         liars: frozenset[NodeId] = frozenset(),
     ) -> None:
-        """Messages of `liars` are delivered even if their nodes did not send them."""
+        """Messages from the Byzantine nodes `liars` are delivered even if they were never sent."""
         super().__init__(ids, make, promises, workload, False, liars)
         self.in_flight: dict[tuple[NodeId, NodeId], list[Any]] = defaultdict(list)
         self.arrived: dict[tuple[NodeId, NodeId], list[Any]] = defaultdict(list)
@@ -46,16 +45,16 @@ class Replay(Cluster):
         self.applied: list[Input] = []
         """The inputs that were possible, up to the violation if there is one."""
         self.admitted: set[tuple[NodeId, NodeId]] = set()
-        """Strangers, each with the hosts that listen to it."""
+        """The pairs (host with a replaced disk, peer that has admitted it)."""
 
     def play(self, tape: Sequence[Input]) -> Violation | None:
-        """Replay `tape`; return the first violation."""
+        """Replay the inputs in `tape`; return the first violation, if any."""
         for self.input in tape:
             self.time, self.drawn = self.input.time, 0
             self.shown[self.input.host] = self.input.clock - self.time
             try:
                 sensible = self._apply(self.input)
-            # As in `simulate`: every exception that a node raises is a finding.
+            # As in `simulate`, any exception from a node is a failure of the run.
             except USER_ERRORS as error:
                 self.applied.append(self.input)
                 return self.name(error)
@@ -122,7 +121,7 @@ class Replay(Cluster):
             self.end(*input.arguments)
             return True
         if waiting is not None:
-            self.end(waiting[0], "info")  # on the tape it had been answered
+            self.end(waiting[0], "info")  # its answer was shrunk away
         self.invoke(op)
         return True
 
@@ -139,12 +138,12 @@ class Replay(Cluster):
         alike = [message for message in waiting if _kind(message) is kind]
         if not alike:
             return None
-        message = max(reversed(alike), key=partial(_likeness, wanted))  # of equals the latest
+        message = max(reversed(alike), key=partial(_likeness, wanted))  # ties go to the latest
         waiting.remove(message)
         self.arrived[src, to].append(message)
         return message
 
-    # Methods that a world needs.
+    # The methods that `Cluster` requires.
 
     def replace_disk(
         self, host: Host, values: Values | None, snapshots: Mapping[Slot, Any], mark: int
@@ -164,13 +163,13 @@ class Replay(Cluster):
             self.in_flight[src, to].append(message)
 
     def forward(self, src: NodeId, to: NodeId, op: Op) -> None:
-        """Do nothing: the tape says when the operation arrives, as a request."""
+        """Do nothing: the arrival of a forwarded operation is a recorded input of its own."""
 
     def arm(self, host: Host, timer: Timer, after: tuple[int, int]) -> None:
         host.timers[timer] = after
 
     def draw(self, host: Host, options: Sequence[Any]) -> int:
-        """Repeat the choice on the tape; a step that has changed may get the first option."""
+        """Repeat the recorded choice; if the step has changed and there is none, take option 0."""
         chosen = self.input.chosen[self.drawn :]
         self.drawn += 1
         return chosen[0] if chosen and chosen[0] < len(options) else 0

@@ -1,11 +1,11 @@
-"""From a failing run to the shortest story that still fails: delta debugging of a tape.
+"""Shrinks the recorded inputs of a failing run (its *tape*) by delta debugging.
 
 Zeller, Hildebrandt: Simplifying and Isolating Failure-Inducing Input, IEEE TSE 28(2), 2002.
 
-First whole nodes, clients, links and kinds of input are left out, then ever smaller pieces of the
-tape, down to single inputs.  Then the events are made simpler (a write is on disk at once, a turn
-ends at once), then pairs of inputs that need each other are left out, and finally the waiting times
-in between.  A shorter tape counts when it breaks the same invariant.
+First whole nodes, clients, links and kinds of input are removed, then ever smaller pieces of the
+tape, down to single inputs.  Then events are simplified (a write is durable at once, a turn ends at
+once), then pairs of inputs that depend on each other are removed, and finally the pauses between
+inputs.  A shorter tape is kept if it violates the same invariant.
 """
 
 from __future__ import annotations
@@ -16,33 +16,35 @@ from comitia.sim.replay.replayer import Replay
 from comitia.sim.replay.tape import Input
 
 ATTEMPTS = 10_000
-"""The most replays of a tape: a limit that, unlike time, gives the same story on every machine."""
+"""The most replays per shrink; unlike a time limit, this gives the same result on every machine."""
 
 PAIRS = 60
-"""All pairs are tried once no more inputs than these are left; before, only pairs of timers."""
+"""On tapes up to this length all pairs of inputs are tried; on longer ones, only timers."""
 
 GAPS_US = (1_000, 10_000, 100_000, 1_000_000)
-"""The longest pauses between two events that are tried."""
+"""The limits on the pause between two inputs that shrinking tries, the shortest first."""
 
 Tape = list[Input]
 
 
 def is_first_start(input: Input, index: int, tape: Tape) -> bool:
-    """Return whether this is a node's first start, which no story mentions."""
+    """Return whether `input` is a node's first start, which counterexamples do not count."""
     return input.name == "start" and not any(
         before.name == "start" and before.host == input.host for before in tape[:index]
     )
 
 
 class Shrinker:
-    """Shortens a tape that breaks `promise`."""
+    """Shrinks a list of recorded inputs while it still violates one given invariant."""
 
     def __init__(self, fresh: Callable[[], Replay], promise: str, attempts: int = ATTEMPTS) -> None:
-        """`fresh` returns a world in which nothing has happened yet."""
+        """`fresh` returns a new `Replay` for each attempt."""
         self.fresh, self.promise, self.attempts = fresh, promise, attempts
 
     def fails(self, tape: Tape) -> Tape | None:
-        """Return the inputs of `tape` that took effect before it broke the invariant, or None."""
+        """Replay `tape`; return the inputs that took effect if it violates the invariant, else
+        None.
+        """
         self.attempts -= 1
         replay = self.fresh()
         violation = replay.play(tape)
@@ -62,7 +64,7 @@ class Shrinker:
         return self.compress_time(best)
 
     def take(self, best: Tape, cuts: Callable[[Tape], Iterator[Tape]]) -> None:
-        """Try the shorter tapes that `cuts` proposes, and continue from each that still fails."""
+        """Try each candidate that `cuts` yields, and update `best` in place if it still fails."""
         for candidate in cuts(best):
             if self.attempts <= 0:
                 break
@@ -72,7 +74,7 @@ class Shrinker:
 
     @staticmethod
     def groups(best: Tape) -> Iterator[Tape]:
-        """Propose to leave out all inputs of one kind, one client, one node or one link."""
+        """Yield candidates without all inputs of one kind, one client, one node or one link."""
         yield [input for input in best if input.name != "note"]
         for name in sorted({input.name for input in best} - {"start"}):
             yield [input for input in best if input.name != name]
@@ -94,7 +96,7 @@ class Shrinker:
 
     @staticmethod
     def pieces(best: Tape) -> Iterator[Tape]:
-        """Propose to leave out one piece: halves first, single inputs last; the end first."""
+        """Yield candidates without one contiguous piece, from halves down to single inputs."""
         size = len(best) // 2
         while size:
             end = len(best)
@@ -105,7 +107,7 @@ class Shrinker:
 
     @staticmethod
     def simpler(best: Tape) -> Iterator[Tape]:
-        """Propose tapes without separate syncs and ends of turns: earlier inputs include them."""
+        """Yield candidates in which syncs and ends of turns happen at once, not separately."""
         late = ("sync", "turn_over")
         yield [i._replace(instant=True, held=False) for i in best if i.name not in late]
         for index in reversed(range(len(best))):
@@ -118,9 +120,10 @@ class Shrinker:
 
     @staticmethod
     def pairs(best: Tape) -> Iterator[Tape]:
-        """Propose to leave out two inputs: a crash with its restart, a question with its answer.
+        """Yield candidates without two inputs that may depend on each other.
 
-        Or a timeout of one node with a timeout of another: the two may have to reach the same term.
+        Examples are a crash and its restart, a request and its reply, or the timeouts by which two
+        nodes reach the same term.
         """
         few = len(best) <= PAIRS
         for later in reversed(range(len(best))):
@@ -129,7 +132,7 @@ class Shrinker:
                     yield best[:earlier] + best[earlier + 1 : later] + best[later + 1 :]
 
     def compress_time(self, best: Tape) -> Tape:
-        """Return the tape with the least waiting that still fails."""
+        """Return `best` with the shortest pauses between inputs with which it still fails."""
         for gap in GAPS_US:
             compressed = self.fails(without_waiting(best, gap))
             if compressed is not None and len(compressed) == len(best):

@@ -1,7 +1,7 @@
-"""A run as a list of its inputs, without times or chance: `Replay` takes it.
+"""Records a simulation as a *tape*: the list of its inputs, which `Replay` can run again.
 
-`Recording` is a simulation that notes every input of its world.  An input holds everything that the
-world needs to repeat it, so a part of the list is itself a run: shrinking relies on this.
+Each input holds everything that is needed to repeat it, including its time and its random choices,
+so any sublist is itself a run.  Shrinking relies on this.
 """
 
 from __future__ import annotations
@@ -17,12 +17,12 @@ from comitia.sim.workload import Op
 
 
 class Input(NamedTuple):
-    """One event in a cluster."""
+    """One recorded input of a cluster, such as a delivered message, a timer or a crash."""
 
     name: str
-    """The method of `Cluster`, or `note`."""
+    """The name of the method of `Cluster` that handles the input."""
     host: NodeId
-    """The host that it happened to; 0 for clients and notes."""
+    """The host that gets the input; 0 for events of clients and of the whole cluster."""
     arguments: tuple[Any, ...]
     """The arguments of the method.  For `sync` and `crash`, the number of latest writes that are
     *not* on disk afterwards: this stays true when earlier writes are left out.
@@ -31,24 +31,24 @@ class Input(NamedTuple):
     clock: int
     """The time on the host's own clock."""
     held: bool = False
-    """The turn stayed open: more input was awaited."""
+    """Whether the turn stayed open for more input after this step."""
     instant: bool = False
-    """The writes of the step were on disk at once."""
+    """Whether the writes of the step were durable at once."""
     chosen: tuple[int, ...] = ()
     """The random choices of the step, each as the index of its option."""
 
 
 class Recording(Simulation):
-    """A simulation that keeps its tape."""
+    """A simulation that records each of its inputs in `tape`."""
 
     def __init__(self, *arguments: Any) -> None:
         self.tape: list[Input] = []
         self.depth = 0
-        self._handled = 0  # the place on the tape of the input that is being handled
+        self._handled = 0  # the index in `tape` of the input being handled
         super().__init__(*arguments)
 
     def _note(self, name: str, host: Host, *arguments: Any) -> None:
-        """Record an event of `host`, unless it follows from the event being handled."""
+        """Record an input of `host`, unless it is only a consequence of the current one."""
         if self.depth == 0:
             self._handled = len(self.tape)
             self.tape.append(Input(name, host.id, arguments, self.time, host.now))
