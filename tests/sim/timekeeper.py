@@ -57,7 +57,7 @@ class Timekeeper(Node):
         elapsed, wall = self.elapsed_ms(out), self.wall_ms(out)
         self.clock = self.clock.looked(elapsed, wall, self.voters)
         self.consider(out)
-        self.record(out)
+        self.tell(out)
         out.set_timer("look", (REPORT_INTERVAL_MS, REPORT_INTERVAL_MS))
 
     def on_message(self, src: NodeId, message: Message, out: Any) -> None:
@@ -68,7 +68,7 @@ class Timekeeper(Node):
         self.clock = self.clock.heard(src, elapsed, message.wall_ms, message.time_ms)
         self.consider(out)
         if self.clock.known and not known:
-            self.record(out)
+            self.tell(out)
 
     def consider(self, out: Any) -> None:
         """Begin the time if nobody else can; keep it; and stamp something with it."""
