@@ -1,4 +1,4 @@
-"""ABD's guarantees beside linearizability, which is checked on histories."""
+"""ABD's guarantees other than linearizability, which is checked on histories."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from comitia.protocols.abd.messages import Key, Timestamp, Value
 
 
 class OneValueATimestamp(Invariant):
-    """Copies with one timestamp hold one value, on whatever replicas and in whatever lifetimes."""
+    """Copies with the same timestamp hold the same value, on all replicas and across restarts."""
 
     watch: ClassVar = ("registers",)
 

@@ -18,7 +18,7 @@ class Timestamp(Record, order=True):
 
 
 class Tagged(Record):
-    """A replica's copy of one register."""
+    """A replica's copy of one register: the value with its timestamp."""
 
     timestamp: Timestamp = Timestamp()
     value: Value = None
@@ -47,7 +47,7 @@ class Query(Message):
 
 
 class Held(Message):
-    """The replica's copy."""
+    """The answer to Query: the replica's copy of the register."""
 
     number: int
     tagged: Tagged

@@ -1,4 +1,4 @@
-"""Small worlds of ABD."""
+"""Bounded models of ABD, for the model checker."""
 
 from __future__ import annotations
 

@@ -40,7 +40,7 @@ LIFE_SHIFT = 40
 
 
 class Operation(Record):
-    """The two phases under way for one key, and the requests that wait for the next ones."""
+    """The two phases in flight for one key, and the requests that wait for the next ones."""
 
     number: int = 0
     storing: bool = False
@@ -82,7 +82,7 @@ class Abd(Node):
         self.life = 0
         self.number = 0
         self.operations: Table[Key, Operation] = Table()
-        self.keys: Table[int, Key] = Table()  # by the number of a phase under way
+        self.keys: Table[int, Key] = Table()  # by the number of a phase in flight
         self.fresh: tuple[Key, ...] = ()
 
     def on_start(self, out: Out) -> None:
@@ -120,7 +120,7 @@ class Abd(Node):
         out.set_timer(_timer(key), after=self.retry_ms)
 
     def on_timer(self, timer: Timer, out: Out) -> None:
-        """Ask the silent replicas again; a repeated question does no harm."""
+        """Ask the silent replicas again; a repeated message does no harm."""
         key = _key(timer)
         operation = self.operations.get(key)
         if operation is None:

@@ -1,4 +1,4 @@
-"""The variables of Abd.tla in the class `Abd`."""
+"""The refinement mapping from the class `Abd` to the variables of Abd.tla."""
 
 from __future__ import annotations
 

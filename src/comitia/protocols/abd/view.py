@@ -1,4 +1,4 @@
-"""The view of an ABD member that status and the explorer show."""
+"""How `comitia status` and the explorer display an ABD member."""
 
 from __future__ import annotations
 

@@ -6,8 +6,8 @@ lieutenants obey the same order.  IC2: if the commander is loyal, they obey his.
 
 Covered: OM(m), oral messages, for more than 3m generals (section 3), and SM(m), signed messages,
 for any number (section 4).  Read `messages.py`, `general.py`, then `oral.py` and `signed.py`.
-`adversary.py` searches everything that traitors can do in lock step; `models.py` has OM(1) for the
-model checker; `counts.py` the numbers of messages.
+`adversary.py` searches everything that traitors can do in synchronous rounds; `models.py` has OM(1)
+for the model checker; `message_counts.py` the numbers of messages.
 
 **Left out**: networks in which some generals cannot reach each other directly (section 5); orders
 other than ATTACK and RETREAT.

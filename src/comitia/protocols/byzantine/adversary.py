@@ -1,13 +1,14 @@
-"""Every behaviour of the traitors, in lock step: the paper's world of rounds, searched whole.
+"""An exhaustive search of all that traitors can do, in the paper's synchronous rounds.
 
-Traitors are no nodes here but one coalition.  It reads all that loyal generals send in a round
-before it speaks in that round (it *rushes*), speaks to each loyal general as it likes, and decides
-which of several signed messages with one value a general hears first.  It cannot speak in another's
-name (A2) nor sign with it (A4).  Silence needs no case of its own in OM, where it is RETREAT.
+The traitors are one coalition, not separate nodes.  It reads all that loyal generals send in a
+round before it sends its own messages (it *rushes*), may send each loyal general something else,
+and decides which of several signed messages with one value a general receives first.  It cannot
+send in another's name (A2) nor sign with it (A4).  Silence needs no case of its own in OM, where it
+means RETREAT.
 
-The generals are the classes that every other world runs.  Those equal after a round are one;
-in the last round what a general hears is chosen apart from what the others hear, so that the orders
-each can be brought to obey are found one general at a time.
+The loyal generals are the same classes that the simulator runs.  States that are equal after a
+round are merged.  In the last round each general's messages are chosen independently, so the orders
+that it can be brought to obey are found one general at a time.
 """
 
 from __future__ import annotations
@@ -37,7 +38,7 @@ Heard = tuple[Sent, ...]
 
 
 class Outbox(Out):
-    """Collects what a general sends; its rounds end when this world says so."""
+    """An output that collects a general's messages; the search, not a timer, ends its rounds."""
 
     def __init__(self, src: NodeId) -> None:
         self.src = src
@@ -51,7 +52,7 @@ class Outbox(Out):
 
 
 class Silent(Out):
-    """An output for generals who only listen: they send at the end of a round, and only then."""
+    """An output for a general that only receives: generals send only at the end of a round."""
 
 
 @dataclass(frozen=True)
@@ -59,19 +60,17 @@ class Search:
     """The result of a search."""
 
     battles: int
-    """Distinct situations at the beginning of a round."""
+    """The number of distinct states at the beginning of a round."""
     ways: int
-    """Distinct ways in which such a round can go for one general, summed over all situations."""
+    """The number of distinct outcomes of a round for one general, summed over all states."""
     broken: str = ""
-    """The broken condition, IC1 or IC2, or an empty text."""
+    """The violated condition, IC1 or IC2; empty if there is none."""
     lies: tuple[Heard, ...] = ()
-    """For each round of a run that breaks the condition: all messages that loyal
-    generals received.
-    """
+    """The counterexample: for each round, all messages that loyal generals received."""
 
 
 class _Battle(NamedTuple):
-    """The beginning of a round: the loyal generals, and what they sent."""
+    """The state at the beginning of a round: the loyal generals, and what they sent."""
 
     generals: tuple[General, ...]
     in_flight: Heard
@@ -140,7 +139,7 @@ def _signatures(sent: Iterable[Sent]) -> frozenset[Signed]:
 
 
 class _Way(NamedTuple):
-    """One way in which a round may go for one general."""
+    """One possible outcome of a round for one general."""
 
     general: General
     sent: Heard
@@ -148,7 +147,7 @@ class _Way(NamedTuple):
 
 
 def _ways(general: General, battle: _Battle, traitors: Collection[NodeId]) -> list[_Way]:
-    """Return the ways in which this round may go for `general`, one for each outcome."""
+    """Return the distinct possible outcomes of this round for `general`."""
     if general.order is not None:
         return [_Way(general, (), ())]
     honest = tuple(sent for sent in battle.in_flight if sent.to == general.id)
@@ -177,16 +176,18 @@ def _ways(general: General, battle: _Battle, traitors: Collection[NodeId]) -> li
 
 
 def _oral(general: OralGeneral, traitors: Collection[NodeId]) -> list[list[Heard]]:
-    """Return one of two values along each path that ends in a traitor; their order
-    does not matter.
+    """Return the traitors' choices in OM: either value along each path that ends in a traitor.
+
+    The order of these messages does not matter.
     """
     paths = (path for path in general.due(general.round) if path[-1] in traitors)
     return [[(Sent(path[-1], general.id, Oral(v, path)),) for v in VALUES] for path in paths]
 
 
 def _signed(general: General, honest: Heard, orders: Iterable[Signed]) -> list[list[Heard]]:
-    """For each value a general takes the first message: one of `orders`, which the traitors can
-    sign, or one that a loyal general sent.
+    """Return the traitors' choices in SM: which message with each value a general gets first.
+
+    It is one of `orders`, which the traitors can sign, or one that a loyal general sent.
     """
     choices: list[list[Heard]] = []
     for value in VALUES:
@@ -216,7 +217,7 @@ def _signable(battle: _Battle, traitors: Collection[NodeId]) -> list[Signed]:
 
 
 def _judge(ways: list[list[_Way]]) -> tuple[str, Heard] | None:
-    """Return the condition that some choice of the last round's ways breaks, and its messages."""
+    """Return IC1 or IC2 and the messages that violate it in the last round; None if none can."""
     commander = next((way.general for way in ways[0] if _commands(way.general)), None)
     lieutenants = [some for some in ways if not _commands(some[0].general)]
     for some in lieutenants if commander is not None else ():
@@ -238,6 +239,6 @@ def _commands(general: General) -> bool:
 
 
 def _heard(lieutenants: list[list[_Way]], chosen: dict[NodeId, _Way]) -> Heard:
-    """Return what loyal lieutenants hear when those in `chosen` go that way."""
+    """Return the messages that loyal lieutenants receive, given the outcomes in `chosen`."""
     taken = (chosen.get(some[0].general.id, some[0]) for some in lieutenants)
     return tuple(sent for way in taken for sent in way.heard)

@@ -6,14 +6,10 @@ from math import prod
 
 
 def oral_messages(n: int, m: int) -> int:
-    """Return the messages of OM(m) among n generals: the sum for k = 1..m+1 of
-    (n-1)(n-2)...(n-k).
-    """
+    """Count the messages of OM(m) among n generals: the sum of (n-1)...(n-k) for k = 1..m+1."""
     return sum(prod(range(n - k, n)) for k in range(1, m + 2))
 
 
 def signed_messages(n: int, m: int) -> int:
-    """Return the messages of SM(m) among n generals: a loyal commander's order, passed
-    on once by each.
-    """
+    """Count the messages of SM(m) among n loyal generals: each lieutenant relays the order once."""
     return (n - 1) + ((n - 1) * (n - 2) if m else 0)

@@ -1,4 +1,4 @@
-"""The common part of both algorithms' generals: rounds, an order to give, an order to obey.
+"""The base class of the loyal generals in OM(m) and SM(m), which runs the rounds.
 
 Assumptions A1 to A3 of the paper: every message arrives, its receiver knows the sender, and silence
 is noticed.  Generals act in rounds: a message that does not arrive before its round ends counts as
@@ -53,9 +53,7 @@ class General(Node):
 
     @property
     def last_round(self) -> int:
-        """The last round: m traitors cannot be the only senders in all of m+1 rounds, so
-        one is honest.
-        """
+        """Round m + 1: with m traitors, any chain of m + 1 senders includes a loyal general."""
         return self.m + 1
 
     def on_start(self, out: Out) -> None:

@@ -1,6 +1,6 @@
 """Interactive consistency (section 1): the guarantees among loyal generals.
 
-A traitor is any node that is no `General`.
+A traitor is any node that is not a `General`.
 """
 
 from __future__ import annotations

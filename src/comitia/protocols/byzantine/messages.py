@@ -8,7 +8,7 @@ from comitia.kernel import Message, NodeId
 
 ATTACK: Final = "ATTACK"
 RETREAT: Final = "RETREAT"
-"""Silence means this too, and generals obey it when there is no majority (section 2)."""
+"""The default order: silence means it, and generals obey it without a majority (section 2)."""
 
 
 class Oral(Message):

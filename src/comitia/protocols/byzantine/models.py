@@ -33,7 +33,7 @@ class Traitor(Node):
         self.said = frozenset()
 
     def on_message(self, src: NodeId, message: Message, out: Out) -> None:
-        """Ignore the message, which does not bind a traitor."""
+        """Ignore the message: a traitor need not react to it."""
 
     def on_request(self, request: Request, out: Out) -> None:
         assert isinstance(request, Say)

@@ -22,7 +22,7 @@ def majority(values: Iterable[str]) -> str:
 
 
 class OralGeneral(General):
-    """Needs more than 3m generals when m of them are traitors (theorem 1)."""
+    """A loyal general of OM(m), which tolerates m traitors among more than 3m (theorem 1)."""
 
     said: Map[Path, str]
     """The value that came along each path."""
@@ -53,7 +53,7 @@ class OralGeneral(General):
                     self.end_round(out)
 
     def believable(self, src: NodeId, path: Path) -> bool:
-        """Can `src` have delivered this in time?"""
+        """Is `path` valid for a message from `src`, and has the message arrived in time?"""
         return (
             self.order is None
             # An oral message counts only if the last general on its path sent it (A2): otherwise a
@@ -94,8 +94,8 @@ class OralGeneral(General):
         return self.used((self.commander,))
 
     def used(self, path: Path) -> str:
-        """Return the value that this general uses for the last one on `path`, in the instance that
-        it commands: step 3 of OM(m), or step 2 of OM(0) on paths of the full length.
+        """Return the value that this general uses for the last general on `path`, in the instance
+        that the latter commands: step 3 of OM(m), or step 2 of OM(0) on paths of the full length.
         """
         own = self.said.get(path, RETREAT)
         if len(path) == self.last_round:

@@ -13,7 +13,9 @@ def choice(values: frozenset[str]) -> str:
 
 
 class SignedGeneral(General):
-    """Copes with m traitors among any number of generals; m+2 make the problem one (theorem 2)."""
+    """A loyal general of SM(m), which tolerates m traitors among m + 2 or more generals (theorem
+    2).
+    """
 
     values: frozenset[str]
     """The paper's V: orders properly signed by the commander."""

@@ -1,4 +1,4 @@
-"""The variables of OralMessages.tla and SignedMessages.tla in the classes of loyal generals."""
+"""The refinement mappings from loyal generals to OralMessages.tla and SignedMessages.tla."""
 
 from __future__ import annotations
 
@@ -13,7 +13,9 @@ from comitia.protocols.byzantine.oral import OralGeneral
 from comitia.protocols.byzantine.signed import SignedGeneral
 
 CRASHES = frozenset({"crash", "blackout", "upgrade", "rot", "misdirected", "lost_disk", "old_disk"})
-"""A general who restarts has forgotten what he heard; the paper counts him as a traitor."""
+"""Faults left out of the comparison: a restarted general has forgotten what he heard, so the paper
+counts him as a traitor.
+"""
 
 
 def constants(kind: type[General], nodes: Mapping[int, Node]) -> dict[str, Any]:

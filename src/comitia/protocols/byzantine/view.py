@@ -1,4 +1,4 @@
-"""The view of a general that status and the explorer show."""
+"""How `comitia status` and the explorer display a general."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ LOOK = Appearance(nodes=4, epoch="round", fields=("order",))
 
 
 def view(general: General | Traitor) -> View:
-    """Return the present state of `general` in the words common to all protocols."""
+    """Summarise the state of `general` in the terms common to all protocols."""
     if isinstance(general, Traitor):
         return View(role="traitor", epoch=0, leader=None, last=0, committed=0, voters=())
     facts = [("order", general.order or "-"), ("m", str(general.m))]

@@ -52,7 +52,7 @@ class Acceptor(Section):
             out.send(src, Accepted(key, ballot))
 
     def is_outdated(self, src: NodeId, message: Prepare | Accept) -> bool:
-        """Was `message` sent before a deletion that its proposer has learnt of since?
+        """Was `message` sent before a deletion that its proposer has since learnt of?
 
         A late message must not bring the value back (the lost delete anomaly, section 3.1).
         """

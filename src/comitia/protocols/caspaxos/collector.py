@@ -1,10 +1,10 @@
-"""Deletion: how tombstones are erased without a trace (section 3.1).
+"""Garbage collection of tombstones, which completes a deletion (section 3.1).
 
 The collector handles some keys at a time: (a) each tombstone is accepted by every acceptor; (b)
-every proposer forgets its cached promises, passes the tombstones' ballots and grows an age; (c)
-every acceptor refuses messages of younger ages; (d) every acceptor erases the registers.  Each step
-may be repeated.  A member that is down stops the collection, never a client: the keys stay
-tombstones until later.
+every proposer forgets its cached promises, moves its counter past the tombstones' ballots and
+increments its age; (c) every acceptor refuses messages with lower ages; (d) every acceptor erases
+the registers.  Each step may be repeated.  A member that is down stops the collection, never a
+client: the keys stay tombstones until later.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ class Collector(Section):
             self.waiting = self.waiting.append((key,))
 
     def collect_later(self, out: Out) -> None:
-        """The turn ends: start the timer if there is garbage to collect."""
+        """At the end of a turn, start the collection timer if there are tombstones."""
         if self.garbage and not self.collecting:
             self.collecting = True
             out.set_timer(COLLECT, after=self.collect_ms)
@@ -53,9 +53,9 @@ class Collector(Section):
         self.collecting = False
 
     def collect(self) -> None:
-        """Step (a), for the keys that have waited longest.
+        """Step (a): begin a collection of the keys that have waited longest.
 
-        A collection that has not ended by the next one is given up, and the next begins
+        A collection that is unfinished when the next one is due is abandoned, and the next begins
         with other keys.
         """
         some: dict[Key, None] = {}
@@ -86,7 +86,7 @@ class Collector(Section):
             self.step_a(replace(c, votes=(*votes, tomb)), out)
 
     def on_vote(self, src: NodeId, key: Key, ballot: Ballot, out: Out) -> None:
-        """A client's change waits for a quorum; the collection waits for all acceptors."""
+        """Count a late acceptance of a tombstone: a collection needs every acceptor."""
         if (c := self.collection) and c.step == "a":
             votes = tuple(
                 (k, b, who | {src} if (k, b) == (key, ballot) else who) for k, b, who in c.votes
@@ -94,7 +94,7 @@ class Collector(Section):
             self.step_a(replace(c, votes=votes), out)
 
     def step_a(self, c: Collection, out: Out) -> None:
-        """Continue when every tombstone is accepted by every acceptor."""
+        """Advance to step (b) once every acceptor has accepted every tombstone."""
         full = [vote for vote in c.votes if vote[0] in c.keys and vote[2] >= set(self.system)]
         c = replace(
             c,
@@ -113,7 +113,7 @@ class Collector(Section):
 
     @received(Invalidate)
     def on_invalidate(self, src: NodeId, message: Invalidate, out: Out) -> None:
-        """Step (b), at each proposer.
+        """Step (b), at each proposer: drop the cached promises and increment the age.
 
         A key is busy while the outcome of a change to it is open: erasing the register would remove
         the change's mark, and the change could be applied twice.

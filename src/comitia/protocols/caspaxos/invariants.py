@@ -81,7 +81,7 @@ class Chain(Invariant):
 
 
 class OneStateABallot(Invariant):
-    """Whatever two acceptors accepted in one ballot is the same state."""
+    """All acceptors that accept a ballot for a key accept the same state."""
 
     watch: ClassVar = ("registers",)
 
@@ -103,13 +103,13 @@ class OneStateABallot(Invariant):
 
 
 class OneConfigurationAVersion(ConfigurationsAgree):
-    """Section 2.3: members that know one version of the configuration know the same one."""
+    """Section 2.3: all members agree on the configuration of each version."""
 
     watch: ClassVar = ("configuration",)
 
     def shared(self, one: Any, other: Any) -> tuple[object, object, object]:
         if one.configuration is None or other.configuration is None:
-            return 0, None, None  # founders know it from their own files
+            return 0, None, None  # initial members know it from their own settings
         version = one.configuration.version
         known = version == other.configuration.version
         return f"version {version}", known and one.configuration, known and other.configuration

@@ -1,8 +1,8 @@
 """Changes of membership, one node at a time (section 2.3).
 
 The members agree on the next configuration in a register of its own, so that two operators cannot
-cause different changes.  Then every proposer learns of it, and only then does the next step
-follow (`walk.py`).
+cause different changes.  Then every proposer learns of it, and only then does the next step follow
+(`membership_steps.py`).
 """
 
 from __future__ import annotations
@@ -69,10 +69,10 @@ class Membership(Section):
         return any(self.ages.get(member, 0) >= age for member in now.members)
 
     def lift_fences(self, out: Out) -> None:
-        """Just started: the member that ran a removal may have died before the end,
-        perhaps this one.
+        """After a restart, readmit a member that an interrupted removal has left fenced.
 
-        If it is alive and still at work, one of the two changes has no effect.
+        The member that ran the removal, perhaps this one, may have died before the end.  If it is
+        alive and still at work, one of the two changes has no effect.
         """
         now = self.current
         if self.proposes and now.prepare == now.accept and self.fences(now):
@@ -85,7 +85,9 @@ class Membership(Section):
         return value, now
 
     def on_claimed(self, wanted: Configuration, now: Configuration, out: Out) -> None:
-        """The register of configurations holds `now`."""
+        """Continue the membership change, now that the configuration register is known to hold
+        `now`.
+        """
         if (w := self.walk) is None:
             return
         if w.step == "learn":
@@ -133,7 +135,7 @@ class Membership(Section):
                 self.repeat(out)
 
     def refuse_outdated(self, request: Reconfigure, now: Configuration, out: Out) -> None:
-        """`request` was made for an older configuration than `now`.
+        """Refuse `request`, which was made for an older configuration than `now`.
 
         The paper's steps build on one another.  A request that waited during other changes would
         undo them, perhaps long after their operator saw them complete.
@@ -189,7 +191,7 @@ class Membership(Section):
                 out.broadcast(self.system, ListKeys(w.version))
 
     def step_over(self, out: Out) -> None:
-        """The first step is done."""
+        """Drop the completed step of the membership change, and begin the next."""
         w = self.walk
         assert w is not None
         self.walk = replace(w, steps=w.steps[1:])
@@ -202,7 +204,7 @@ class Membership(Section):
 
     @received(Done)
     def on_done(self, src: NodeId, message: Done, out: Out) -> None:
-        """Another member has carried out the present step."""
+        """Count a member that has carried out the current step, and advance once enough have."""
         w, version = self.walk, message.version
         if w is None or w.step != message.step:
             return  # an answer from an earlier step
@@ -244,7 +246,7 @@ class Membership(Section):
             found = found.set(key, True)
         parts = w.parts | {part}
         self.walk = w = replace(w, parts=parts, found=found)
-        out.set_timer(STEP, after=self.step_ms)  # the others are on their way
+        out.set_timer(STEP, after=self.step_ms)  # the others are in flight
         told = Counter((node, count) for node, _, count in parts)
         if self.system.is_read_quorum({node for (node, count), n in told.items() if n == count}):
             self.walk = replace(
@@ -253,7 +255,7 @@ class Membership(Section):
             self.rescan(out)
 
     def rescan(self, out: Out) -> None:
-        """Have every key accepted again, some at a time."""
+        """Rewrite every key unchanged, some at a time, so that a current quorum holds it."""
         w = self.walk
         assert w is not None
         if w.position == len(w.keys) and not w.asked:
@@ -274,7 +276,7 @@ class Membership(Section):
 
     @received(Configure)
     def on_configure(self, src: NodeId, message: Configure, out: Out) -> None:
-        """Another configuration is in force from now on."""
+        """Adopt the announced configuration, and acknowledge it."""
         self.adopt(message.configuration, message.round, out)
         out.send(src, Done(message.configuration.version, "configure", self.round))
 
@@ -292,8 +294,9 @@ class Membership(Section):
 
     @received(ListKeys)
     def on_list_keys(self, src: NodeId, message: ListKeys, out: Out) -> None:
-        """A key always belongs to the same part, whichever other keys exist, so that parts of
-        several answers fit together.
+        """Send this acceptor's keys, split into parts by hash.
+
+        A key's part does not depend on the other keys, so parts of several answers fit together.
         """
         parts = 1 << (len(self.registers) // KEYS_A_MESSAGE).bit_length()
         keys: list[list[Key]] = [[] for _ in range(parts)]
@@ -311,7 +314,7 @@ class Membership(Section):
 
     @received(Join)
     def on_join(self, src: NodeId, message: Join, out: Out) -> None:
-        """This node becomes a member: its acceptor is ready, then its proposer."""
+        """Join the cluster: reset the acceptor, then advance the proposer's age and counter."""
         version = message.version
         if version > self.joined:
             # The keys of a former member may have been deleted since: start empty.  Its ages stay,
@@ -320,5 +323,5 @@ class Membership(Section):
         out.send(src, Done(version, "join", 0))
         self.age, self.round = max(self.age, message.age), max(self.round, message.round)
         if not self.proposes:
-            self.restart_rounds(out)  # operations under way use an older configuration
+            self.restart_rounds(out)  # operations in flight use an older configuration
         out.send(src, Done(version, "join", self.round))

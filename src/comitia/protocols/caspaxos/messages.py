@@ -39,7 +39,7 @@ EMPTY = State()
 
 
 class Register(Record):
-    """An acceptor's memory of one key, with the columns of the paper's table (section 3.1)."""
+    """An acceptor's stored state for one key: the columns of the paper's table (section 3.1)."""
 
     promise: Ballot = ZERO
     ballot: Ballot = ZERO
@@ -52,7 +52,7 @@ class Register(Record):
 
 
 class Configuration(Record):
-    """The members asked, and how many must agree: a quorum system made of counts (section 2.3).
+    """The members of each phase, and how many of them form a quorum (section 2.3).
 
     Phase 1 and phase 2 differ only in the middle of a change.
     """
@@ -121,8 +121,8 @@ class Accepted(Message):
 
 
 class Conflict(Message):
-    """`ballot` is refused, because a greater one, `seen`, or a younger age of its
-    proposer is known.
+    """The acceptor refuses `ballot`: it knows a greater one, `seen`, or a later age of the
+    proposer.
     """
 
     key: Key
@@ -135,8 +135,8 @@ Tombs = tuple[tuple[Key, Ballot], ...]
 
 
 class Invalidate(Message):
-    """To every proposer (section 3.1, step 2b): forget what is cached for these keys, and pass
-    these ballots.  `number` distinguishes collections.
+    """To every proposer (section 3.1, step 2b): forget what is cached for these keys, and use only
+    higher ballots than these.  `number` distinguishes collections.
     """
 
     number: int
@@ -146,7 +146,10 @@ class Invalidate(Message):
 
 
 class Invalidated(Message):
-    """Done, except for the `busy` keys; older messages of this proposer have an age below `age`."""
+    """The answer to Invalidate, done for all but the `busy` keys.
+
+    Earlier messages of this proposer have an age below `age`.
+    """
 
     number: int
     age: Age
@@ -161,7 +164,7 @@ class RefuseYounger(Message):
 
 
 class AgesKept(Message):
-    """Done."""
+    """The answer to RefuseYounger: the acceptor has stored the ages."""
 
     number: int
 
@@ -174,7 +177,7 @@ class Erase(Message):
 
 
 class Erased(Message):
-    """Done, except for the keys `kept`, which hold another state now."""
+    """The answer to Erase: all keys are erased except those in `kept`, which were used since."""
 
     number: int
     kept: tuple[Key, ...]
@@ -189,7 +192,7 @@ class Fence(Message):
 
 
 class Join(Message):
-    """A new acceptor begins empty, as if it had been down for ever (section 2.3)."""
+    """Resets a new acceptor: it begins empty, as if it had always been down (section 2.3)."""
 
     version: int
     age: Age

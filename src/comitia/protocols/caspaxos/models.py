@@ -1,4 +1,4 @@
-"""Small worlds of CASPaxos: proposers beside acceptors, one key."""
+"""Bounded models of CASPaxos for the model checker: one key, separate proposers and acceptors."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ KEY = b"k"
 
 
 class Rival(CasPaxos):
-    """A proposer that is not an acceptor, and never leaps."""
+    """A proposer that is not an acceptor, and skips no ballots when it retries."""
 
     leap = 0
 
@@ -34,7 +34,7 @@ def changing(
     one_round_trip: bool,
     breaks: str = "",
 ) -> Model:
-    """Return acceptors and one proposer for each of `commands`, which it receives one by one."""
+    """Return a model with one proposer for each script in `commands`, which it runs in order."""
     acceptors = tuple(system)
     first = max(acceptors) + 1
 
@@ -65,7 +65,7 @@ def changing(
 
 
 def _renamed(proposer: Rival, new: Rename) -> dict[str, Any]:
-    """Rename acceptors, which are interchangeable where all quorums are counts."""
+    """Rename acceptors for symmetry reduction: they are interchangeable in threshold quorums."""
     operations = (
         (
             key,

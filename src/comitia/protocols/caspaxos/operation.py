@@ -1,4 +1,4 @@
-"""A round of changes to one key, under way at its proposer."""
+"""A proposer's state for the changes of one key that are in flight."""
 
 from __future__ import annotations
 

@@ -57,7 +57,7 @@ class Proposer(Section):
         )
 
     def begin_fresh(self, out: Out) -> None:
-        """The turn ends: begin one round per key for the requests of the turn."""
+        """At the end of a turn, begin one round per key for the requests of the turn."""
         fresh, self.fresh = self.fresh, ()
         for key in fresh:
             operation = self.operations.get(key)
@@ -82,7 +82,7 @@ class Proposer(Section):
 
         A proposer that works in one round trip has its next ballot promised before others know of
         this one.  A rival that used the number just above would be too late every time.  So each
-        further try leaps.
+        retry skips more rounds (`leap`).
         """
         self.round += 1 + self.leap * operation.tries
         ballot = Ballot(self.round, self.id)
@@ -210,7 +210,7 @@ class Proposer(Section):
                     self.on_collected(key, operation, out)
                 case Identity():
                     self.on_written_again(key, out)
-        # deleted, or read in vain: acceptors remember the tombstone
+        # deleted, or read while absent: either way acceptors store a tombstone
         if operation.state.value is None:
             self.on_tombstone(key)
         elif key in self.garbage:  # rewritten: a collection would only disturb its writers
@@ -241,13 +241,13 @@ class Proposer(Section):
         self.operations = self.operations.set(message.key, operation)
 
     def restart_rounds(self, out: Out) -> None:
-        """Forget all answers counted so far, and restart the operations under way with phase 1.
+        """Forget all answers counted so far, and restart the operations in flight with phase 1.
 
-        A collection under way ends, since new members would not know of it.
+        A collection in flight ends, since new members would not know of it.
         """
         self.cache, self.collection = Table(), None
         for key, operation in self.operations.items():
-            if not self.proposes:  # operations under way here end with an unknown outcome
+            if not self.proposes:  # operations in flight here end with an unknown outcome
                 self.operations = self.operations.delete(key)
                 out.cancel_timer(_timer(key))
             elif operation.phase != WAITING:

@@ -27,19 +27,19 @@ class Section(Member, ABC):
     def restart_rounds(self, out: Out) -> None:
         """Forget all answers counted so far."""
 
-    # collector.py
+    # tombstone_gc.py
 
     @abstractmethod
     def on_tombstone(self, key: Key) -> None:
-        """An empty state was written under `key`."""
+        """Queue `key`, whose state is a tombstone, for garbage collection."""
 
     @abstractmethod
     def on_vote(self, src: NodeId, key: Key, ballot: Ballot, out: Out) -> None:
-        """`src` has accepted a state of `key`."""
+        """Called when `src` has accepted a state of `key`."""
 
     @abstractmethod
     def on_collected(self, key: Key, operation: Operation, out: Out) -> None:
-        """A quorum has accepted the state that the collector proposed under `key`."""
+        """Called when a quorum has accepted the state that the collector proposed for `key`."""
 
     # membership.py
 
@@ -49,8 +49,10 @@ class Section(Member, ABC):
 
     @abstractmethod
     def on_claimed(self, wanted: Configuration, now: Configuration, out: Out) -> None:
-        """The claim of `wanted` has ended, and the register of configurations holds `now`."""
+        """Continue the membership change, now that the configuration register is known to hold
+        `now`.
+        """
 
     @abstractmethod
     def on_written_again(self, key: Key, out: Out) -> None:
-        """A quorum holds the state of `key`."""
+        """Called when a rescan has rewritten `key` at a quorum."""

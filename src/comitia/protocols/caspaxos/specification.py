@@ -1,4 +1,4 @@
-"""The variables of CasPaxos.tla in the class `CasPaxos`."""
+"""The refinement mapping from the class `CasPaxos` to the variables of CasPaxos.tla."""
 
 from __future__ import annotations
 

@@ -60,7 +60,7 @@ class Member(Sections):
     )
     registers: Table[Key, Register]
     ages: Table[NodeId, Age]
-    """Messages of a proposer below its age are refused."""
+    """By proposer, the lowest age that this acceptor accepts in its messages."""
     joined: int
     """The version of the configuration that this acceptor joined with."""
     round: int

@@ -1,4 +1,4 @@
-"""The view of a CASPaxos member that status and the explorer show."""
+"""How `comitia status` and the explorer display a CASPaxos member."""
 
 from __future__ import annotations
 

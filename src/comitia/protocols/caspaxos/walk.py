@@ -1,6 +1,7 @@
-"""The path from one set of members to another (section 2.3).
+"""The steps of a membership change (section 2.3).
 
-Every change is a walk over configurations of which any two neighbours may be in force together.
+Every change is a sequence of configurations, of which any two consecutive ones may be in force
+together.
 
 In a cluster with an even number of members, a state may be on one acceptor fewer than a quorum if
 the cluster had an odd number before and one was removed.  So before any other step every key is
@@ -41,7 +42,7 @@ def walk(now: Configuration, target: tuple[NodeId, ...]) -> tuple[str | Configur
         raise ValueError("members come and go one at a time")
     odd, even = sorted((here, there), key=lambda members: len(members) % 2 == 0)
     if len(odd) > len(even):
-        # 2F+2 members are 2F+3 of which one was down from the beginning.
+        # A cluster of 2F+2 members acts like one of 2F+3 in which one has always been down.
         return ("rescan", settled(version, target)) if there == odd else (settled(version, target),)
     between = Configuration(
         version,
@@ -54,16 +55,16 @@ def walk(now: Configuration, target: tuple[NodeId, ...]) -> tuple[str | Configur
 
 
 class Walk(Record):
-    """A change under way at the member that received the request."""
+    """The progress of a membership change, at the member that received the request."""
 
     request: Reconfigure
     steps: tuple[str | Configuration, ...]
     version: int
     """The version of the configuration being left."""
     staying: frozenset[NodeId]
-    """The proposers that must carry out a step before the next one is taken, ..."""
+    """The members that stay; they must carry out each step before the next one begins."""
     joining: frozenset[NodeId]
-    """... and then, when they are new, these."""
+    """The new members; they must carry out a step after those that stay."""
     leaving: frozenset[NodeId]
     """Members that are informed, but not waited for."""
     step: str = ""
@@ -72,11 +73,11 @@ class Walk(Record):
     found: Table[Key, bool] = Table()
     """Keys that members have reported."""
     keys: tuple[Key, ...] = ()
-    """Keys to be written again, ..."""
+    """The keys that the rescan rewrites."""
     position: int = 0
-    """... how many of them were requested so far, ..."""
+    """How many of `keys` the rescan has begun to rewrite."""
     asked: frozenset[Key] = frozenset()
-    """... and those now under way."""
+    """The keys whose rewrite is in flight."""
     round: int = 0
     """The greatest known counter of a proposer: newcomers start above it, so that no tombstone
     erased before they came has a greater ballot than their first change (section 3.1).

@@ -3,8 +3,8 @@
 Sources: Jim Gray, "Notes on Data Base Operating Systems", 1978 (two-phase commit); Dale Skeen,
 "Nonblocking Commit Protocols", 1981 (three-phase commit); Jim Gray and Leslie Lamport, "Consensus
 on Transaction Commit", 2006 (Paxos Commit); C. Mohan, Bruce Lindsay, Ron Obermarck, "Transaction
-Management in the R* Distributed Database Management System", 1986 (presumed abort).
-The folder `consus` has transactions across data centres.
+Management in the R* Distributed Database Management System", 1986 (presumed abort).  The package
+`consus` has transactions across data centres.
 
 **Left out**  The election of a new coordinator of three-phase
 commit (its timeouts alone decide); Paxos Commit's optimisation of bundled messages.

@@ -1,11 +1,11 @@
 """When a transaction may be forgotten: the presumed abort of Mohan, Lindsay and Obermarck.
 
-The coordinator forgets an abort at once, and a commit when every manager has acknowledged
-that the owner of its part knows it.  Other members regularly ask which of its transactions
-are over (`Past`); a member that still asks about one of these has missed an abort.  So the
-stored transactions are bounded by those under way, however long a process is away.  Parts
-that it had prepared are kept until it returns, and no new transaction that includes it can
-commit without its vote.
+The coordinator forgets an abort at once, and a commit when every manager has acknowledged that the
+owner of its part knows it.  Other members regularly ask which of its transactions are over
+(`Past`); a member that still asks about one of these has missed an abort.  So the stored
+transactions are bounded by those in flight, however long a process is away.  Parts that it had
+prepared are kept until it returns, and no new transaction that includes it can commit without its
+vote.
 """
 
 from __future__ import annotations
@@ -30,11 +30,11 @@ MOST_OPEN = 10_000
 At this limit it begins no more until some are over.
 """
 REMINDED = 100
-"""For how many commits at a time the managers that owe an acknowledgement are reminded."""
+"""The most commits for which overdue acknowledgements are requested at a time."""
 
 
 class Ending(Seats):
-    """Determines which transactions are over."""
+    """Determines which transactions are finished everywhere, and drops their state."""
 
     begun: int
     past: Table[NodeId, Past]
@@ -55,13 +55,13 @@ class Ending(Seats):
         self.mine: Table[int, str] = Table()
         """The unfinished transactions begun here, each with the role that knows the outcome."""
         self.repeated: Table[int, int] = Table()
-        """The number of repeated requests for their votes."""
+        """By transaction, how often its votes were requested again."""
         self.acknowledged: Table[int, frozenset[NodeId]] = Table()
         """For committed transactions, the managers that have acknowledged."""
         self.prepares: Table[tuple[NodeId, int], tuple[NodeId, bytes]] = Table()
-        """Open questions to the owner: the sender of the Prepare, and the part."""
+        """Prepares that the application has not answered yet, each with its sender and its part."""
         self.ended: Table[tuple[NodeId, int], str] = Table()
-        """Ended parts that the owner has not finished with, each with its remaining task."""
+        """Decided parts that the application has yet to "commit" or "abort"."""
         self.reminding = 0  # the last transaction begun when the timer last fired
         self.reminded = 0  # the last transaction for which a manager was reminded
         self.tidying = False  # the timer is armed
@@ -109,8 +109,8 @@ class Ending(Seats):
                 self.forget(coordinator, number, out)
 
     def forget(self, coordinator: NodeId, number: int, out: Out) -> None:
-        """The transaction is over: keep only a part that its owner has not finished
-        (see `finish`).
+        """Drop a finished transaction, except a part that its owner has not finished (see
+        `finish`).
         """
         for role in (MANAGER, LEADER, ACCEPTOR):
             self.drop((coordinator, number, role))
@@ -119,12 +119,12 @@ class Ending(Seats):
         if kept is not None and kept.finished:
             self.drop(seat)
         elif kept is not None and kept.state not in ENDS:
-            # A commit would wait for its acknowledgement.
+            # It was aborted: a commit would not be over without this part's acknowledgement.
             self.prepares = self.prepares.delete((coordinator, number))
             self.hear(coordinator, kept.about, RESOURCE, Abort(), out)
 
     def on_acknowledged(self, src: NodeId, about: Transaction, out: Out) -> None:
-        """`src` has stored the commit; when all managers have, the transaction may be forgotten."""
+        """Record that `src` has committed; once all managers have, forget the transaction."""
         number = about.number
         role = self.mine.get(number) if about.coordinator == self.id else None
         if role is None or self.kept[self.id, number, role].state != COMMITTED:
@@ -138,7 +138,7 @@ class Ending(Seats):
         return by >= set(about.managers)
 
     def close(self, number: int, out: Out) -> None:
-        """The transaction begun here as `number` is over."""
+        """Mark this coordinator's transaction `number` as over, and drop its state."""
         self.mine = self.mine.delete(number)
         self.acknowledged = self.acknowledged.delete(number)
         self.repeated = self.repeated.delete(number)

@@ -38,7 +38,7 @@ class PreCommit(Message):
 
 
 class PreCommitted(Message):
-    """Three-phase: the receiver knows that all are prepared."""
+    """Three-phase: the answer to PreCommit; the sender now knows that all are prepared."""
 
 
 class Commit(Message):
@@ -99,11 +99,11 @@ class Transaction(Record, order=True):
 
     @property
     def name(self) -> tuple[NodeId, int]:
-        """The transaction's name, which no other has."""
+        """The transaction's unique name: (coordinator, number)."""
         return self.coordinator, self.number
 
     def seat(self, role: str) -> tuple[NodeId, int, str]:
-        """Return the place of `role` in this transaction."""
+        """Return the key of `role` in this transaction: (coordinator, number, role)."""
         return self.coordinator, self.number, role
 
 
@@ -112,7 +112,7 @@ class Acknowledged(Message):
 
 
 class Of(Message):
-    """A message of one transaction; a Prepare also carries the manager's part."""
+    """The envelope of a message in transaction `about`; a Prepare carries the manager's part."""
 
     about: Transaction
     message: (
@@ -174,7 +174,7 @@ class Start(Request):
 
 
 class Latest(Request):
-    """The answer is the number of the latest transaction that was begun here."""
+    """Asks for the number of the latest transaction that this coordinator has begun."""
 
     token: int
 
@@ -194,7 +194,7 @@ class Task(Record):
 
 
 class Attend(Request):
-    """The owner of the parts here is ready for a `Task`, which is the answer once there is one."""
+    """The application that owns the parts asks for its next `Task`; answered once there is one."""
 
     token: int
 

@@ -1,4 +1,4 @@
-"""Small worlds of the three protocols."""
+"""Bounded models of two-phase commit, three-phase commit and Paxos Commit."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def _world(
 
 
 def two_phase(managers: int = 3, crashes: int = 0) -> Model:
-    """The transaction manager stays alive, but may lose patience at any time."""
+    """The transaction manager stays alive, but may time out at any moment."""
     return _world(TransactionManager, ResourceManager, managers, crashes=crashes)
 
 
@@ -76,7 +76,7 @@ def _undecided(id: NodeId, managers: tuple[NodeId, ...]) -> TransactionManager:
 
 
 def three_phase_splits(managers: int = 2) -> Model:
-    """Must fail: messages may be late, and timers that take silence for death split the outcome."""
+    """Must fail: a timeout mistakes a late message for a crash, and the outcomes differ."""
     return _world(ThreePhaseManager, ThreePhaseResource, managers, breaks="Consistency")
 
 
@@ -86,7 +86,7 @@ RENAMES: dict[type, Callable[[Any, Rename], dict[str, Any]]] = {
         "heard": frozenset((new(acceptor), vote) for acceptor, vote in leader.heard),
     }
 }
-"""Acceptors may change places where quorums are majorities."""
+"""For symmetry reduction: how to rename acceptors, which are interchangeable in majorities."""
 
 
 def paxos_commit(

@@ -45,7 +45,7 @@ class Participant(ResourceManager):
 
 
 class Acceptor(Sections):
-    """Votes in every instance; one promise covers them all."""
+    """An acceptor of Paxos Commit: it votes in every instance, and one promise covers them all."""
 
     stable: ClassVar[tuple[str, ...]] = ("bal", "votes")
     bal: Ballot
@@ -138,7 +138,7 @@ class Leader(Sections):
         return max(votes, key=lambda vote: vote[1])[2] if votes else ABORTED
 
     def learn(self, out: Out) -> None:
-        """The transaction commits when every instance has chosen prepared."""
+        """Commit once every instance has chosen prepared; abort once any has chosen aborted."""
         chosen = {
             (vote[0], vote[2])
             for _, vote in self.heard
@@ -150,7 +150,7 @@ class Leader(Sections):
             self.decide(COMMITTED, out)
 
     def decide(self, outcome: str, out: Out) -> None:
-        """The outcome is final: every other leader learns the same."""
+        """Announce the outcome, which is final: every other leader learns the same."""
         self.outcome, self.heard, self.reports = outcome, frozenset(), frozenset()
         out.cancel_timer("patience")
         out.broadcast(self.managers, Commit() if outcome == COMMITTED else Abort())

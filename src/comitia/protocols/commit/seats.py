@@ -1,8 +1,7 @@
-"""The seats of a member in many transactions: a seat is one role in one transaction,
-with its state.
+"""Runs a member's roles in many transactions.  A *seat* is one role in one transaction.
 
-A seat is held by an instance of `TransactionManager`, `ResourceManager`, `Participant`, `Acceptor`
-or `Leader`, which is created for each step with the attributes it had after the previous one.
+For each step of a seat, this module creates an instance of `TransactionManager`, `ResourceManager`,
+`Participant`, `Acceptor` or `Leader`, with the attributes that it had after the previous step.
 """
 
 from __future__ import annotations
@@ -98,7 +97,7 @@ def timer_of(about: Transaction, role: str, timer: Timer) -> Timer:
 
 
 class Seats(Node):
-    """Lets the instances take steps."""
+    """Runs and stores one protocol instance for each role in each transaction."""
 
     kept: Table[Seat, Kept]
 
@@ -117,7 +116,7 @@ class Seats(Node):
         """The parts of the transactions begun since this process started."""
 
     def open(self, about: Transaction, role: str, out: Out) -> None:
-        """Begin a role."""
+        """Create and start the instance of `role` in transaction `about`."""
         self.kept = self.kept.set(about.seat(role), kept_of(about, self.make(about, role), False))
         self.step(about, role, lambda node, within: node.on_start(within), out)
 
@@ -161,5 +160,5 @@ class Seats(Node):
                 self.on_end(now, role, out)
 
     def on_end(self, kept: Kept, role: str, out: Out) -> None:
-        """A role of a transaction here has learnt the outcome."""
+        """Called when a role on this member has learnt the outcome of its transaction."""
         raise NotImplementedError

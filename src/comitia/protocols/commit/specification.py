@@ -1,4 +1,4 @@
-"""The variables of TwoPhase.tla, ThreePhase.tla and PaxosCommit.tla in their classes."""
+"""The refinement mappings to the variables of TwoPhase.tla, ThreePhase.tla and PaxosCommit.tla."""
 
 from __future__ import annotations
 

@@ -21,7 +21,7 @@ from comitia.protocols.commit.two_phase import ResourceManager, TransactionManag
 
 
 class ThreePhaseResource(ResourceManager):
-    """A resource manager that decides alone after silence: to commit if it knows that all are
+    """A resource manager that decides alone after a timeout: to commit if it knows that all are
     prepared, otherwise to abort.
     """
 

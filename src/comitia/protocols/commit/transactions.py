@@ -1,12 +1,11 @@
-"""Many transactions in one process: a member of each of them, built from the classes
-of this folder.
+"""A member of many concurrent transactions, built from the single-transaction classes.
 
-A member coordinates the transactions that it begins, and is the resource manager for its own
-parts of all transactions.  For Paxos Commit it is also an acceptor and a leader.  Each role in
-each transaction is a seat, see `seats.py`.  This node stores the seats' state on disk, and
-sends their messages in an envelope that names the transaction.  Through `Attend` the owner of a
-part is asked whether it can commit, and learns the outcome.  `ending.py` says when a
-transaction may be forgotten.
+A member coordinates the transactions that it begins, and is the resource manager for its own parts
+of all transactions.  For Paxos Commit it is also an acceptor and a leader.  Each role in each
+transaction is a seat, see `role_instances.py`.  This node stores the seats' state on disk, and
+sends their messages in an envelope that names the transaction.  Through `Attend` the application
+that owns a part is asked whether it can commit, and learns the outcome.  `presumed_abort.py` says
+when a transaction may be forgotten.
 """
 
 from __future__ import annotations
@@ -57,7 +56,7 @@ from comitia.protocols.commit.two_phase import ResourceManager
 
 REPEAT = "repeat"
 LESS_OFTEN = 4
-"""The number of times that the pause between two requests for the same votes doubles."""
+"""How often the interval between repeated requests for the same votes may double."""
 
 
 class Transactions(Ending):
@@ -87,7 +86,7 @@ class Transactions(Ending):
         self.attending: Attend | None = None
 
     def on_start(self, out: Out) -> None:
-        """Let only seats with a task take a step; the others wait until they are asked."""
+        """After a restart, resume the undecided roles; the others wait until they get a message."""
         for coordinator, number, role in self.kept:
             if coordinator == self.id and role in (MANAGER, LEADER):
                 self.mine = self.mine.set(number, role)
@@ -179,7 +178,7 @@ class Transactions(Ending):
         return found + [Task(c, n, do) for (c, n), do in self.ended.items()]
 
     def offer(self, out: Out) -> None:
-        """Give the owner its next task, if it is attending."""
+        """Give the owner its next task, if it waits for one with `Attend`."""
         if self.attending is None:
             return
         for task in self.tasks():
@@ -236,7 +235,7 @@ class Transactions(Ending):
                 self.be_ready_to_lead(about, out)
 
     def be_ready_to_lead(self, about: Transaction, out: Out) -> None:
-        """Prepare every acceptor's process to lead, in case the others fall silent."""
+        """Start the leader and acceptor roles here, so that this member can take over."""
         for role in (LEADER, ACCEPTOR):
             if about.seat(role) not in self.kept:
                 self.open(about, role, out)
@@ -270,7 +269,7 @@ class Transactions(Ending):
 
             def ring(node: Node, within: Out) -> None:
                 if isinstance(node, Leader) and promised is not None:
-                    node.bal = max(node.bal, promised.bal)  # any lower ballot is in vain
+                    node.bal = max(node.bal, promised.bal)  # a lower ballot would be refused
                 node.on_timer(name, within)
 
             self.step(kept.about, role, ring, out)

@@ -24,7 +24,7 @@ from comitia.protocols.commit.messages import (
 
 
 class ResourceManager(Sections):
-    """Holds a part of the transaction."""
+    """A resource manager: it holds one part of the transaction and votes on it."""
 
     stable: ClassVar[tuple[str, ...]] = ("state",)
     state: str
@@ -73,13 +73,13 @@ class ResourceManager(Sections):
             self.end(ABORTED, out)
 
     def end(self, state: str, out: Out) -> None:
-        """The outcome is known."""
+        """Record the outcome, and stop asking for it."""
         self.state = state
         out.cancel_timer("ask")
 
 
 class TransactionManager(Sections):
-    """Decides, stores the decision, and only then announces it."""
+    """The transaction manager: it decides, stores the decision, and only then announces it."""
 
     stable: ClassVar[tuple[str, ...]] = ("state",)
     state: str

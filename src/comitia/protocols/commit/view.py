@@ -1,4 +1,4 @@
-"""The view of a party to an atomic commitment that status and the explorer show."""
+"""How `comitia status` and the explorer display a party to an atomic commitment."""
 
 from __future__ import annotations
 

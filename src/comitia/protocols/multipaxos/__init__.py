@@ -6,11 +6,11 @@ Made Simple", 2001, section 3; Tushar Chandra, Robert Griesemer, Joshua Redstone
 Covered: acceptors, scouts, commanders, leaders and replicas (PMMC, figures 1 to 7), colocated;
 state reduction, garbage collection, stable storage and read-only commands (its part "Paxos Made
 Pragmatic"); WINDOW and reconfiguration; no-ops in holes (Paxos Made Simple); master leases,
-catch-up and snapshots (Paxos Made Live, sections 4 and 5); hand-over on request.
+catch-up and snapshots (Paxos Made Live, sections 4 and 5); leadership transfer.
 
 Read `messages.py`, `state.py` and `multipaxos.py`, then one file per role: `acceptor.py`,
 `replica.py`, `scout.py`, `leader.py`; then `compaction.py`, `reads.py`, `membership.py`,
-`transfer.py`.  `section.py` lists the methods by which they call each other.
+`leadership_transfer.py`.  `section.py` lists the methods by which they call each other.
 
 Readers who know Raft will notice these differences.  Slots are decided one by one, and gaps are
 allowed.  A new leader asks the acceptors what they accepted instead of proving that its own log is
@@ -22,12 +22,13 @@ matter); single decisions (a leader announces the end of the decided prefix inst
 by a lease service and the rebuilding of an acceptor whose disk was lost (Paxos Made Live, sections
 5.1 and 5.2): such a member returns under a new id.
 
-**Differs**: only the leader proposes, so slot_in belongs to the leader, and the machine's sessions
-detect commands that were proposed twice.  One commander handles a batch of slots.  A leader that
-one acceptor preempts while a majority follows it carries on, and wins the acceptor back with a
-higher ballot.  A scout asks its own acceptor last.  A change of membership needs promises from the
-new acceptors for the slots that they will decide.  The host keeps the machine's snapshots, so an
-acceptor forgets the slots that its own snapshot covers and a majority has performed.
+**Differs**: only the leader proposes, so slot_in belongs to the leader, and the state machine's
+sessions detect commands that were proposed twice.  One commander handles a batch of slots.  A
+leader that one acceptor preempts while a majority follows it carries on, and wins the acceptor back
+with a higher ballot.  A scout asks its own acceptor last.  A change of membership needs promises
+from the new acceptors for the slots that they will decide.  The host keeps the state machine's
+snapshots, so an acceptor forgets the slots that its own snapshot covers and a majority has
+performed.
 """
 
 from __future__ import annotations
@@ -52,7 +53,8 @@ from comitia.protocols.multipaxos.view import LOOK, view
 
 
 def make(id: NodeId, voters: tuple[NodeId, ...], **options: Any) -> MultiPaxos:
-    """Return a fresh member of a cluster founded by `voters`; `options` are those of `Options`.
+    """Return a fresh member of a cluster whose initial members are `voters`; `options` are those of
+    `Options`.
 
     Raises ValueError when the options cannot work together, TypeError for one that is unknown.
     """

@@ -18,9 +18,10 @@ class Acceptor(Section):
 
     @received(P1a)
     def on_p1a(self, src: NodeId, message: P1a, out: Out) -> None:
-        """Phase 1: promise the ballot if it is higher, and report the accepted pvalues."""
+        """Phase 1: promise the ballot unless a higher one is promised; report accepted pvalues."""
         if message.window != self.window:
-            return  # the sender was founded with another WINDOW, and might propose too far ahead
+            # the sender was bootstrapped with another WINDOW, and might propose too far ahead
+            return
         ballot_num = message.ballot_num
         if self.lease_holder not in (None, src) and message.given_up != self.ballot_num:
             return  # the scout gives up, or asks again when the lease is over
@@ -48,7 +49,7 @@ class Acceptor(Section):
 
     @received(P2a)
     def on_p2a(self, src: NodeId, message: P2a, out: Out) -> None:
-        """Phase 2: accept unless a higher ballot is promised; accepting implies a promise."""
+        """Phase 2: accept the commands unless a higher ballot is promised; that implies a promise."""
         if not self.follow(src, message.ballot_num, out):
             return
         self.learn_decided(src, message.ballot_num, message.decided, out)
@@ -62,7 +63,7 @@ class Acceptor(Section):
             out.send(src, P2b(message.ballot_num, message.first, last, message.round))
 
     def follow(self, src: NodeId, ballot_num: Ballot, out: Out) -> bool:
-        """Does the sender lead the latest ballot known here?  If so, its lease begins now."""
+        """Renew the lease of leader `src` and return True, unless a higher ballot is promised."""
         if ballot_num < self.ballot_num:
             out.send(src, Preempted(self.ballot_num))
             return False
@@ -73,9 +74,9 @@ class Acceptor(Section):
         return True
 
     def accept(self, message: P2a) -> None:
-        """Store these pvalues.
+        """Store the pvalues of a P2a.
 
-        Slots already performed are decided, hence the same, and are skipped.
+        Slots already performed are skipped: they are decided, so their commands are the same.
         """
         first, commands = message.first, message.commands
         if first < self.slot_out:
@@ -90,7 +91,7 @@ class Acceptor(Section):
     # Leases, and how long a member waits for a silent leader.
 
     def hear(self, leader: NodeId, out: Out) -> None:
-        """`leader` is alive: promise nothing to others for `lease_ms` from now on."""
+        """Grant `leader` a lease: promise nothing to others for the next `lease_ms`."""
         self.lease_holder = leader
         if self.patient:
             self.patient = False
@@ -99,16 +100,16 @@ class Acceptor(Section):
 
     @fired("lease")
     def on_lease_timer(self, out: Out) -> None:
-        """The lease has ended.  A leader that heard no majority for that long steps down."""
+        """End the lease; a leader that has heard no majority for that long steps down."""
         self.lease_holder = None
         if self.active:
             self.step_down("this leader has lost its majority", out)
         self.wait(out)
 
     def wait(self, out: Out, size: int = 0) -> None:
-        """Try to lead if no member leads for a while, a random time so that few try at once.
+        """Start the timer after which this member tries to lead; it is random, so few try at once.
 
-        A scout under way must first receive `size` bytes of accepted pvalues, which takes longer.
+        The timeout is longer if a scout must first receive `size` bytes of accepted pvalues.
         """
         self.patient = True
         more = size // BYTES_A_MS
@@ -116,7 +117,7 @@ class Acceptor(Section):
         out.set_timer("patience", after=(soonest, latest))
 
     def wake_acceptor(self, out: Out) -> None:
-        """Just started: this member forgot when it granted leases, but not to which leader."""
+        """After a restart, grant a full lease to the promised ballot's leader: it may hold one."""
         holder = self.ballot_num.proposer
         if self.ballot_num == ZERO or holder == self.id:
             self.wait(out)

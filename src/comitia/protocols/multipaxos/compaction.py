@@ -12,10 +12,12 @@ from comitia.protocols.multipaxos.section import Section
 
 
 class Compaction(Section):
-    """Cuts the beginning of the log."""
+    """Discards the prefix of the log, and installs snapshots."""
 
     def on_compact(self, request: Compact, out: Out) -> None:
-        """The host's snapshot at `request.slot` is on disk."""
+        """Record the host's snapshot at `request.slot`, now on disk, and discard slots that it
+        covers.
+        """
         slot = request.slot
         assert slot <= self.performed, "a snapshot of what was never delivered"
         if slot <= self.snapshot.slot:
@@ -34,7 +36,7 @@ class Compaction(Section):
             self.accepted = self.accepted.cut_before(slot + 1)
 
     def learn_collectable(self, slot: Slot) -> None:
-        """A majority has performed everything up to `slot`."""
+        """Record that a majority has performed all slots up to `slot`, so they may be discarded."""
         if slot > self.collectable:
             waiting = self.collectable < self.snapshot.slot
             self.collectable = slot
@@ -42,7 +44,10 @@ class Compaction(Section):
                 self.collect()
 
     def collect(self) -> None:
-        """Forget slots that the snapshot and a majority have, except some for laggards."""
+        """Discard slots that the snapshot covers and a majority has performed.
+
+        The last ones are kept for lagging replicas.
+        """
         options, log = self.options, self.accepted
         end = min(self.snapshot.slot, self.collectable)
         first = log.trailing(end, options.trailing_slots, size_of, options.trailing_bytes)
@@ -51,7 +56,10 @@ class Compaction(Section):
 
     @received(InstallSnapshot)
     def on_install_snapshot(self, src: NodeId, message: InstallSnapshot, out: Out) -> None:
-        """Paxos Made Live, section 5.5.  Pvalues accepted for later slots stay accepted."""
+        """Install another replica's snapshot (Paxos Made Live, section 5.5).
+
+        Pvalues accepted for later slots stay accepted.
+        """
         snapshot = message.snapshot
         if snapshot.slot <= self.performed:
             if self.catching_up:

@@ -31,8 +31,9 @@ Nodes = Mapping[NodeId, MultiPaxos]
 
 
 class PromisesGrow(Invariant):
-    """A1: neither the ballot that an acceptor promised nor the one a leader tried ever falls; nor
-    does what a replica has performed, while it runs.
+    """A1: an acceptor's promise and a leader's ballot never decrease.
+
+    Nor does a replica's slot_out while it runs.
     """
 
     watch: ClassVar[tuple[str, ...]] = ("ballot_num", "leader_ballot_num", "slot_out")
@@ -41,7 +42,7 @@ class PromisesGrow(Invariant):
         self.seen: Map[NodeId, tuple[Ballot, Ballot, Slot]] = Map()
 
     def on_restart(self, node: Any) -> None:
-        # State that a crash took back had not left the member: the second law ensures that.
+        # No message revealed the state that the crash lost: messages wait for the disk.
         restored = node.ballot_num, node.leader_ballot_num, node.snapshot.slot + 1
         self.seen = self.seen.set(node.id, restored)
 
@@ -55,7 +56,7 @@ class PromisesGrow(Invariant):
 
 
 class BallotsLeadOnce(Invariant):
-    """C1: one leader proposes in a ballot, in one lifetime: no ballot is used again."""
+    """C1: only one leader proposes in a ballot, and it never reuses it after a restart."""
 
     watch: ClassVar[tuple[str, ...]] = ("active", "leader_ballot_num")
 
@@ -74,7 +75,7 @@ class BallotsLeadOnce(Invariant):
 
 
 class Acceptances(Invariant):
-    """Sees every new pvalue of every acceptor; the base of two invariants."""
+    """Base of two invariants: calls `on_accepted` for every new pvalue of every acceptor."""
 
     watch: ClassVar[tuple[str, ...]] = ("accepted", "slot_out")
 
@@ -98,13 +99,13 @@ class Acceptances(Invariant):
             self.logs = self.logs.set(node.id, log)
 
     def on_accepted(self, node: MultiPaxos, old: PValue | None, new: PValue) -> None:
-        """`node` now holds `new`, where it held `old`."""
+        """Called when `node` has replaced the pvalue `old` by `new`."""
         raise NotImplementedError
 
 
 class OneCommandABallot(Acceptances):
-    """A4 and A2: in one ballot one command is accepted for a slot, by whomever; and an acceptor
-    holds, of each slot, only ever a later ballot than before.
+    """A4 and A2: all acceptors accept the same command for a ballot and slot, and none replaces a
+    pvalue by one of a lower ballot.
     """
 
     def __init__(self) -> None:
@@ -133,7 +134,7 @@ class ChosenStays(Acceptances):
         super().__init__()
         self.decided: Map[Slot, PValue] = Map()
         self.last = 0
-        # for each slot not known to be decided, its last ballot
+        # For each slot not known to be decided, the pvalue of the highest ballot.
         self.later: Map[Slot, PValue] = Map()
 
     def on_step(self, node: MultiPaxos, nodes: Nodes) -> None:
@@ -170,7 +171,7 @@ class PerformedAgree(DeliveriesAgree):
 
 
 class ConfigurationsAgree(Invariant):
-    """Everybody knows the same configurations, each from the same slot on."""
+    """All members agree on each configuration and on its first slot."""
 
     watch: ClassVar[tuple[str, ...]] = ("configurations",)
 
@@ -205,8 +206,10 @@ class NothingInvented(Invariant):
 
 
 class LeasesExclude(ReadsAreCurrent):
-    """Paxos Made Live, section 5.2: while a lease holds, nobody else has anything decided, so a
-    read under it shows everything that anybody had performed when it was asked."""
+    """Paxos Made Live, section 5.2: while a lease holds, no other leader decides anything.
+
+    So a read sees every command that any replica had performed when the read began.
+    """
 
 
 PROMISES: tuple[Callable[[], Invariant], ...] = (

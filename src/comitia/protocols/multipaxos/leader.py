@@ -38,7 +38,7 @@ class Leader(Section):
     """Proposes commands and decides them."""
 
     def adopted(self, out: Out) -> None:
-        """A majority has promised: this leader is active from now on."""
+        """Become the active leader, now that a majority has promised."""
         self.scouting, self.active = False, True
         self.promise(self.leader_ballot_num, out)
         self.slot_in = self.slot_out
@@ -52,7 +52,10 @@ class Leader(Section):
         self.confirm_questions(out)
 
     def step_down(self, reason: str, out: Out) -> None:
-        """Commands already proposed may yet be decided; those that wait for a slot never will."""
+        """Stop leading and scouting.
+
+        Commands that wait for a slot are refused; those already proposed may still be decided.
+        """
         if not self.scouting and not self.active:
             return
         waiting, self.requests = self.requests, ()
@@ -86,7 +89,7 @@ class Leader(Section):
             self.requests += (Command(request.value),)
 
     def propose(self, out: Out) -> None:
-        """The leader's turn ends: propose every command that may be proposed."""
+        """At the end of the leader's turn, propose all commands that the window allows."""
         while commands := self.next_commands():
             first, last = self.slot_in, self.slot_in + len(commands) - 1
             p2a = P2a(self.leader_ballot_num, first, commands, self.performed, self.round)
@@ -99,7 +102,7 @@ class Leader(Section):
             self.told, self.round_due = self.performed, False
 
     def next_commands(self) -> tuple[Command, ...]:
-        """Take the commands for slot_in and the slots after it: one P2a, of one configuration.
+        """Take the commands for slot_in and the slots after it, for one P2a in one configuration.
 
         The commands that the scout learned of come first, with no-ops in the holes.  Clients'
         commands follow, and then no-ops while a configuration waits for its first slot.
@@ -158,7 +161,7 @@ class Leader(Section):
 
     @received(P2b)
     def on_p2b(self, src: NodeId, message: P2b, out: Out) -> None:
-        """Count distinct acceptors, for this very ballot, in the configuration of the slot."""
+        """Count the acceptor towards a write quorum of the slot's configuration, in this ballot."""
         if not self.active or message.ballot_num != self.leader_ballot_num:
             return
         commanders, first = self.commanders, message.first
@@ -202,7 +205,7 @@ class Leader(Section):
             self.heard = self.heard.set(src, round)
             self.on_round(out, before)
 
-    # Repeated work.
+    # Heartbeats and retransmission.
 
     @fired("heartbeat")
     def on_heartbeat_timer(self, out: Out) -> None:
@@ -222,11 +225,11 @@ class Leader(Section):
             self.send_p1a(out)
 
     def repeat_lost(self, out: Out) -> None:
-        """Repeat each P2a that had the time to be accepted, to acceptors that did not accept it but
-        answered a later round.  To the others it may still be on its way.
+        """Resend each overdue P2a to the acceptors that answered a later round without accepting
+        it.
 
-        Large commands, and those queued behind them, need more than one heartbeat: copies would
-        only delay them.
+        For the other acceptors it may still be in flight.  Large commands, and those queued behind
+        them, get more than one heartbeat: copies would only delay them.
         """
         a_beat = BYTES_A_MS * self.options.heartbeat_ms
         aged: list[Commander] = []

@@ -2,8 +2,8 @@
 
 The set of servers is part of the state: a command at slot s that changes it determines the
 acceptors from slot s + WINDOW on.  Quorums of different configurations never decide the same slot,
-so they need not meet, and any set may follow any other.  A leader fills the slots in between with
-no-ops, so that a change takes effect even without requests from clients.
+so they need not overlap, and any set may follow any other.  A leader fills the slots in between
+with no-ops, so that a change takes effect even without requests from clients.
 
 A change is proposed when a majority of the new acceptors has promised and caught up.  It is done
 when a majority of them has performed every slot of the old ones: then the operator may stop the
@@ -24,11 +24,11 @@ from comitia.protocols.multipaxos.messages import (
 from comitia.protocols.multipaxos.section import Section
 
 NEWCOMERS_MS = 30_000
-"""The time that newcomers have to catch up."""
+"""The time that new voters have to catch up."""
 
 
 class Membership(Section):
-    """Changes the members."""
+    """Changes the members of the cluster."""
 
     def on_reconfigure(self, request: Reconfigure, out: Out) -> None:
         voters, learners = tuple(sorted(request.voters)), tuple(sorted(request.learners))
@@ -74,7 +74,7 @@ class Membership(Section):
                 self.requests += (Command(configuration=wanted),)
 
     def behind(self, wanted: Configuration) -> tuple[NodeId, ...]:
-        """Return the voters that have not answered, or lag too much to accept."""
+        """Return the voters of `wanted` that are silent, or lag by more than WINDOW slots."""
         warm = self.performed - self.window
         known = self.performed_by.set(self.id, self.performed)
         return tuple(n for n in wanted.voters if n not in known or known[n] < warm)
@@ -87,7 +87,10 @@ class Membership(Section):
             self.peers = self.audience
 
     def end_reconfigure(self, waits: bool, reason: str, out: Out) -> None:
-        """Refuse the change if it got no slot; otherwise the next leader decides its outcome."""
+        """Drop the pending membership change.
+
+        It is refused if it has no slot yet; otherwise the next leader determines its outcome.
+        """
         request, self.reconfigure, self.wanted = self.reconfigure, None, None
         if request is not None:
             out.cancel_timer("newcomers")
@@ -103,7 +106,9 @@ class Membership(Section):
             self.send_p1a(out)
 
     def on_in_force(self, out: Out) -> None:
-        """The old configuration has no slot left: tell the leaving members, then stop."""
+        """The old configuration has decided its last slot: notify the removed members and drop
+        them.
+        """
         if self.active:
             before, self.peers = self.peers, self.audience
             said = Decision(self.leader_ballot_num, self.performed, 0, self.collectable)
@@ -112,7 +117,7 @@ class Membership(Section):
                     out.send_early(member, said)
 
     def take_next_step(self, out: Out) -> None:
-        """Continue the change under way, or leave, if this member waited for this progress."""
+        """Advance the pending membership change, or step down if this member was removed."""
         self.propose_change(out)
         leaves = self.id not in self.configurations[0].voters
         if len(self.configurations) > 1 or self.wanted is not None:
@@ -124,7 +129,7 @@ class Membership(Section):
             self.changed(now, out)
 
     def changed(self, now: Configuration, out: Out) -> None:
-        """The configuration `now` decides, and a majority of it knows all earlier decisions."""
+        """Finish a change: `now` is in force, and a majority of it knows all earlier decisions."""
         request, self.reconfigure = self.reconfigure, None
         if request is not None:
             out.answer(request, None)
@@ -134,12 +139,13 @@ class Membership(Section):
             out.send(heir, TakeOver(self.leader_ballot_num))
             self.step_down("this member leaves", out)
 
-    # Members that have left may be the only ones that know the new acceptors.
+    # Removed members may be the only ones that know who the new acceptors are.
 
     def tell_heirs(self, out: Out) -> None:
-        """There is no leader: ensure that the acceptors in force know their role, then be silent.
+        """As a removed member that hears no leader, notify the new acceptors until a quorum
+        answers.
 
-        The leader that completed the change may have died before it told any of them.
+        The leader that completed the change may have died before it notified any of them.
         """
         self.step_down("this member is no acceptor any more", out)
         heirs = self.configurations[-1]

@@ -65,7 +65,10 @@ def size_of(pvalue: PValue | None) -> int:
 
 
 class Snapshot(Record):
-    """Replaces all commands up to `slot`; the host keeps the state of the machine."""
+    """A snapshot's metadata: it replaces all commands up to `slot`.
+
+    The host stores the state machine's data.
+    """
 
     slot: Slot
     configurations: tuple[Configuration, ...]
@@ -82,17 +85,17 @@ class Snapshot(Record):
 
 
 class P1a(Message):
-    """Promise to accept nothing below `ballot_num`; report what you accepted from `first` on."""
+    """Asks the acceptor to promise `ballot_num` and to report its pvalues from slot `first` on."""
 
     ballot_num: Ballot
     first: Slot
     window: int
     given_up: Ballot
-    """The ballot whose leader asked for this one: its lease does not prevent the promise."""
+    """The ballot whose leader asked the sender to take over; acceptors ignore its lease."""
 
 
 class P1b(Message):
-    """Promised.  `pvalues` are all accepted ones from slot max(`first`, `decided` + 1) on."""
+    """The acceptor's promise, with its pvalues from slot max(`first`, `decided` + 1) on."""
 
     ballot_num: Ballot
     first: Slot
@@ -121,7 +124,7 @@ class P2a(Message):
 
 
 class P2b(Message):
-    """Accepted, on disk: the slots `first` to `last` of `ballot_num`."""
+    """The acceptor has the slots `first` to `last` of `ballot_num` on disk."""
 
     ballot_num: Ballot
     first: Slot
@@ -130,7 +133,7 @@ class P2b(Message):
 
 
 class Decision(Message):
-    """Every slot up to `decided` is decided, and those proposed in this ballot as proposed.
+    """Every slot up to `decided` is decided; where this ballot proposed a command, it won.
 
     This is also the heartbeat: replicas answer every new `round`.
     """
@@ -143,7 +146,10 @@ class Decision(Message):
 
 
 class Heard(Message):
-    """I knew of no later ballot after its leader began `round`; I have performed `performed`."""
+    """The answer to heartbeat `round`: the sender knew no later ballot after the round began.
+
+    It has performed all slots up to `performed`.
+    """
 
     ballot_num: Ballot
     round: int
@@ -160,14 +166,14 @@ class CatchUp(Message):
 
 
 class Decisions(Message):
-    """A part of the decisions, in order; the sender knows them all up to `decided`."""
+    """The answer to CatchUp: consecutive decisions; the sender knows all up to `decided`."""
 
     pvalues: tuple[PValue, ...]
     decided: Slot
 
 
 class InstallSnapshot(Message):
-    """Arrives together with the machine's state at `snapshot`."""
+    """Delivered together with the state machine's data for `snapshot`."""
 
     snapshot: Snapshot
 
@@ -181,20 +187,20 @@ class TakeOver(Message):
     ballot_num: Ballot
 
 
-# Members that have left may be the only ones that know the new acceptors.
+# Removed members may be the only ones that know who the new acceptors are.
 
 
 class Inherit(Message):
-    """The receiver is an acceptor now, and there is no leader.
+    """A removed member that hears no leader notifies the receiver that it is an acceptor now.
 
-    The sender, no longer one, has performed this much.
+    The sender has performed all slots up to `performed`.
     """
 
     performed: Slot
 
 
 class Inherited(Message):
-    """The sender knows that it is an acceptor, and has performed as much."""
+    """The answer to Inherit: the sender has caught up, and so knows that it is an acceptor."""
 
     performed: Slot
 
@@ -210,7 +216,7 @@ class ReadRequest(Message):
 
 
 class ReadReply(Message):
-    """Reads that began before question `sequence` may be served once `slot` is performed."""
+    """Reads that began before ReadRequest `sequence` may be served once `slot` is performed."""
 
     lifetime: int
     sequence: int

@@ -1,4 +1,4 @@
-"""Multi-Paxos as bounded models: every order of messages and timeouts, crashes among them.
+"""Multi-Paxos as bounded models: every order of messages, timeouts and crashes.
 
 A model has no clock, so leases and rounds are left out: they matter only to reads and to waiting
 times.  Acceptors promise to any leader at any moment, and a leader leads until it is preempted.
@@ -24,7 +24,7 @@ CHANGED = "the new acceptors decide"
 
 
 class Timeless(MultiPaxos):
-    """A member that waits for no other."""
+    """A member without leases, heartbeats or timeouts."""
 
     def hear(self, leader: NodeId, out: Out) -> None:
         """Grant no lease."""
@@ -46,7 +46,7 @@ class Timeless(MultiPaxos):
 
 
 class Silent(Timeless):
-    """A member that announces no decisions: to its peers they are merely late for ever."""
+    """A member that never announces decisions; its peers cannot distinguish this from delay."""
 
     def end_of_turn(self, out: Out) -> None:
         self.propose(out)
@@ -71,7 +71,7 @@ class Forgetful(Silent):
 
 
 class Hasty(Timeless):
-    """Must fail: a configuration decides from the very next slot on."""
+    """Must fail: a new configuration takes effect at the next slot, not WINDOW slots later."""
 
     def takes_effect(self, slot: Slot) -> Slot:
         return slot + 1
@@ -83,7 +83,7 @@ def agreement(acceptors: int = 3, crashes: int = 0) -> Model:
 
 
 def holes(acceptors: int = 3, commands: int = 2, crashes: int = 0) -> Model:
-    """n1 has proposed for several slots at once, and n2 takes over what is left of them."""
+    """n1 has proposed for several slots at once, and n2 takes over the unfinished ones."""
     asked = tuple(Propose(b"1.%d" % number) for number in range(commands))
     return replace(
         _model(acceptors, crashes, slots=commands, commands=(commands, 0)),
@@ -162,7 +162,7 @@ def performed(nodes: Nodes) -> bool:
 
 
 def leads(nodes: Nodes, round: int) -> bool:
-    """Does some member lead with this round or a later one?"""
+    """Does some member lead with a ballot of round `round` or later?"""
     return any(node.active and node.leader_ballot_num.round >= round for node in nodes.values())
 
 

@@ -45,7 +45,7 @@ class MultiPaxos(
         self.tell_decided(out)
 
     def may_wait(self, message: Message) -> bool:
-        """Only the answer to a heartbeat may wait, if all is performed and nothing under way."""
+        """May the host handle `message` late?  Only a heartbeat's answer to an idle leader."""
         return (
             type(message) is Heard
             and message.performed == self.performed
@@ -63,13 +63,15 @@ class MultiPaxos(
             # this member may have learnt some slots from others
             self.slot_in = max(self.slot_in, self.slot_out)
             if self.transfer is not None and self.slot_in == self.slot_out:
-                self.begin_round(out)  # the round shows whether the heir has caught up
+                self.begin_round(out)  # the answers show whether the successor has caught up
             self.on_progress(out)
         elif self.lease_holder is None and not self.patient and self.may_lead():
             self.wait(out)  # this member has just become an acceptor, and there is no leader
 
     def on_progress(self, out: Out) -> None:
-        """Slots were performed, or an acceptor promised: continue the steps that waited for it."""
+        """Continue a leadership transfer or membership change after slots were performed or
+        promised.
+        """
         if self.transfer is not None and self.may_be_told(self.transfer):
             self.tell_to_take_over(self.transfer, out)
         self.take_next_step(out)

@@ -8,7 +8,7 @@ from comitia.kernel import Record, choose_beat
 
 
 class Options(Record, kw_only=True):
-    """Times in ms, sizes in bytes.  All members of a cluster should run with equal options."""
+    """Times are in ms and sizes in bytes.  All members of a cluster should use the same options."""
 
     lease_ms: int = 300
     """An acceptor that hears a leader promises nothing to others for this long.
@@ -27,25 +27,25 @@ class Options(Record, kw_only=True):
     """
     reads: Literal["lease", "index"] = "lease"
     window: int = 256
-    """WINDOW: how many slots may be under way at once.
+    """WINDOW: how many slots may be in flight at once.
 
     It is fixed at a cluster's first start; members with different ones cannot work together.
     """
     window_bytes: int = 16 << 20
-    """The most bytes under way at once, unless a single command is larger: an acceptor reports all
+    """The most bytes in flight at once, unless a single command is larger: an acceptor reports all
     of them in one P1b.
     """
     max_waiting: int = 4096
     """The most commands that may wait for a free slot before the leader refuses more."""
     max_message_bytes: int = 1 << 20
-    """The size of the values in one P2a; one Decisions holds a quarter of it.
+    """The maximum size of the values in one P2a; one Decisions holds up to four times as much.
 
     A single larger value is sent alone.
     """
     trailing_slots: int = 4096
-    """The slots kept behind a snapshot, so that a slow replica seldom needs one ..."""
+    """How many slots to keep behind a snapshot, so that a slow replica seldom needs one."""
     trailing_bytes: int = 8 << 20
-    """... and the limit on their size."""
+    """The maximum total size of the slots kept behind a snapshot."""
 
     def __post_init__(self) -> None:
         choose_beat(self, "heartbeat_ms", self.lease_ms)

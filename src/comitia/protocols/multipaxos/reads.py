@@ -1,4 +1,5 @@
-"""Reads without a slot: the section on read-only commands, and Paxos Made Live, section 5.2.
+"""Reads that bypass the log: PMMC's section on read-only commands, and Paxos Made Live, section
+5.2.
 
 A read may be served from a state that holds everything decided before the read began, if the leader
 still led after that.  A majority can confirm this in a *round* that began after the read, or in
@@ -7,7 +8,7 @@ counted from receipt.  So once a majority has answered a round, the leader count
 before it sent that round, and ends it `clock_drift_ms` early.
 
 A leader is *settled* when it has performed every command that earlier leaders may have decided: its
-scouts have heard a majority of every configuration in question, and it has performed all that they
+scouts have heard a majority of every relevant configuration, and it has performed all that they
 reported.  Before that it serves no read.
 """
 
@@ -21,7 +22,7 @@ from comitia.protocols.multipaxos.section import Section
 from comitia.protocols.multipaxos.state import Confirming
 
 ROUNDS: Final = 16
-"""The number of rounds that a leader keeps to start a lease from: the oldest, and the last."""
+"""How many unconfirmed rounds a leader tracks for its lease: the oldest ones and the newest."""
 
 
 class Reads(Section):
@@ -30,7 +31,7 @@ class Reads(Section):
     # The leader.
 
     def begin_lease(self, out: Out) -> None:
-        """The ballot or the acceptors that must agree have changed: there is no lease yet."""
+        """Reset the lease and `settled` for a new ballot."""
         self.settled = False
         self.lease_given_up = False
         self.forget_lease()
@@ -39,9 +40,9 @@ class Reads(Section):
         self.lease_rounds, self.lease_from = (), None
 
     def measure_lease(self, out: Out) -> None:
-        """A round begins: note its start, since a lease may count from then."""
+        """Record when a round begins: a lease may count from then."""
         if self.options.reads == "lease":
-            # If only the last round were kept, slow answers would never find the round they answer.
+            # Keep older rounds too: otherwise slow answers would never start a lease.
             self.lease_rounds = (*self.lease_rounds[: ROUNDS - 1], (self.round, out.now))
 
     def confirmed_round(self) -> int:
@@ -52,7 +53,10 @@ class Reads(Section):
         return configuration.quorum.reached(lambda voter: self.heard.get(voter, 0))
 
     def on_round(self, out: Out, before: int = 0) -> None:
-        """A replica has answered a later round; a majority had answered `before`."""
+        """Renew the lease and serve waiting reads after a replica has answered a later round.
+
+        `before` is the last round that a majority had answered until now.
+        """
         confirmed = self.confirmed_round()
         if confirmed > before:
             self.hear(self.id, out)
@@ -95,14 +99,14 @@ class Reads(Section):
             out.send(asker, ReadReply(question.lifetime, question.sequence, self.performed))
 
     def begin_wanted_round(self, out: Out) -> None:
-        """The leader's turn ends: begin one round for all questions of this turn."""
+        """At the end of the leader's turn, begin one round for all reads that wait for one."""
         if not self.settled:
             self.settle(out)
         if self.confirming and self.confirming[-1].round > self.round:
             self.begin_round(out)
 
     def drop_confirming(self, reason: str, out: Out) -> None:
-        """Refuse the reads of this member; other members ask the next leader by themselves."""
+        """Refuse this member's unconfirmed reads; other members retry with the next leader."""
         waiting, self.confirming = self.confirming, ()
         for each in waiting:
             if isinstance(each.question, Read):
@@ -125,7 +129,7 @@ class Reads(Section):
             self.put_question(request)
 
     def ask_leader(self, out: Out) -> None:
-        """Another member's turn ends: send the leader, if any, one question for all reads."""
+        """At the end of a non-leader's turn, send one ReadRequest for all waiting reads."""
         leader = self.leader
         if leader is None or not self.questions:
             return
@@ -136,7 +140,7 @@ class Reads(Section):
 
     @fired("reads")
     def on_reads_timer(self, out: Out) -> None:
-        """A question or its answer was lost: ask again at the end of this turn."""
+        """Repeat the ReadRequest at the end of this turn: it or its reply may have been lost."""
         self.asked_of = None
 
     def confirm_questions(self, out: Out) -> None:
@@ -146,5 +150,5 @@ class Reads(Section):
     @received(ReadReply)
     def on_read_reply(self, src: NodeId, message: ReadReply, out: Out) -> None:
         if message.lifetime != self.lifetime:
-            return  # the question came from the process that ran here before
+            return  # it answers a request from before this member's restart
         self.answer_questions(message.sequence, message.slot, out)

@@ -1,8 +1,9 @@
 """Replicas: figure 1 of PMMC.  A replica performs the decided commands, slot by slot.
 
 `slot_in` belongs to the leader here, since the host sends clients' commands to it alone.  A leader
-announces decisions as one number: every slot up to `decided` is decided, and those proposed in its
-ballot as proposed.  A replica that accepted them needs no more; another one asks for them.
+announces decisions as one number: every slot up to `decided` is decided, and where its ballot
+proposed a command, that is the decision.  A replica that accepted them needs no more; another one
+asks for them.
 """
 
 from __future__ import annotations
@@ -22,9 +23,9 @@ from comitia.protocols.multipaxos.messages import (
 from comitia.protocols.multipaxos.section import Section
 
 AT_ONCE = 4
-"""The number of full messages that a lagging replica gets for each request.
+"""The size of an answer to a lagging replica, as a multiple of `max_message_bytes`.
 
-With fewer, a slow replica would get less than clients write meanwhile, and never catch up.
+With less, a slow replica would receive less than clients write meanwhile, and never catch up.
 """
 
 
@@ -32,7 +33,7 @@ class Performer(Section):
     """Performs decisions, and catches up with other replicas."""
 
     def wake_replica(self, out: Out) -> None:
-        """Just started: perform again every slot that was known to be decided."""
+        """After a restart, perform again every slot that is known to be decided."""
         self.slot_out = self.snapshot.slot + 1
         self.configurations = self.snapshot.configurations
         for slot in range(self.slot_out, self.decided + 1):
@@ -41,7 +42,7 @@ class Performer(Section):
             self.perform(pvalue.command, out)
 
     def perform(self, command: Command, out: Out) -> None:
-        """`command` is decided for slot_out."""
+        """Deliver `command`, the decision for slot_out, and advance slot_out."""
         slot = self.slot_out
         self.slot_out += 1
         out.deliver(slot, command.value)
@@ -57,7 +58,7 @@ class Performer(Section):
             self.on_in_force(out)
 
     def learn_decided(self, src: NodeId, ballot_num: Ballot, decided: Slot, out: Out) -> None:
-        """`src`, leader of `ballot_num`, knows that every slot up to `decided` is decided."""
+        """Perform the slots that `src` announces as decided, or ask it for the missing ones."""
         accepted, before = self.accepted, self.slot_out
         while self.slot_out <= min(decided, accepted.last):
             pvalue = accepted[self.slot_out]
@@ -91,14 +92,14 @@ class Performer(Section):
 
     @fired("catch_up")
     def on_catch_up_timer(self, out: Out) -> None:
-        """No answer came: the next heartbeat, or the scout, asks again."""
+        """CatchUp timed out: let the next heartbeat, or the scout, ask again."""
         self.catching_up = False
         if self.scouting:
             self.try_adopt(out)
 
     @received(CatchUp)
     def on_catch_up(self, src: NodeId, message: CatchUp, out: Out) -> None:
-        """Any replica that knows the decisions may answer, for they never change."""
+        """Send the missing decisions or a snapshot.  Any replica may: decisions never change."""
         first = message.performed + 1
         if first < self.accepted.first:
             out.send_snapshot(src, InstallSnapshot(self.snapshot))
@@ -125,7 +126,7 @@ class Performer(Section):
         self.on_performed(out)
 
     def learn(self, pvalue: PValue, out: Out) -> None:
-        """`pvalue` is decided, in whichever ballot; the acceptor holds it from now on.
+        """Store and perform `pvalue`, which was decided in some ballot.
 
         This is safe, since every higher ballot proposes the same command.  A pvalue that the
         acceptor held from a higher ballot is equal, and one from a lower ballot does not
@@ -139,7 +140,7 @@ class Performer(Section):
         self.perform(pvalue.command, out)
 
     def caught_up(self, out: Out) -> None:
-        """An answer came: ask again at once if decisions are still missing."""
+        """End the pending CatchUp, which was answered, and let a waiting scout continue."""
         self.catching_up = False
         out.cancel_timer("catch_up")
         if self.scouting:

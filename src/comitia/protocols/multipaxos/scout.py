@@ -18,11 +18,11 @@ from comitia.protocols.multipaxos.section import Section
 
 
 class Scout(Section):
-    """Makes this member the leader."""
+    """Runs phase 1, to make this member the leader."""
 
     @fired("patience")
     def on_patience_timer(self, out: Out) -> None:
-        """There is no leader, or the scout got no majority in time."""
+        """Try to lead: no leader was heard, or the scout got no majority in time."""
         self.patient = False
         if self.active:
             return
@@ -46,7 +46,7 @@ class Scout(Section):
         self.try_adopt(out)
 
     def send_p1a(self, out: Out) -> None:
-        """Ask every acceptor that has not promised, this member's own last.
+        """Send P1a to the acceptors that have not promised; this member's own is asked last.
 
         Otherwise a member that is cut off would promise itself ever higher ballots, and lock its
         acceptor out of the ballot that the others still use.
@@ -108,7 +108,7 @@ class Scout(Section):
 
     @received(Preempted)
     def on_preempted(self, src: NodeId, message: Preempted, out: Out) -> None:
-        """An acceptor follows a higher ballot.  A scout gives up for a while.
+        """An acceptor has promised a higher ballot: a scout stops, and retries later.
 
         A leader that a majority follows carries on, and wins that acceptor back with a higher
         ballot of its own, see `on_heartbeat_timer`.

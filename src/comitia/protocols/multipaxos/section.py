@@ -20,7 +20,7 @@ class Section(State, ABC):
 
     @abstractmethod
     def follow(self, src: NodeId, ballot_num: Ballot, out: Out) -> bool:
-        """Does the sender lead the latest ballot known here?"""
+        """Renew the lease of leader `src` and return True, unless a higher ballot is promised."""
 
     @abstractmethod
     def accept(self, message: P2a) -> None:
@@ -28,21 +28,21 @@ class Section(State, ABC):
 
     @abstractmethod
     def hear(self, leader: NodeId, out: Out) -> None:
-        """`leader` is alive: it has a lease from now on."""
+        """Grant `leader` a lease: promise nothing to others for the next `lease_ms`."""
 
     @abstractmethod
     def wait(self, out: Out, size: int = 0) -> None:
-        """Try to lead if no member leads for a while."""
+        """Start the timer after which this member tries to lead."""
 
     # replica.py
 
     @abstractmethod
     def perform(self, command: Command, out: Out) -> None:
-        """`command` is decided for slot_out."""
+        """Deliver `command`, the decision for slot_out, and advance slot_out."""
 
     @abstractmethod
     def learn_decided(self, src: NodeId, ballot_num: Ballot, decided: Slot, out: Out) -> None:
-        """`src`, leader of `ballot_num`, knows that every slot up to `decided` is decided."""
+        """Perform the slots that `src` announces as decided, or ask it for the missing ones."""
 
     @abstractmethod
     def catch_up(self, of: NodeId, out: Out) -> None:
@@ -50,13 +50,13 @@ class Section(State, ABC):
 
     @abstractmethod
     def caught_up(self, out: Out) -> None:
-        """The requested decisions have arrived."""
+        """End the pending CatchUp, which was answered, and let a waiting scout continue."""
 
     # compaction.py
 
     @abstractmethod
     def learn_collectable(self, slot: Slot) -> None:
-        """A majority has performed everything up to `slot`."""
+        """Record that a majority has performed all slots up to `slot`, so they may be discarded."""
 
     # scout.py
 
@@ -66,7 +66,7 @@ class Section(State, ABC):
 
     @abstractmethod
     def send_p1a(self, out: Out) -> None:
-        """Ask every acceptor that has not promised."""
+        """Send P1a to the acceptors that have not promised."""
 
     @abstractmethod
     def has_promised(self, configuration: Configuration) -> bool:
@@ -74,13 +74,15 @@ class Section(State, ABC):
 
     @abstractmethod
     def try_adopt(self, out: Out) -> None:
-        """Lead if a majority has promised and every slot it knows to be decided is here."""
+        """Become leader if a majority has promised and all slots it reports as decided are
+        performed.
+        """
 
     # leader.py
 
     @abstractmethod
     def adopted(self, out: Out) -> None:
-        """A majority has promised: lead."""
+        """Become the active leader, now that a majority has promised."""
 
     @abstractmethod
     def step_down(self, reason: str, out: Out) -> None:
@@ -88,7 +90,7 @@ class Section(State, ABC):
 
     @abstractmethod
     def on_preemption(self, out: Out) -> None:
-        """An acceptor refused a message of this leader."""
+        """Called when an acceptor has refused a message of this leader."""
 
     @abstractmethod
     def begin_round(self, out: Out) -> None:
@@ -102,15 +104,15 @@ class Section(State, ABC):
 
     @abstractmethod
     def begin_lease(self, out: Out) -> None:
-        """A new ballot begins: no lease yet."""
+        """Reset the lease and `settled` for a new ballot."""
 
     @abstractmethod
     def forget_lease(self) -> None:
-        """The acceptors that must grant the lease have changed: it is void."""
+        """Drop the lease, because the acceptors that must grant it have changed."""
 
     @abstractmethod
     def measure_lease(self, out: Out) -> None:
-        """A round begins."""
+        """Record when a round begins: a lease may count from then."""
 
     @abstractmethod
     def confirmed_round(self) -> int:
@@ -118,11 +120,13 @@ class Section(State, ABC):
 
     @abstractmethod
     def on_round(self, out: Out, before: int = 0) -> None:
-        """A replica has answered a later round; a majority had answered `before`."""
+        """Renew the lease and serve waiting reads; until now a majority had answered round
+        `before`.
+        """
 
     @abstractmethod
     def confirm_questions(self, out: Out) -> None:
-        """This member leads: it can confirm the reads that waited for a leader's answer."""
+        """As the new leader, confirm the reads that were waiting for a leader's answer."""
 
     @abstractmethod
     def drop_confirming(self, reason: str, out: Out) -> None:
@@ -132,32 +136,34 @@ class Section(State, ABC):
 
     @abstractmethod
     def on_configuration(self, configuration: Configuration, out: Out) -> None:
-        """`configuration` was decided and will be in force from its slot on."""
+        """Called when `configuration` is decided; it takes effect later, at its first slot."""
 
     @abstractmethod
     def on_in_force(self, out: Out) -> None:
-        """The next slot to perform is the first of another configuration."""
+        """Called when the next slot to perform is the first of a new configuration."""
 
     @abstractmethod
     def end_reconfigure(self, waits: bool, reason: str, out: Out) -> None:
-        """This leader stops pursuing the change; `waits`: the change has got no slot."""
+        """Drop the pending membership change; `waits` is true if it has no slot yet."""
 
     @abstractmethod
     def tell_heirs(self, out: Out) -> None:
-        """This member is no longer an acceptor, and there is no leader."""
+        """As a removed member that hears no leader, notify the new acceptors of their role."""
 
-    # transfer.py
+    # leadership_transfer.py
 
     @abstractmethod
     def end_transfer(self, reason: str, out: Out) -> None:
-        """End the transfer, whether it succeeded or not."""
+        """End the leadership transfer, whether it succeeded or not."""
 
     # multipaxos.py
 
     @abstractmethod
     def on_performed(self, out: Out) -> None:
-        """Slots were performed, or an acceptor has promised."""
+        """Called when slots were performed, or an acceptor has promised."""
 
     @abstractmethod
     def on_progress(self, out: Out) -> None:
-        """A member has performed or promised: continue the steps that waited for it."""
+        """Continue a leadership transfer or membership change after slots were performed or
+        promised.
+        """

@@ -1,4 +1,4 @@
-"""The variables of MultiPaxos.tla in the class `MultiPaxos`."""
+"""The refinement mapping from the class `MultiPaxos` to the variables of MultiPaxos.tla."""
 
 from __future__ import annotations
 

@@ -33,20 +33,20 @@ from comitia.protocols.multipaxos.options import Options
 
 
 class Commander(Record):
-    """Gets the slots `first` to `last` decided."""
+    """The state of phase 2 for the slots `first` to `last` (PMMC's commander)."""
 
     first: Slot
     last: Slot
     accepted: frozenset[NodeId] = frozenset()
     chosen: bool = False
     round: int = 0
-    """The last round that began before its P2a was sent ..."""
+    """The last round that began before the P2a was sent."""
     beats: int = 0
-    """... and the heartbeats since."""
+    """The number of heartbeats since the P2a was sent."""
 
 
 class Confirming(Record):
-    """A question that may be answered once a majority has answered `round`."""
+    """A read that may be answered once a majority has answered `round`."""
 
     round: int
     asker: NodeId
@@ -54,7 +54,7 @@ class Confirming(Record):
 
 
 class State(Replica):
-    """Attributes under the paper's names, and the arithmetic of slots and configurations."""
+    """A member's state, under the paper's names, with helpers for slots and configurations."""
 
     stable: ClassVar[tuple[str, ...]] = (
         "lifetime",
@@ -65,7 +65,7 @@ class State(Replica):
         "snapshot",
     )
     lifetime: int
-    """Grows with every start, so that answers to questions of an earlier process are ignored."""
+    """How often this member has started; replies to requests of an earlier run are ignored."""
     leader_ballot_num: Ballot
     """The last ballot that this member's leader tried."""
     ballot_num: Ballot
@@ -94,7 +94,7 @@ class State(Replica):
 
         # The acceptor's lease (Paxos Made Live, section 5.2).
         self.lease_holder: NodeId | None = None  # the acceptor promises nothing to others
-        self.patient = False  # the timer "patience" is armed
+        self.patient = False  # the election timer, "patience", is running
 
         # The replica: figure 1.
         self.slot_out = 1  # the next slot to perform
@@ -119,7 +119,7 @@ class State(Replica):
         self.slot_in = 1  # the next slot to propose for
         self.requests: tuple[Command, ...] = ()
         self.commanders: tuple[Commander, ...] = ()  # in the order of slots
-        self.peers: tuple[NodeId, ...] = ()  # `audience`, kept
+        self.peers: tuple[NodeId, ...] = ()  # a cached copy of `audience`
         self.round = 0
         self.heard: Map[NodeId, int] = Map()  # the last round that each replica answered
         self.performed_by: Map[NodeId, Slot] = Map()
@@ -127,9 +127,9 @@ class State(Replica):
         self.round_due = self.decision_due = False
         self.preempted_in = 0  # the round in which `preempted` was reported
 
-        # The leader's lease, and reads under way.
+        # The leader's lease, and reads in flight.
         self.settled = False
-        self.lease_rounds: tuple[tuple[int, Micros], ...] = ()  # under way, each with its start
+        self.lease_rounds: tuple[tuple[int, Micros], ...] = ()  # unconfirmed, with start times
         self.lease_from: Micros | None = None
         self.lease_given_up = False
         self.confirming: tuple[Confirming, ...] = ()
@@ -154,7 +154,7 @@ class State(Replica):
 
     @property
     def window(self) -> int:
-        """WINDOW."""
+        """The paper's WINDOW: how many slots may be in flight at once."""
         return self.snapshot.window
 
     @property

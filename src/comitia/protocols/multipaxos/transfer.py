@@ -23,20 +23,20 @@ class LeadershipTransfer(Section):
             # The leader proposes nothing meanwhile, so that no command has an unknown outcome.
             self.transfer, self.transfer_told = request, False
             out.set_timer("transfer", after=(self.options.lease_ms, self.options.lease_ms))
-            self.begin_round(out)  # the answers also show how far the heir is
+            self.begin_round(out)  # the answers also show how far the successor is
             self.on_progress(out)
 
     def may_be_told(self, request: Transfer) -> bool:
-        """Is nothing under way, and has the heir performed as much as this leader?
+        """May the successor take over: is no slot in flight, and has it performed all slots?
 
-        An heir that joined recently and still lags would not know yet that it may lead.
+        A successor that joined recently and still lags would not know yet that it may lead.
         """
         if self.transfer_told or self.slot_in != self.slot_out:
             return False
         return self.performed_by.get(request.to, 0) >= self.performed
 
     def tell_to_take_over(self, request: Transfer, out: Out) -> None:
-        """Every proposal is decided: ask the heir to take over.
+        """Every proposal is decided: ask the successor to take over.
 
         Once that message is out, acceptors may promise to others at any time, so this ballot no
         longer gives a lease.
@@ -53,7 +53,7 @@ class LeadershipTransfer(Section):
 
     @fired("transfer")
     def on_transfer_timer(self, out: Out) -> None:
-        """The heir did not take over: lead on with a new ballot, which can have leases."""
+        """The transfer timed out: keep leading, under a new ballot if the lease was given up."""
         if self.active and self.transfer is not None:
             told = self.transfer_told
             self.end_transfer("what was proposed was not decided in time", out)

@@ -1,4 +1,4 @@
-"""The view of a member that status and the explorer show."""
+"""How `comitia status` and the explorer display a Multi-Paxos member."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ LOOK = Appearance(
 
 
 def view(node: MultiPaxos) -> View:
-    """Return the state of the member's leader, acceptor and replica."""
+    """Summarise the state of the member's leader, acceptor and replica."""
     configuration = node.configurations[0]
     if node.active:
         role = "leader"

@@ -1,9 +1,9 @@
-"""Paxos, single decree: one value is chosen, once, by members that crash and messages that vanish.
+"""Single-decree Paxos: members choose one value, although they crash and messages are lost.
 
 Sources: Leslie Lamport, "Paxos Made Simple", 2001: sections 2.2 (acceptor, proposer), 2.3
-(learning), 2.4 (progress), 2.5 (stable storage and distinct ballots).  Heidi Howard, Dahlia
-Malkhi, Alexander Spiegelman, "Flexible Paxos: Quorum Intersection Revisited", 2016: phase 1 takes
-read quorums and phase 2 write quorums of any `QuorumSystem`, and only those must meet.  Leslie
+(learning), 2.4 (progress), 2.5 (stable storage and distinct ballots).  Heidi Howard, Dahlia Malkhi,
+Alexander Spiegelman, "Flexible Paxos: Quorum Intersection Revisited", 2016: phase 1 takes read
+quorums and phase 2 write quorums of any `QuorumSystem`, and only those must overlap.  Leslie
 Lamport, "Fast Paxos", 2006: fast rounds, the rule O4(v), coordinated recovery.
 
 **Left out**  The election of a distinguished proposer: proposers retry after random times.  Of Fast

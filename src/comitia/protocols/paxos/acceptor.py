@@ -9,7 +9,7 @@ from comitia.protocols.paxos.messages import Accept, Accepted, Prepare, Promise,
 
 
 class Acceptor(Node):
-    """Remembers the highest ballot it answered and the highest it accepted."""
+    """An acceptor: it stores the highest ballot that it promised, and its last vote."""
 
     # Section 2.5: an acceptor records its answer before it sends it.  An acceptor that forgot its
     # promise in a restart could accept a lower ballot, and two values could be chosen.

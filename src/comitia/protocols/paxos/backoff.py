@@ -1,4 +1,4 @@
-"""The time that a proposer waits for answers before it tries a greater number."""
+"""Exponential backoff: how long a proposer waits for answers before it tries a higher ballot."""
 
 from __future__ import annotations
 
@@ -8,10 +8,10 @@ DOUBLINGS: Final = 4
 
 
 def patience(first_ms: tuple[int, int], tried: int) -> tuple[int, int]:
-    """Return the time for the `tried`-th number: twice as long each time, up to a bound.
+    """Return the timeout range for attempt number `tried`: it doubles each time, up to a bound.
 
     Otherwise no value would ever be chosen where answers take longer than `first_ms`.  And
-    proposers that overtake each other give each other more time (section 2.4).
+    competing proposers give each other more time (section 2.4).
     """
     longer = 1 << min(max(tried - 1, 0), DOUBLINGS)
     return first_ms[0] * longer, first_ms[1] * longer

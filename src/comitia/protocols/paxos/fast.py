@@ -36,7 +36,7 @@ from comitia.quorums import Majority, QuorumSystem
 
 
 class FastPaxos(Node):
-    """A member; the first of the voters begins with a fast round."""
+    """A member in all roles of Fast Paxos; the first of the voters starts with a fast round."""
 
     stable: ClassVar[tuple[str, ...]] = ("rnd", "vrnd", "vval", "crnd")
     rnd: Round
@@ -52,8 +52,8 @@ class FastPaxos(Node):
         fast: QuorumSystem | None = None,
         retry_ms: tuple[int, int] = (200, 400),
     ) -> None:
-        """`system` has the quorums of classic rounds, the write quorums of `fast` those of fast
-        rounds: two of them and any read quorum of `system` must have a member in common.
+        """Classic rounds use the quorums of `system`, and fast rounds the write quorums of `fast`.
+        Any two fast quorums and any read quorum of `system` must have a member in common.
 
         By default majorities and, as fast quorums, the fewest votes that satisfy this.
         """
@@ -98,7 +98,7 @@ class FastPaxos(Node):
             out.set_timer("retry", after=patience(self.retry_ms, count))
 
     def begin(self, rnd: Round, out: Out) -> None:
-        """Phase 1a."""
+        """Phase 1a: start round `rnd` as its coordinator."""
         assert rnd > self.crnd and rnd.coordinator == self.id, "a round begun twice"
         self.crnd, self.phase, self.reports = rnd, 1, frozenset()
         out.broadcast(self.system, Phase1a(rnd))
@@ -120,7 +120,7 @@ class FastPaxos(Node):
                 self.vote(src, message, out)
 
     def vote(self, src: NodeId, message: Message, out: Out) -> None:
-        """The acceptor."""
+        """Handle a message as an acceptor."""
         match message:
             case Phase1a(rnd) if rnd > self.rnd:
                 self.rnd, self.open = rnd, False
@@ -140,17 +140,18 @@ class FastPaxos(Node):
                     self.cast(v, out)
 
     def cast(self, v: Value, out: Out) -> None:
-        """Phase 2b; every learner and the round's coordinator hear of it."""
+        """Phase 2b: vote for `v`, and send the vote to all learners and the coordinator."""
         self.vrnd, self.vval, self.open = self.rnd, v, False
         out.broadcast(self.system, Phase2b(self.rnd, v))
         out.set_timer("retry", after=patience(self.retry_ms, self.rnd.count))
 
     def propose(self, reports: frozenset[Vote], out: Out) -> None:
-        """Phase 2a of `crnd`: propose a value that may have been chosen before, or the
-        member's own wish.
+        """Phase 2a of `crnd`: propose the value that may have been chosen before, if any.
+
+        Otherwise a fast round sends `Any`, and a classic round a value that was proposed.
         """
         v = pick(reports, self.fast)
-        if v is None and self.crnd.classic:  # free
+        if v is None and self.crnd.classic:  # any value is safe
             v = favourite(reports) or self.wish or self.heard
         if v is not None or self.crnd.fast:
             self.phase = 2
@@ -174,7 +175,7 @@ class FastPaxos(Node):
         return self.system.is_read_quorum(heard) and hopeless(self.crnd, cast, self.fast)
 
     def learn(self, v: Value, out: Out) -> None:
-        """`v` is chosen."""
+        """Record that `v` is chosen, deliver it, and answer the waiting requests."""
         if self.chosen is None:
             self.chosen = v
             self.reports, self.votes, self.phase = frozenset(), frozenset(), 0

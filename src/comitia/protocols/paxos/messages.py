@@ -26,7 +26,7 @@ class Prepare(Message):
 
 
 class Promise(Message):
-    """Phase 1(b): promised; `val` was accepted in the highest ballot `vbal`, if there was any."""
+    """Phase 1(b): the promise, with the value `val` last accepted, in ballot `vbal`, if any."""
 
     n: Ballot
     vbal: Ballot
@@ -41,7 +41,7 @@ class Accept(Message):
 
 
 class Accepted(Message):
-    """Phase 2(b): `n`'s value is accepted."""
+    """Phase 2(b): the acceptor has accepted the value of ballot `n`."""
 
     n: Ballot
 
@@ -78,7 +78,7 @@ class Round(Record, order=True):
 
 
 NO_ROUND = Round(0, 0, False)
-"""Below every round that is begun."""
+"""A round lower than every real one."""
 
 
 class Proposal(Message):

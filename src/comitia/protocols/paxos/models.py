@@ -1,4 +1,4 @@
-"""Small worlds of Synod and of Fast Paxos."""
+"""Bounded models of Synod and of Fast Paxos, for the model checker."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ RENAMES = {
         "votes": frozenset((n, v, new(acceptor)) for n, v, acceptor in invariant.votes)
     },
 }
-"""Acceptors may change places where all quorums are counts."""
+"""For symmetry reduction: how to rename acceptors, which threshold quorums treat alike."""
 
 
 def synod(
@@ -40,7 +40,7 @@ def synod(
     breaks: str = "",
     symmetric: bool = True,
 ) -> Model:
-    """Acceptors 1, 2, ... and, after them, proposers that wish for different values."""
+    """Return a model of acceptors 1, 2, ... and further nodes that propose different values."""
     first = max(system) + 1
     ids = range(first, first + proposers)
 
@@ -71,7 +71,7 @@ def synod(
 
 
 def agreement(acceptors: int = 3, proposers: int = 2, ballots: int = 1, crashes: int = 0) -> Model:
-    """Majorities as quorums: proposers wish for different values, each with its own ballots."""
+    """Proposers compete with different values, each in its own ballots; quorums are majorities."""
     return synod(Majority(range(1, acceptors + 1)), proposers, ballots, crashes)
 
 

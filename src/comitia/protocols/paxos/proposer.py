@@ -22,7 +22,7 @@ Report = tuple[NodeId, Ballot, Value | None]
 
 
 class Proposer(Node):
-    """Gets one value chosen: its own wish, or a value that may have been chosen before."""
+    """Gets one value chosen: its own, or a value that may have been chosen before."""
 
     stable: ClassVar[tuple[str, ...]] = ("n",)  # section 2.5: a number tried is never tried again
     n: Ballot
@@ -85,7 +85,7 @@ class Proposer(Node):
 
     def accept(self, out: Out) -> None:
         """Phase 2(a): propose the value of the highest-numbered vote reported, or else the
-        proposer's own wish.
+        proposer's own.
 
         That value may have been chosen, since every quorum that chose it overlaps this one.  A
         value with a lower number may have been replaced since.
@@ -97,7 +97,7 @@ class Proposer(Node):
             out.broadcast(self.system, Accept(self.n, self.v))
 
     def learn(self, v: Value, out: Out) -> None:
-        """`v` is chosen, by a write quorum that was counted here or elsewhere."""
+        """Record that `v` is chosen, deliver it, and answer the waiting requests."""
         if self.chosen is None:
             self.chosen = v
             self.promises, self.votes, self.phase = frozenset(), frozenset(), 0

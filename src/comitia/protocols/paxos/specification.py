@@ -1,4 +1,4 @@
-"""The variables of Paxos.tla and FastPaxos.tla in the classes of this folder."""
+"""The refinement mappings from this package's classes to Paxos.tla and FastPaxos.tla."""
 
 from __future__ import annotations
 

@@ -12,8 +12,9 @@ from comitia.quorums import Majority, QuorumSystem
 
 
 class Synod(Proposer, Acceptor):
-    """A member that proposes when asked to, or when it does not learn the result
-    of its own vote.
+    """A member in all roles of Synod.
+
+    It proposes when a client asks, or when it has voted and does not learn the result.
     """
 
     stable: ClassVar[tuple[str, ...]] = (*Acceptor.stable, *Proposer.stable)

@@ -1,7 +1,7 @@
 """Evaluates the votes of Fast Paxos: which value is chosen, which may be, and when none can be.
 
 Fast Quorum Requirement: a read quorum of the classic system and any two fast quorums have a member
-in common.  With N members and majorities that takes more than 3N/4 of them, about: 4 of 5, not 3.
+in common.  With N members and majorities a fast quorum takes about 3N/4 of them: 4 of 5, not 3.
 """
 
 from __future__ import annotations
@@ -18,9 +18,7 @@ Vote = tuple[NodeId, Round, Value | None]
 
 
 def fast_majority(voters: Iterable[NodeId]) -> ReadWrite:
-    """Return quorums with the fewest votes that are safe for fast rounds beside
-    majorities of `voters`.
-    """
+    """Return the smallest fast quorums that are safe if classic quorums are majorities."""
     voters = tuple(voters)
     n = len(voters)
     majority = n // 2 + 1
@@ -76,6 +74,6 @@ def pick(reports: frozenset[Vote], fast: QuorumSystem) -> Value | None:
 
 
 def favourite(reports: Iterable[Vote]) -> Value | None:
-    """Return the value with the most votes.  A proposer sent it, so it is fit for a free choice."""
+    """Return the value with the most votes; it was proposed, so the coordinator may pick it."""
     by_value = _by_value(reports)
     return max(by_value, key=lambda value: len(by_value[value]), default=None)

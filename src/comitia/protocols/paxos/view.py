@@ -1,4 +1,4 @@
-"""The view of a member of Synod or Fast Paxos that status and the explorer show."""
+"""How `comitia status` and the explorer display a member of Synod or Fast Paxos."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ LOOK = Appearance(
 
 
 def view(node: Acceptor | Proposer) -> View:
-    """Return the state of a member, which may be both; `epoch` is the round it has promised."""
+    """Summarise an acceptor, a proposer or a member that is both; `epoch` is its ballot's round."""
     phase, bal, accepted, chosen = 0, ZERO, None, None
     voters: tuple[int, ...] = ()
     facts: list[tuple[str, str]] = []

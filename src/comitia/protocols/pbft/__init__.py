@@ -6,16 +6,16 @@ execute the same requests in the same order.
 
 Covered: section 4 of the paper, with signatures: the normal case, checkpoints and garbage
 collection, view changes with proofs, timers for liveness; the same with MACs (TOCS); batches,
-several of which may be under way; read-only requests, digests of replies and tentative execution
+several of which may be in flight; read-only requests, digests of replies and tentative execution
 (section 5.1); retransmission by status messages, and the transfer of state (TOCS, sections 5.2 and
 5.3); replicas that have lost their disks; changes of membership and of keys.
 
 Read `messages.py`, `keys.py`, `state.py`, `proofs.py` and `pbft.py`, then the sections in order:
-`requests.py`, `normal.py`, `read_only.py`, `tentative.py`, `checkpoints.py`, `view_change.py`,
-`moments.py`, `state_transfer.py`, `catching_up.py`, `rejoining.py`, `membership.py`,
-`succession.py`; then `authenticators.py` and `acknowledged.py`, which make all of this work without
-signatures.  `section.py` lists the methods by which sections call each other.  `byzantine_nodes.py`
-has the lying replicas for simulations.
+`requests.py`, `normal_case.py`, `read_only.py`, `tentative.py`, `checkpoints.py`, `view_change.py`,
+`snapshot_schedule.py`, `state_transfer.py`, `retransmission.py`, `lost_disk_recovery.py`,
+`membership.py`, `configuration_proofs.py`; then `authenticators.py` and `view_change_macs.py`,
+which make all of this work without signatures.  `section.py` lists the methods by which sections
+call each other.  `byzantine_nodes.py` has the Byzantine replicas for simulations.
 
 Readers who know Raft will notice that no replica trusts another.  A leader's word does not suffice
 to order a request, so there are two rounds of votes.  Votes are signed, so that replicas can show
@@ -26,11 +26,11 @@ Clients that check f + 1 equal replies are in `comitia.bft`.
 **Left out**: COMMITs that travel with later messages instead of their own (TOCS).
 
 **Differs**: a replica acts as the client for its host's proposals, and signs them.  Checkpoints
-compare a digest of all batches, which determine the machine's state.  A replica that lags receives
-batches with the COMMITs that prove them, or a whole snapshot of which each piece is proved, instead
-of only the changed pages.  VIEW-CHANGE carries the batches and not only their digests.  A primary
-uses the lower half of its window; where a large batch has no room there, null requests lead to the
-next checkpoint.
+compare a digest of all batches, which determine the state machine's state.  A replica that lags
+receives batches with the COMMITs that prove them, or a whole snapshot of which each piece is
+proved, instead of only the changed pages.  VIEW-CHANGE carries the batches and not only their
+digests.  A primary uses the lower half of its window; if a large batch does not fit there, it
+proposes null requests up to the next checkpoint.
 """
 
 from __future__ import annotations
@@ -75,7 +75,7 @@ def lie(
     keys: Keys | None = None,
     **options: object,
 ) -> Liar:
-    """Return one of the `liars`; see `byzantine_nodes.py`."""
+    """Return a Byzantine replica that colludes with `liars`; see `byzantine_nodes.py`."""
     chosen = Options(**options)  # type: ignore[arg-type]
     return make_liar(id, voters, keys or Symbolic(id), chosen, liars, seed, attacks)
 
@@ -99,7 +99,7 @@ PROTOCOL = Protocol(
     },
     alike=("checkpoint_every", "window", "snapshot_bytes"),
     sizes=(4, 4, 4, 5, 6, 7),
-    # A member that is dead for good is one of the liars, namely a silent one.
+    # A permanently dead member counts as one of the Byzantine nodes: a silent one.
     spared=frozenset({"transfer", "minority", "rot", "misdirected"} | {"old_disk", "replace"}),
     lies=ByzantineFaults(
         borne=lambda n: (n - 1) // 3,

@@ -4,12 +4,13 @@ Without signatures no replica can prove which batches have prepared.  So each VI
 batches that have prepared at its sender (P) and all that the sender has accepted in any view (Q).
 A batch is carried into the new view when
 
-- A1: a quorum reports that no other batch has prepared at its place, in its view or a later one;
+- A1: a quorum reports that no other batch has prepared at its sequence number, in its view or a
+  later one;
 - A2: f + 1 replicas report that they have accepted it there, so one correct replica has.
 
 A batch that may have committed has prepared at a quorum, so any other batch fails A1, and the null
-request needs a quorum where none has prepared.  A batch that a liar invents fails A2.  The reports
-of all correct replicas always lead to a decision; until then the new primary waits.
+request needs a quorum where none has prepared.  A batch that a Byzantine node invents fails A2.
+The reports of all correct replicas always lead to a decision; until then the new primary waits.
 
 A VIEW-CHANGE counts for others when enough replicas have received it from its sender, which they
 announce to all.
@@ -53,7 +54,7 @@ class AcknowledgedViewChanges(Section):
         )
 
     def is_account(self, message: UnsignedViewChange) -> bool:
-        """Can a correct replica have sent this?  All correct replicas judge alike."""
+        """Is this VIEW-CHANGE well formed?  All correct replicas reach the same verdict."""
         numbers = [proof.pre_prepare.sequence for proof in message.prepared]
         return (
             self.configuration.since <= message.kept_from <= message.stable
@@ -97,7 +98,7 @@ class AcknowledgedViewChanges(Section):
             self.go_on(out)
 
     def is_settled(self, view: int) -> bool:
-        """Has `view` begun here, or ended?  STATUS informs a replica that missed it."""
+        """Has this replica already entered or passed `view`?  STATUS informs one that missed it."""
         return not self.is_current(view) or view < self.view or (view == self.view and self.entered)
 
     def vouching(self, sender: NodeId, of: Digest) -> set[NodeId]:
@@ -108,14 +109,14 @@ class AcknowledgedViewChanges(Section):
         return (acks | ({self.id} if self.accounts.get(sender) == of else set())) - {sender}
 
     def go_on(self, out: Out) -> None:
-        """A message arrived that a new view may have waited for: continue."""
+        """Try to start or enter the new view, after a message that it may depend on has arrived."""
         self.begin_acknowledged_view(out)
         self.take_offer(out)
 
     # The new primary.
 
     def begin_acknowledged_view(self, out: Out) -> None:
-        """Send NEW-VIEW once the VIEW-CHANGEs that others vouch for allow a decision."""
+        """Send NEW-VIEW once the VIEW-CHANGEs that others have acknowledged allow a decision."""
         if self.entered or self.primary_of(self.view) != self.id or not self.may_enter(self.view):
             return
         asking = tuple(
@@ -141,7 +142,7 @@ class AcknowledgedViewChanges(Section):
     def decide(
         self, asking: Collection[UnsignedViewChange]
     ) -> tuple[int, tuple[Batch, ...]] | None:
-        """Return the checkpoint from which the view continues, and the batches after it; None while
+        """Return the checkpoint from which the view continues, and the batches after it; None if
         more messages are needed.
         """
         # One correct replica has this checkpoint, so f + 1 have executed all batches before it.
@@ -170,10 +171,10 @@ class AcknowledgedViewChanges(Section):
     def choose_one(
         self, said: Sequence[Prepared | None], seen: Sequence[dict[Digest, int]]
     ) -> Prepared | None:
-        """Return the batch that may have committed at a place.
+        """Return the batch that may have committed at one sequence number, by rules A1 and A2.
 
-        Each replica has `said` what prepared there, and in which view it has last
-        `seen` each digest.
+        For each replica, `said` holds what prepared there, and `seen` the last view in which it
+        accepted each digest.
         """
         told = [proof for proof in said if proof is not None]
         for proof in sorted(told, key=_latest, reverse=True):
@@ -191,13 +192,13 @@ class AcknowledgedViewChanges(Section):
 
     @received(UnsignedNewView)
     def on_unsigned_new_view(self, src: NodeId, message: UnsignedNewView, out: Out) -> None:
-        """The primary, or a backup that followed it, reports how the view begins."""
+        """Record a NEW-VIEW, sent by the primary or forwarded by a backup that entered the view."""
         if src in self.members and not self.is_settled(message.view):
             self.offers = self.offers.set(src, message)
             self.take_offer(out)
 
     def take_offer(self, out: Out) -> None:
-        """Enter a view once its primary's NEW-VIEW is certain and right."""
+        """Enter a view once its NEW-VIEW is known to be authentic and valid."""
         for _, offer in sorted(self.offers.items()):
             saying = {id for id, other in self.offers.items() if other == offer}
             if not self.is_settled(offer.view) and self.is_right(offer, saying):
@@ -230,7 +231,7 @@ class AcknowledgedViewChanges(Section):
         return (offer.start, offer.pre_prepares) == (start, due)
 
     def is_heard(self, message: UnsignedViewChange, saying: set[NodeId]) -> bool:
-        """Has the sender sent this to this replica, or to another correct one?"""
+        """Did this VIEW-CHANGE come from its sender to this replica, or to another correct one?"""
         sender, of = message.replica, digest(message)
         vouching = (self.vouching(sender, of) | saying) - {sender}
         heard = sender in saying or self.accounts.get(sender) == of

@@ -1,4 +1,4 @@
-"""MACs in the place of signatures (TOCS): `--options authenticator=macs`.
+"""MACs instead of signatures (TOCS): `--options authenticator=macs`.
 
 Clients sign their requests.  Messages between replicas use connections on which both ends have
 proved their identity, and each record has a MAC under the keys of that session (TLS 1.3).  So a
@@ -44,16 +44,16 @@ from comitia.protocols.pbft.section import Section
 from comitia.protocols.pbft.state import WISH, above
 
 AHEAD = 1 << 12
-"""The distance ahead of its own execution up to which a replica notes others' reports."""
+"""How far beyond its last executed batch a replica records the reports of others."""
 
 
 def is_one_correct(ids: set[NodeId], members: tuple[NodeId, ...]) -> bool:
-    """Are f + 1 of `members` among `ids`?"""
+    """Are f + 1 of `members` among `ids`, so that at least one of them is correct?"""
     return len(ids.intersection(members)) > (len(members) - 1) // 3
 
 
 class Authenticators(Section):
-    """Draws conclusions from equal messages of many replicas, where none can prove anything."""
+    """Replaces signed proofs by matching messages from f + 1 replicas."""
 
     # Which batches are committed.
 
@@ -103,8 +103,9 @@ class Authenticators(Section):
         return self.by_macs and any(request.operation.startswith(WISH) for request in batch)
 
     def commit_to(self, chosen: PrePrepare) -> Commit | None:
-        """Return this replica's COMMIT for a batch that has prepared here; None while
-        that is too early.
+        """Return this replica's COMMIT for a prepared batch.
+
+        Returns None if the batch may end the configuration and earlier ones are not executed yet.
         """
         vote = Commit(chosen.view, chosen.sequence, chosen.digest, self.id)
         if not self.may_end(self.accepted[chosen.sequence].batch):
@@ -122,7 +123,7 @@ class Authenticators(Section):
     # Which checkpoints are stable.
 
     def hear_stable(self, src: NodeId, message: Status, out: Out) -> None:
-        """`src` reports its last stable checkpoint: among f + 1 reports one is correct."""
+        """Record the stable checkpoint of `src`, and adopt one that f + 1 replicas have reached."""
         self.lows = self.lows.set(src, max(message.stable, self.lows.get(src, 0)))
         told = sorted((self.lows.get(id, 0) for id in self.others), reverse=True)
         if len(told) > self.faults:
@@ -140,8 +141,8 @@ class Authenticators(Section):
         """Forget prepared batches only where a quorum reports them as stable.
 
         The next view continues from a checkpoint that f + 1 replicas call stable, and needs a
-        quorum that reports all batches prepared since (`acknowledged.py`).  A replica that forgot
-        them at its own stable checkpoint could not be in that quorum.
+        quorum that reports all batches prepared since (`view_change_macs.py`).  A replica that
+        forgot them at its own stable checkpoint could not be in that quorum.
         """
         told = sorted((self.low, *(self.lows.get(id, 0) for id in self.others)), reverse=True)
         kept = min(self.low, told[self.quorum - 1])

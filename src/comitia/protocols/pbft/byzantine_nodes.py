@@ -1,8 +1,8 @@
-"""Replicas that lie: each is a correct replica whose messages an attack rewrites.
+"""Byzantine replicas for simulations: correct replicas whose messages an attack rewrites.
 
-A liar signs with its own key only, and knows the other liars.  Its own state is honest, so it
-always has something plausible to say; its attacks determine what others hear.  A node may not draw
-random numbers, so the choices follow from the seed and a counter.
+A Byzantine node signs with its own key only, and knows the other Byzantine nodes.  Its own state is
+correct, so its messages are plausible; its attacks determine what others receive.  A node may not
+use random numbers, so its choices follow from the seed and a counter.
 """
 
 from __future__ import annotations
@@ -40,15 +40,15 @@ from comitia.protocols.pbft.requests import LIFE_SHIFT
 from comitia.protocols.pbft.state import LARGEST_BATCH
 
 TWIN: Final = "twin "
-"""The prefix of the timer names of a liar's twin."""
+"""The prefix for the timer names of a twin, the second replica in the attack `twins`."""
 MEMORY: Final = 40
-"""The number of others' messages that a liar keeps to repeat them."""
+"""How many received messages a Byzantine node keeps to replay them."""
 
 Said = Iterable[Message]
 
 
 class Liar(PbftReplica):
-    """A replica that follows the protocol but sends other messages."""
+    """A Byzantine replica: it runs the protocol, but its attacks rewrite what it sends."""
 
     def __init__(
         self,
@@ -68,30 +68,30 @@ class Liar(PbftReplica):
         self.twin: PbftReplica | None = None
 
     def fresh(self) -> PbftReplica:
-        """Return a replica with the same key and no memory."""
+        """Return a correct replica with the same key and an empty state."""
         return PbftReplica(self.id, self.founders, self.first_keys, self.options)
 
     def below(self, n: int) -> int:
-        """Return a number in 0..n-1."""
+        """Return a pseudo-random number from 0 to n - 1, derived from the seed."""
         self.draws += 1
         drawn = blake2b(b"%d/%d/%d" % (self.seed, self.id, self.draws), digest_size=4).digest()
         return int.from_bytes(drawn, "big") % n
 
     @property
     def attack(self) -> str:
-        """The current attack: a liar changes it every hundred messages."""
+        """The current attack, which changes every hundred messages."""
         turn = (self.seed + self.words // 100) % len(self.attacks)
         return self.attacks[turn]
 
     def is_deceived(self, member: NodeId) -> bool:
-        """Is `member` an honest one that hears the second story?
+        """Is `member` one of the correct members that receive the conflicting messages?
 
-        The same members do for all liars.
+        All Byzantine nodes choose the same members.
         """
         honest = [other for other in self.members if other not in self.liars]
         return member in honest[: 1 + self.seed % max(1, len(honest) - 1)]
 
-    # All events and messages of a liar pass through here.
+    # All events and messages of a Byzantine node pass through here.
 
     def on_start(self, out: Out) -> None:
         super().on_start(Mouth(self, out))
@@ -134,7 +134,7 @@ class Liar(PbftReplica):
         super().on_turn(Mouth(self, out))
 
     def assent(self, src: NodeId, message: Message, out: Out) -> None:
-        """Vote for whatever `src` has accepted, and for what others have told it."""
+        """Send `src` votes for whichever batch its message names, even conflicting ones."""
         if self.attack not in ("equivocate", "both", "assent"):
             return
         vote = message.pre_prepare if isinstance(message, Proposal) else message
@@ -154,7 +154,7 @@ class Liar(PbftReplica):
 
 
 class Mouth(Out):
-    """The output of a liar's replica: messages pass through its attack, the rest is unchanged."""
+    """A Byzantine node's output: it passes messages through the current attack."""
 
     def __init__(self, liar: Liar, out: Out) -> None:
         self.liar, self.out = liar, out
@@ -202,7 +202,7 @@ class Mouth(Out):
 
 
 class Whisper(Mouth):
-    """The output of a liar's twin, which reaches only the deceived members and the twin itself."""
+    """A twin's output: messages reach only the deceived members and the twin itself."""
 
     def send(self, to: NodeId, message: Message) -> None:
         twin = self.liar.twin
@@ -251,7 +251,7 @@ def both(liar: Liar, to: NodeId, message: Message) -> Said:
 
 
 def assent(liar: Liar, to: NodeId, message: Message) -> Said:
-    """votes for whatever anybody has accepted, also for two batches at one place"""
+    """votes for any batch that anybody has accepted, even for two at one sequence number"""
     return (message,)
 
 
@@ -266,7 +266,7 @@ def choosy(liar: Liar, to: NodeId, message: Message) -> Said:
 
 
 def slow(liar: Liar, to: NodeId, message: Message) -> Said:
-    """says everything just before others lose patience"""
+    """delays every message until just before the others time out"""
     liar.held = (*liar.held[-1000:], (to, message))
     return ()
 
@@ -284,7 +284,7 @@ def wrong_digest(liar: Liar, to: NodeId, message: Message) -> Said:
 
 
 def forge(liar: Liar, to: NodeId, message: Message) -> Said:
-    """speaks in the name of others, with its own signature"""
+    """sends messages in the names of others, with its own signature"""
     name = next(other for other in liar.members if other not in (liar.id, to))
     if isinstance(message, Prepare | Commit | Checkpoint | ViewChange | NewView):
         return (message, liar.signed(replace(message, replica=name)))
@@ -301,7 +301,7 @@ def recast(liar: Liar, to: NodeId, message: Message) -> Said:
 
 
 def replay(liar: Liar, to: NodeId, message: Message) -> Said:
-    """repeats what it has heard of others, of any view"""
+    """replays messages that it has received from others, of any view"""
     return (message, liar.heard[liar.below(len(liar.heard))]) if liar.heard else (message,)
 
 
@@ -323,7 +323,7 @@ def jump(liar: Liar, to: NodeId, message: Message) -> Said:
 
 
 def hide(liar: Liar, to: NodeId, message: Message) -> Said:
-    """changes views without telling all that has prepared"""
+    """leaves prepared batches out of its view changes"""
     if isinstance(message, ViewChange):
         kept = message.prepared[: liar.below(len(message.prepared) + 1)]
         return (liar.signed(replace(message, prepared=kept)),)
@@ -333,9 +333,10 @@ def hide(liar: Liar, to: NodeId, message: Message) -> Said:
 
 
 def desert(liar: Liar, to: NodeId, message: Message) -> Said:
-    """has a batch prepared at one member alone, if it can, and denies it when views change"""
+    """lets a batch prepare at only one member, if it can, and denies it in view changes"""
     honest = [member for member in liar.members if member not in liar.liars]
-    enough = honest[: liar.quorum - len(liar.liars)]  # with the PREPAREs of the other liars
+    # with the PREPAREs of the other Byzantine nodes
+    enough = honest[: liar.quorum - len(liar.liars)]
     if isinstance(message, Proposal) and to in honest and to not in enough:
         return ()
     if isinstance(message, Prepare) and to in honest[1:]:
@@ -344,7 +345,7 @@ def desert(liar: Liar, to: NodeId, message: Message) -> Said:
 
 
 def fabricate(liar: Liar, to: NodeId, message: Message) -> Said:
-    """changes views with proofs of its own making: too few, repeated, or for another batch"""
+    """changes views with fabricated proofs: too few votes, duplicates, or another batch"""
     if isinstance(message, ViewChange) and message.prepared:
         at = liar.below(len(message.prepared))
         proof = message.prepared[at]
@@ -375,7 +376,7 @@ def outdate(liar: Liar, to: NodeId, message: Message) -> Said:
 
 
 def misstate(liar: Liar, to: NodeId, message: Message) -> Said:
-    """tells of checkpoints that nobody has, and sends false batches and states to who lags"""
+    """reports false checkpoints, and sends false batches and states to lagging replicas"""
     if isinstance(message, Checkpoint):
         return (liar.signed(replace(message, digest=digest(liar.seed))),)
     if isinstance(message, Stable) and message.proof:
@@ -406,7 +407,7 @@ def repeat_timestamp(liar: Liar, to: NodeId, message: Message) -> Said:
 
 
 def usurp(liar: Liar, to: NodeId, message: Message) -> Said:
-    """asks for a cluster in which liars are the only members"""
+    """asks for a configuration whose only members are Byzantine"""
     if isinstance(message, Status):
         epoch = liar.configuration.epoch
         wish = operation_of(Wish(epoch, tuple(sorted(liar.liars))))
@@ -416,17 +417,17 @@ def usurp(liar: Liar, to: NodeId, message: Message) -> Said:
 
 
 def amnesia(liar: Liar, to: NodeId, message: Message) -> Said:
-    """forgets all that it has promised, again and again, and goes on in good faith"""
+    """repeatedly forgets all its state, and otherwise behaves correctly"""
     return (message,)
 
 
 def twins(liar: Liar, to: NodeId, message: Message) -> Said:
-    """is two replicas with one key, each correct, which talk to different members"""
+    """runs two correct replicas with one key, which talk to different members"""
     return () if liar.twin is not None and liar.is_deceived(to) else (message,)
 
 
 def mutate(liar: Liar, to: NodeId, message: Message) -> Said:
-    """is one off in a view or a sequence number, says things twice, or not at all"""
+    """shifts views or sequence numbers by one, and duplicates or drops messages"""
     chance = liar.below(6)
     if chance < 2:
         return (message,) * chance * 2
@@ -497,9 +498,9 @@ def make_liar(
     seed: int,
     attacks: tuple[str, ...],
 ) -> Liar:
-    """Return a liar that takes turns with `attacks`; if none is given, the seed chooses.
+    """Return a Byzantine replica that cycles through `attacks`; without any, the seed chooses.
 
-    Half of these liars take turns with all attacks, the others use only one.
+    Half of all seeds choose all attacks, the others only one.
     """
     names = tuple(ATTACKS)
     if not attacks:

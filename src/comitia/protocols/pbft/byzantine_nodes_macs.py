@@ -1,5 +1,4 @@
-"""The messages of liars in view changes without signatures; `byzantine_nodes.py` determines
-when."""
+"""Forged messages for view changes with MACs, used by the attacks in `byzantine_nodes.py`."""
 
 from __future__ import annotations
 
@@ -20,7 +19,7 @@ if TYPE_CHECKING:
 
 
 def hiding(liar: Liar, message: Message) -> Message:
-    """Return `message` without some of the prepared batches, others each time."""
+    """Return `message` without some of its prepared batches, different ones each time."""
     if isinstance(message, UnsignedViewChange):
         kept = message.prepared[: liar.below(len(message.prepared) + 1)]
         return replace(message, prepared=kept, pre_prepared=())
@@ -30,9 +29,7 @@ def hiding(liar: Liar, message: Message) -> Message:
 
 
 def fabricated(liar: Liar, message: Message) -> Message:
-    """Return `message` with inventions: prepared batches, checkpoints, and messages of others that
-    never existed.
-    """
+    """Return `message` with fabricated prepared batches, checkpoints or acknowledgements."""
     if isinstance(message, UnsignedViewChange):
         view = message.view - 1
         prepared = {proof.pre_prepare.sequence: proof for proof in message.prepared}

@@ -26,10 +26,10 @@ from comitia.protocols.pbft.section import Section
 from comitia.protocols.pbft.state import LONGEST_BEATS
 
 SOURCE_TICKS = 30
-"""For how many STATUS messages a replica asks the same member for a snapshot."""
+"""How many ticks a replica asks the same member for a snapshot before it tries another."""
 
 REMINDERS = 16
-"""The number of requests repeated at once, the oldest first: many may wait in a view change."""
+"""The most requests resent at once, the oldest first: many may wait in a view change."""
 SAVED_TICKS = 10
 """The ticks between repeated SAVEDs, for replicas that cannot yet prove their snapshots."""
 
@@ -41,7 +41,7 @@ def weight(committed: Committed) -> int:
 
 
 class CatchingUp(Section):
-    """Sends and answers STATUS."""
+    """Exchanges STATUS messages, and resends what other replicas lack."""
 
     @fired("status")
     def on_status_timer(self, out: Out) -> None:
@@ -50,8 +50,8 @@ class CatchingUp(Section):
         at = self.executed.sequence
         stuck, self.executed_before = at == self.executed_before, at
         self.ticks += 1
-        # Include guests, but never answer them at once: two replicas that take each other for
-        # guests would exchange STATUS without end.
+        # Include non-members, but never answer them at once: two replicas that regard each other as
+        # non-members would exchange STATUS for ever.
         out.broadcast(sorted({*self.others, *self.guests}), self.status(stuck))
         self.tell_succession(out)
         if self.id not in self.members:
@@ -83,7 +83,7 @@ class CatchingUp(Section):
 
     @property
     def source(self) -> NodeId:
-        """The member to ask for a snapshot; after some time it is another one."""
+        """The member to ask for a snapshot; it changes every SOURCE_TICKS ticks."""
         others = self.others or self.members
         return others[self.ticks // SOURCE_TICKS % len(others)]
 
@@ -92,11 +92,11 @@ class CatchingUp(Section):
         return min(1 + weight // (BYTES_A_MS * self.options.status_ms), LONGEST_BEATS)
 
     def is_time(self, weight: int) -> bool:
-        """Is `weight` bytes' worth of data due again at this tick, if it is repeated regularly?"""
+        """Should a message of `weight` bytes be resent at this tick?  Large ones go less often."""
         return self.ticks % self.beats(weight) == 0
 
     def is_overdue(self, arrival: int, weight: int) -> bool:
-        """Is the request of this `weight` that arrived as number `arrival` due to be repeated?"""
+        """Should the request with arrival number `arrival` and `weight` bytes be resent now?"""
         return self.is_time(weight) and arrival <= self.arrived[self.beats(weight) - 1]
 
     def tell_again(self, out: Out) -> None:
@@ -130,8 +130,8 @@ class CatchingUp(Section):
         """Section 4.1: a waiting client sends its request to all replicas, and they pass it
         to the primary.
 
-        They do so even if the primary sent it to them, because a lying client may have sent it to
-        only some replicas.  A replica that alone has left the view has no primary for its own
+        They do so even if the primary sent it to them, because a Byzantine client may have sent it
+        to only some replicas.  A replica that alone has left the view has no primary for its own
         requests, while the others continue.
         """
         passes_on, told = self.entered and not self.is_primary, 0
@@ -173,8 +173,9 @@ class CatchingUp(Section):
             self.vote_again(src, message, out)
 
     def send_executed(self, src: NodeId, message: Status, goes_on: bool, out: Out) -> None:
-        """Send `src` the missing batches, or the state; `goes_on` if it has just executed
-        the last ones.
+        """Send `src` the batches that it lacks, or a snapshot.
+
+        `goes_on` is true if it has made progress since its last STATUS.
         """
         first = message.executed + 1
         self.write_archive()

@@ -1,7 +1,8 @@
 """Execution, checkpoints and garbage collection: sections 4.2 and 4.3.
 
-The host runs the machine and supplies no digest of it.  But the batches determine its state, so a
-digest of all batches replaces one of the state; it also covers the table of executed timestamps.
+The host runs the state machine and supplies no digest of it.  But the batches determine its state,
+so a digest of all batches replaces one of the state; it also covers the table of executed
+timestamps.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ from comitia.protocols.pbft.state import WISH, above, execute
 
 
 class Checkpoints(Section):
-    """Executes batches, and discards those that are no longer needed."""
+    """Executes batches, takes checkpoints, and discards batches that are no longer needed."""
 
     def perform(self, committed: Committed, out: Out) -> None:
         """Execute the next batch, which `committed` proves to be the next."""
@@ -26,9 +27,7 @@ class Checkpoints(Section):
             self.begin_configuration(out)
 
     def hand_over(self, committed: Committed, out: Out) -> None:
-        """Deliver the new operations to the host, and answer the reads that have
-        got their place.
-        """
+        """Deliver the batch's new operations to the host, and answer the reads ordered in it."""
         slot = self.executed.slot
         executed, new = execute(self.executed, committed.batch)
         self.adopt(self.with_wishes(executed, new))
@@ -48,19 +47,17 @@ class Checkpoints(Section):
             self.send_checkpoint(out)
 
     def is_checkpoint_due(self) -> bool:
-        """Checkpoints follow a fixed number of batches, or fewer large ones, equally
-        on all replicas.
-        """
+        """Is a checkpoint due?  All replicas decide alike, by the number and size of batches."""
         every, now = self.options.checkpoint_every, self.executed
         due = now.sequence % every == 0 or now.unchecked >= self.window_bytes // 4
         return due or self.has_ended
 
     def keep_state(self, out: Out) -> None:
-        """Have the host keep the machine's state if the batches since the last snapshot are large,
-        or if a configuration has ended, since newcomers then need a snapshot.
+        """Ask the host for a snapshot if enough bytes were executed since the last one, or if a
+        configuration has ended, since new members then need one.
 
         The other replicas do so at the same checkpoint, since the executed batches determine it.
-        `moments.py` handles hosts that are still writing.
+        `snapshot_schedule.py` handles hosts that are still writing.
         """
         if not self.pass_moment():
             return
@@ -73,7 +70,7 @@ class Checkpoints(Section):
             out.keep(now.slot)
 
     def pass_moment(self) -> bool:
-        """Is this a moment for a snapshot?  Then note that it has passed."""
+        """If a snapshot is due at this checkpoint, record that in `moments` and return True."""
         now = self.executed
         large = now.weight >= self.options.snapshot_bytes or self.has_ended
         if not large or now.slot == now.kept:
@@ -104,8 +101,8 @@ class Checkpoints(Section):
         self.resumed = None
 
     def answer_asked(self, timestamp: int, slot: int, out: Out) -> None:
-        """Answer the reads behind this question: all earlier executed operations
-        precede its place.
+        """Answer the reads that the empty request `timestamp` ordered: they may be served at
+        `slot`.
         """
         for asked, question in self.asked:
             if asked == timestamp:
@@ -123,7 +120,7 @@ class Checkpoints(Section):
     def on_checkpoint(self, src: NodeId, message: Checkpoint, out: Out) -> None:
         sequence = message.sequence
         there = self.checkpoints.get(sequence, Map())
-        # It repeats its own until that is stable, even after installing a state far ahead.
+        # A replica repeats its own until it is stable, even after installing a state far ahead.
         if (
             not (self.is_in_window(sequence) or (self.low < sequence and src == self.id))
             or message.replica in there
@@ -141,7 +138,7 @@ class Checkpoints(Section):
 
     @received(Stable)
     def on_stable(self, src: NodeId, message: Stable, out: Out) -> None:
-        """Another replica is ahead, and proves its checkpoint."""
+        """Adopt a later stable checkpoint that another replica proves."""
         if message.sequence > self.low and self.is_stable(message):
             self.stabilise(message)
 

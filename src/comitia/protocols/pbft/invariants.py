@@ -10,8 +10,8 @@ from comitia.protocols.pbft.messages import Digest, Executed
 
 
 class ViewsNeverGoBack(Invariant):
-    """Section 4.4: a correct replica that left a view never returns to it.  One that has lost its
-    disk since does not even return to the view that it was in.
+    """Section 4.4: a correct replica that left a view never returns to it.  After losing its disk,
+    it does not even return to the view that it was in.
     """
 
     watch: ClassVar = ("view", "entered")
@@ -23,8 +23,8 @@ class ViewsNeverGoBack(Invariant):
     def on_restart(self, node: Any) -> None:
         if node.forgotten and not (node.lifetime and node.entered):
             self.forgetful |= {node.id}
-            return  # the other invariants are not forgotten
-        # State that a crash took back had not left the replica: the second law ensures that.
+            return  # keep the view recorded before the disk was lost
+        # No message revealed the state that the crash lost: messages wait for the disk.
         self.views = self.views.set(node.id, (node.view, node.entered))
 
     def on_step(self, node: Any, nodes: Mapping[NodeId, Any]) -> None:
@@ -49,9 +49,7 @@ class OnePreparedAView(Invariant):
         self.seen: Map[NodeId, Any] = Map()
 
     def on_restart(self, node: Any) -> None:
-        """Prepared state that a crash took back had not left the replica: no other
-        one had seen it.
-        """
+        """Forget prepared batches that the crash lost: no other replica has seen them."""
         before = self.seen.get(node.id)
         if before is None or node.forgotten:
             return
@@ -89,8 +87,8 @@ class ExecutedAgree(DeliveriesAgree):
 
 
 class StatesAgree(Invariant):
-    """Section 4.3: after one sequence number all correct replicas have one state: the same batches
-    behind them, and the same requests marked as executed.
+    """Section 4.3: correct replicas have the same state at each sequence number: the same executed
+    batches, and the same requests marked as executed.
     """
 
     watch: ClassVar = ("executed",)
@@ -100,8 +98,9 @@ class StatesAgree(Invariant):
         self.reached: Map[NodeId, int] = Map()
 
     def on_restart(self, node: Any) -> None:
-        """State that a crash took back had not left the replica: no other replica relies on a state
-        that only this one had reached.  `ExecutedAgree` remembers its deliveries.
+        """Forget states that only the crashed replica had reached: no other relies on them.
+
+        `ExecutedAgree` still remembers its deliveries.
         """
         before = self.reached.get(node.id, 0)
         self.reached = self.reached.set(node.id, node.executed.sequence)

@@ -1,13 +1,12 @@
-"""Signatures: `Keys` are a value that a replica receives, so that it need not know how
-signatures are made.
+"""Signatures, behind the interface `Keys`, so that a replica need not know the scheme.
 
 `Ed25519` is for networks.  `Symbolic` is for simulations and models: a replica has only its own
-`Symbolic`, which signs in no other name, so a liar can repeat signed messages and sign as itself.
-That is what the paper assumes of signatures (section 2), at a hundredth of the cost.
+`Symbolic`, which signs in no other name, so a Byzantine node can repeat signed messages and sign as
+itself.  That is what the paper assumes of signatures (section 2), at a hundredth of the cost.
 
 The signed bytes name the cluster, the configuration, the type of the message and all of its fields.
-If they said less, a signature could be misused: if PREPARE and COMMIT signed the same bytes, a liar
-could turn one into the other.
+If they said less, a signature could be misused: if PREPARE and COMMIT signed the same bytes, a
+Byzantine node could turn one into the other.
 """
 
 from __future__ import annotations
@@ -37,7 +36,7 @@ def signed(message: S, keys: Keys, cluster: str, epoch: int) -> S:
 
 
 class Keys(Protocol):
-    """One replica's own key, and the public keys to check all signatures with.  A value."""
+    """One replica's private key and the public keys of all; an immutable value."""
 
     def sign(self, statement: bytes) -> bytes:
         """Sign as the replica that owns these keys."""
@@ -53,13 +52,13 @@ class Keys(Protocol):
 
 
 class Symbolic(Record):
-    """Signatures for simulations and models, where all replicas use `Keys` by the rules."""
+    """Cheap, insecure signatures for simulations and models, where no replica forges them."""
 
     id: NodeId
     own: bytes = b""
     """Distinguishes this key from the others that `id` has had."""
     public: tuple[tuple[NodeId, bytes], ...] = ()
-    """The same for other replicas that have had several keys."""
+    """The current `own` of each other replica that has had several keys."""
 
     def sign(self, statement: bytes) -> bytes:
         return _seal(self.id, self.own, statement)

@@ -1,8 +1,8 @@
 """Changes of membership, through the log.
 
-A member whose operator asks for a change orders a *wish* for it.  When f + 1 members have wished
-for the same change, one of them is correct, and it takes effect.  So neither a liar nor an attacker
-who controls one machine can choose the members.
+A member whose operator asks for a change submits a *wish*, a request for that change.  When f + 1
+members have wished for the same change, one of them is correct, and it takes effect.  So neither a
+Byzantine node nor an attacker who controls one machine can choose the members.
 
 The batch that completes a change is the last of its configuration, and a checkpoint.  Every replica
 that executes it knows the members from there on, since the executed batches determine them.
@@ -34,9 +34,9 @@ from comitia.protocols.pbft.section import Section
 from comitia.protocols.pbft.state import FORGOTTEN, VIEWS, WISH
 
 PATIENCE_MS = 10_000
-"""The time for newcomers to catch up, and then for other members to agree."""
+"""The timeout for new members to catch up, and then for other members to agree."""
 GUESTS = 64
-"""For how many non-members a replica remembers how far they have come."""
+"""The most non-members ("guests") whose progress a replica records."""
 
 
 _encode = msgspec.msgpack.Encoder().encode
@@ -57,12 +57,12 @@ def wish_in(operation: bytes) -> Wish | None:
 
 
 class Membership(Section):
-    """Changes the members."""
+    """Changes the members of the cluster."""
 
     # These results follow from the executed batches, so they are equal on all replicas.
 
     def with_wishes(self, executed: Executed, new: tuple[ClientRequest, ...]) -> Executed:
-        """Return `executed` with the wishes in its last batch taken into account."""
+        """Return `executed` after applying the membership requests (wishes) among `new`."""
         for request in new:
             wish, now = wish_in(request.operation), executed.configuration
             if wish is None or wish.epoch != now.epoch:
@@ -80,10 +80,9 @@ class Membership(Section):
         return executed
 
     def begin_configuration(self, out: Out) -> None:
-        """The executed batches have named other members: no later message of the old ones counts.
+        """Switch to the new configuration, discarding the old members' votes and proposals.
 
-        A replica that has forgotten its promises may have been in this view before: it
-        enters a later one.
+        A replica that has lost its disk may have been in this view before: it enters a later one.
         """
         self.view = self.configuration.epoch * VIEWS
         self.entered, self.new_view, self.told = not self.forgotten, None, None
@@ -120,7 +119,7 @@ class Membership(Section):
     # The progress of members and guests.
 
     def hear_of_member(self, src: NodeId, message: Status, out: Out) -> None:
-        """`src`, a member or not, reports its progress."""
+        """Record the progress that `src` reports, whether or not it is a member."""
         self.send_lineage(src, message, out)
         if self.is_current(message.view) and src in self.members:
             self.begun |= {src}
@@ -160,7 +159,7 @@ class Membership(Section):
             out.set_timer("members", after=(PATIENCE_MS, PATIENCE_MS))
 
     def see_change_through(self, out: Out) -> None:
-        """The turn ends: take the next step of the change that the operator requested."""
+        """At the end of a turn, advance the membership change that the operator requested."""
         request = self.reconfigure
         if request is None:
             return
@@ -198,8 +197,9 @@ class Membership(Section):
 
     @fired("members")
     def on_members_timer(self, out: Out) -> None:
-        """Withdraw a wish that no other member shares, or a liar could support it
-        long afterwards.
+        """Time out a membership change, and withdraw a wish that no other member shares.
+
+        Otherwise a Byzantine node could support that wish long afterwards.
         """
         request, wished = self.reconfigure, self.wished
         if request is None:

@@ -32,7 +32,7 @@ def digest(value: object) -> Digest:
 class ClientRequest(Message):
     """REQUEST: client c asks, in its request number t, to execute an operation.
 
-    An empty operation asks only for a place in the order, for which reads wait.
+    An empty operation only takes a position in the order; reads wait for it.
     """
 
     client: NodeId
@@ -42,7 +42,7 @@ class ClientRequest(Message):
 
 
 class ReadOnly(Request):
-    """Ask for a slot that covers all that may have committed by now, as far as this replica knows.
+    """Ask for a read index: a slot that covers all batches prepared or executed at this replica.
 
     The replica answers with that slot once it has executed it.  `read_only.py` explains how far a
     client may rely on it.
@@ -110,7 +110,7 @@ class Commit(Message):
 
 
 class Prepared(Record):
-    """The predicate prepared(m, v, n) as a proof."""
+    """A prepared certificate: the proof of the predicate prepared(m, v, n)."""
 
     pre_prepare: PrePrepare
     batch: Batch
@@ -118,7 +118,7 @@ class Prepared(Record):
 
 
 class Committed(Record):
-    """The proof that `batch` has its place for ever: COMMITs of a quorum."""
+    """A commit certificate: `batch` with the COMMITs of a quorum."""
 
     batch: Batch
     commits: tuple[Commit, ...]
@@ -128,16 +128,16 @@ class Committed(Record):
 
 
 class Configuration(Record):
-    """The members that decide, from one sequence number to another."""
+    """The members of the cluster for one range of sequence numbers."""
 
     epoch: int = 0
     """The number of earlier configurations."""
     since: int = 0
     """The last sequence number of the previous configuration."""
     members: tuple[NodeId, ...] = ()
-    """The members; empty for those that founded the cluster."""
+    """The members; empty means the cluster's initial members."""
     keys: tuple[tuple[NodeId, bytes], ...] = ()
-    """Public keys that were added or changed since the cluster was founded."""
+    """Public keys that were added or changed since the cluster was bootstrapped."""
     wishes: tuple[tuple[NodeId, Digest], ...] = ()
     """The last change that each member has requested."""
 
@@ -147,13 +147,13 @@ class Executed(Record):
 
     sequence: int = 0
     slot: int = 0
-    """The number of operations that the host has received so far."""
+    """The number of operations delivered to the host so far."""
     history: Digest = b""
-    """The digest of all batches so far, which determine the machine's state."""
+    """The digest of all batches so far, which determine the state machine's state."""
     clients: tuple[tuple[NodeId, tuple[int, ...]], ...] = ()
     """For each client the latest executed timestamps, ascending."""
     kept: int = 0
-    """The slot after which hosts were last told to keep the machine's state."""
+    """The slot at which the last snapshot was due."""
     weight: int = 0
     """The size of the batches since then, in bytes."""
     unchecked: int = 0
@@ -173,7 +173,7 @@ class Checkpoint(Message):
 class Stable(Message):
     """The proof of a stable checkpoint: equal CHECKPOINTs of a quorum.
 
-    It is empty for the beginning.
+    It is empty for the initial state.
     """
 
     proof: tuple[Checkpoint, ...] = ()
@@ -187,8 +187,9 @@ class Stable(Message):
 
 
 class Saved(Message):
-    """SAVED: the sender's host has stored the state after `sequence`; `digest` covers it
-    and `Executed`.
+    """SAVED: the sender has stored a snapshot at `sequence`.
+
+    `digest` covers the snapshot and its `Executed`.
     """
 
     sequence: int
@@ -198,8 +199,9 @@ class Saved(Message):
 
 
 class State(Message):
-    """The state after a sequence number: the `Executed` that replicas share, and a snapshot of the
-    machine, which arrives with this message.  `proof` are equal SAVEDs of f + 1 members.
+    """A state transfer: the replicas' shared `Executed`, delivered together with its snapshot.
+
+    `proof` holds matching SAVEDs of f + 1 members.
     """
 
     executed: Executed
@@ -212,9 +214,9 @@ class State(Message):
 
 
 class Wish(Record):
-    """The members wanted after configuration `epoch`.
+    """A member's request to change the membership after configuration `epoch`.
 
-    An empty list withdraws the member's wish.
+    Empty `members` withdraw its earlier request.
     """
 
     epoch: int
@@ -224,7 +226,7 @@ class Wish(Record):
 
 
 class Succession(Message):
-    """`configuration` has followed the one in which the sender was a member."""
+    """A signed statement that `configuration` follows the one in which the sender was a member."""
 
     configuration: Configuration
     replica: NodeId
@@ -232,9 +234,7 @@ class Succession(Message):
 
 
 class Lineage(Message):
-    """The sequence of configurations from the beginning: for each change equal
-    SUCCESSIONs of f + 1.
-    """
+    """The proof of all configurations so far: matching SUCCESSIONs of f + 1 for each change."""
 
     successions: tuple[tuple[Succession, ...], ...]
 
@@ -264,7 +264,7 @@ class NewView(Message):
     signature: bytes = b""
 
 
-# View changes without signatures (TOCS 2002): see `acknowledged.py`.
+# View changes without signatures (TOCS 2002): see `view_change_macs.py`.
 
 
 class UnsignedViewChange(Message):
@@ -294,7 +294,7 @@ class ViewChangeAck(Message):
 
 
 class UnsignedNewView(Message):
-    """NEW-VIEW: VIEW-CHANGEs that others vouch for, and the PRE-PREPAREs that follow from them."""
+    """NEW-VIEW: acknowledged VIEW-CHANGEs, and the PRE-PREPAREs that follow from them."""
 
     view: int
     start: int
@@ -328,10 +328,10 @@ class Status(Message):
     source: NodeId
     """The member that may send it a snapshot if needed.
 
-    It changes over time, since one may lie.
+    It changes over time, since one may be Byzantine.
     """
     forgotten: bool = False
-    """Whether the sender has lost its promises with its disk."""
+    """Whether the sender has lost its disk, and with it the record of its votes."""
 
 
 class CatchUp(Message):

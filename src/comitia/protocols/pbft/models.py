@@ -1,8 +1,8 @@
-"""PBFT as bounded models: four replicas, one of which lies to its advantage at any time.
+"""PBFT as bounded models: four replicas, one of which is Byzantine.
 
-The liar is a list of messages that are sent at the start.  The network delivers them in any order
-and arbitrarily late, which covers every moment at which the liar could send them.  The other
-replicas repeat no message, since a model loses none.
+The Byzantine node is a list of messages that are sent at the start.  The network delivers them in
+any order and arbitrarily late, which covers every moment at which the Byzantine node could send
+them.  The other replicas repeat no message, since a model loses none.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ Script = tuple[tuple[NodeId, Message], ...]
 
 
 class Bounded(PbftReplica):
-    """A replica that never loses patience, and sends no message twice."""
+    """A replica that never times out, and sends no message twice."""
 
     patient: ClassVar[bool] = True
 
@@ -55,23 +55,26 @@ class Bounded(PbftReplica):
         self.start_view_change(self.view + 1, out)
 
     def be_patient(self, out: Out) -> None:
-        """Set no timer: this model decides when a replica loses patience."""
+        """Set no timer: the model decides when a replica times out."""
 
     def suspect(self, member: NodeId, lie: str) -> None:
-        """Record nothing: reports for people do not affect what a replica does."""
+        """Record nothing: suspicions are for operators and do not affect the replica."""
 
     def execute_tentatively(self, out: Out) -> None:
         """Execute nothing early: that does not affect the protocol's state."""
 
 
 class Impatient(Bounded):
-    """A replica that may lose patience at any time."""
+    """A replica that may time out at any moment."""
 
     patient: ClassVar[bool] = False
 
 
 class Remaining(Bounded):
-    """A member before and after a change. n2 and n3 hear only each other, and n4 hears the liar."""
+    """A replica that stays through a membership change.
+
+    n2 and n3 send only to each other, and n4 receives only from the Byzantine node.
+    """
 
     @property
     def others(self) -> tuple[NodeId, ...]:
@@ -82,14 +85,14 @@ class Remaining(Bounded):
 
 
 class Traitor(Bounded):
-    """A liar that sends all its messages at once, and ignores those of others."""
+    """A Byzantine node that sends all its messages at once, and ignores those of others."""
 
     def __init__(self, id: NodeId, script: Script, options: Options) -> None:
         super().__init__(id, MEMBERS, Symbolic(id), options)
         self.script = script
 
     def on_message(self, src: NodeId, message: Message, out: Out) -> None:
-        """Ignore the message, which does not bind a liar."""
+        """Ignore the message: a Byzantine node need not react to it."""
 
     def on_start(self, out: Out) -> None:
         for to, message in self.script:

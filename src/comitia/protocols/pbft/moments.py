@@ -1,9 +1,9 @@
-"""Chooses which snapshots hosts take, so that many take the same ones, however fast each host is.
+"""Chooses when to take snapshots, so that hosts of different speeds take the same ones.
 
-The executed batches give all replicas the same *moments* for a snapshot.  But a host writes one
-snapshot at a time, and a large one may take longer than the time to the next moment.  If each host
-took the next snapshot as soon as it was free, no two hosts might ever have the same one.  Then none
-could be proved, and no log could be cut.
+The executed batches give all replicas the same *moments* at which a snapshot is due.  But a host
+writes one snapshot at a time, and a large one may take longer than the time to the next moment.  If
+each host took the next snapshot as soon as it was free, no two hosts might ever have the same one.
+Then none could be proved, and no log could be compacted.
 
 So moments have ranks, like the marks of a ruler: every second one is higher than its neighbours,
 every fourth is higher than the three before it, and so on.  A host that has time for one in four,
@@ -21,11 +21,11 @@ HIGHEST = 64
 """The rank of the moment from which a replica starts: all later ones are lower."""
 REMEMBERED = 256
 WAIT = 32
-"""For how many moments, at most, others may take to write the snapshot that this host has."""
+"""The most moments for which a host waits until others have written the snapshot that it has."""
 
 
 class Moments(Record):
-    """The last moments, and how many of them this host has time for."""
+    """The recent moments at which a snapshot was due, and how many this host has time for."""
 
     passed: tuple[tuple[Slot, int], ...] = ()
     """The slot and the rank of each moment."""
@@ -37,7 +37,7 @@ class Moments(Record):
         return Moments(((slot, HIGHEST),), self.share)
 
     def then(self, before: Slot, slot: Slot) -> Moments:
-        """Return these moments and the next, after `slot`; the previous one was after `before`."""
+        """Return a copy with a new moment at `slot`; the previous moment was at `before`."""
         rank = (before ^ slot).bit_length()
         return Moments((*self.passed, (slot, rank))[-REMEMBERED:], self.share)
 
@@ -57,8 +57,9 @@ class Moments(Record):
         return all(rank > other for _, other in self.passed[-among:-1])
 
     def written(self, slot: Slot) -> Moments:
-        """The host has written the snapshot of `slot`: the moments missed meanwhile show its speed,
-        to which a quarter is added as a margin.
+        """Return a copy with `share` adapted to how long the snapshot of `slot` took to write.
+
+        The moments missed meanwhile show the host's speed; a quarter is added as a margin.
         """
         missed = self.since(slot)
         return Moments(self.passed, missed + missed // 4 + 1)

@@ -1,6 +1,6 @@
-"""The normal case: section 4.2.  The primary orders requests, and a quorum agrees twice.
+"""The normal case: section 4.2.  The primary orders requests, and a quorum votes in two rounds.
 
-All requests of a turn go into one batch, and several batches are under way at once.  A replica
+All requests of a turn go into one batch, and several batches are in flight at once.  A replica
 counts its own votes in the step that casts them, since all resulting messages wait for the disk
 together with the votes.  So a replica that learns late of a batch, together with the others' votes,
 handles all of it in one turn.
@@ -29,7 +29,7 @@ V = TypeVar("V", Prepare, Commit)
 
 
 def is_lie(known: Prepare | Commit | PrePrepare, other: Prepare | Commit | PrePrepare) -> bool:
-    """Do these two votes prove that their signer lies?"""
+    """Do these two votes prove that their signer equivocates?"""
     return (known.view, known.replica) == (other.view, other.replica) and (
         known.digest != other.digest
     )
@@ -41,7 +41,7 @@ class NormalCase(Section):
     # The primary.
 
     def order(self, out: Out) -> None:
-        """The primary's turn ends: order the queued requests."""
+        """At the end of the primary's turn, send PRE-PREPAREs for the queued requests."""
         self.last = max(self.last, self.executed.sequence)
         while self.queue and self.is_primary and self.may_order():
             batch = self.next_batch()
@@ -58,17 +58,17 @@ class NormalCase(Section):
             self.check(self.last, out)
 
     def lacks_checkpoint(self) -> bool:
-        """A batch without room waits for a checkpoint: will none come by itself?
+        """Must null requests force a checkpoint, to make room in the window for a large batch?
 
-        That happens if too little was executed since the last one and no batch is under way.  Then
-        null requests lead to the next sequence number with a checkpoint.
+        No checkpoint comes by itself if too little was executed since the last one and no batch is
+        in flight.  Then null requests fill the sequence numbers up to the next checkpoint.
         """
         if self.last % self.options.checkpoint_every == 0 or not self.executed.unchecked:
             return False
         return self.last == self.executed.sequence or not self.accepted[self.last].batch
 
     def may_order(self) -> bool:
-        """Section 4.3: the window has two halves, and the primary uses the lower.
+        """May the primary order another batch?  It uses only the window's lower half (4.3).
 
         Other replicas may have a lower h, and would drop batches above their window.
         """
@@ -132,7 +132,7 @@ class NormalCase(Section):
             self.check(message.sequence, out)
 
     def may_wait(self, message: Message) -> bool:
-        """Votes that are too early or too late may wait, and so may STATUS of a healthy replica."""
+        """May the host handle `message` late?  Early or late votes may, and routine STATUS."""
         if not isinstance(message, Prepare | Commit):
             return isinstance(message, Status) and not message.stuck
         number, proof = message.sequence, self.prepared.get(message.sequence)
@@ -144,11 +144,11 @@ class NormalCase(Section):
     def counted(
         self, votes: Map[int, Map[NodeId, V]], src: NodeId, vote: V, late: bool
     ) -> Map[int, Map[NodeId, V]]:
-        """Return `votes` with `vote`, which may be early, because it overtook its PRE-PREPARE or
-        its view's NEW-VIEW.
+        """Return `votes` with `vote` added, even if it overtook its PRE-PREPARE or NEW-VIEW.
 
-        For each sequence number one vote per member is kept, whatever a liar sends.  A `late` vote
-        arrives when there are enough already: it can only show that its sender lies.
+        For each sequence number one vote per member is kept, whatever a Byzantine node sends.  A
+        `late` vote arrives when there are enough already: it can only show that its sender
+        equivocates.
         """
         there = votes.get(vote.sequence, Map())
         known = there.get(vote.replica)
@@ -173,7 +173,7 @@ class NormalCase(Section):
         )
 
     def check(self, sequence: int, out: Out) -> None:
-        """Are prepared(m, v, n) and committed-local(m, v, n) true now?"""
+        """Send COMMIT once prepared(m, v, n) holds, and execute once committed-local does."""
         proposal = self.accepted.get(sequence)
         if proposal is None or not self.entered:
             return

@@ -6,8 +6,8 @@ from comitia.kernel import Record
 
 
 class Options(Record, kw_only=True):
-    """Times in ms, sizes in bytes.  All members must run with equal `checkpoint_every`, `window`,
-    `snapshot_bytes`, `members_ask`, `cluster`, `epoch` and, for ever, `authenticator`.
+    """Times are in ms and sizes in bytes.  All members must run with equal `checkpoint_every`,
+    `window`, `snapshot_bytes`, `members_ask`, `cluster`, `epoch` and, for ever, `authenticator`.
     """
 
     cluster: str = "comitia"
@@ -15,7 +15,7 @@ class Options(Record, kw_only=True):
     cluster counts.
     """
     epoch: int = 0
-    """The configuration's number, signed likewise."""
+    """The configuration's number, which is also part of all signed bytes."""
     authenticator: str = "signatures"
     """The way to verify a message's sender: by `signatures`, or by `macs` (`authenticators.py`)."""
     members_ask: bool = True
@@ -31,8 +31,8 @@ class Options(Record, kw_only=True):
     view_change_timeout_ms: int = 300
     """A request that waits longer than this makes the replicas replace the primary.
 
-    The time doubles with every fruitless view change (section 4.5.2), and is longer for
-    large requests.
+    The time doubles with every unsuccessful view change (section 4.5.2), and is longer for large
+    requests.
     """
     most_doublings: int = 4
     """The number of times that the timeout may double.
@@ -47,16 +47,19 @@ class Options(Record, kw_only=True):
     A view change carries all batches that are not stable yet.
     """
     window: int = 256
-    """L = H - h.  The primary uses the lower half, because other replicas may lag."""
+    """The distance L = H - h between the water marks.
+
+    The primary uses the lower half, because other replicas may lag.
+    """
     snapshot_bytes: int = 16 << 20
     """After this many bytes of batches all replicas store their state at the same checkpoint, and
     drop the batches before it.
     """
     parallel: int = 16
-    """The most batches under way; requests that arrive meanwhile go into the next one."""
+    """The most batches in flight; requests that arrive meanwhile go into the next one."""
     max_message_bytes: int = 1 << 20
-    """The size of the operations in one batch, and of repeated batches in one message; a single
-    larger one is sent alone.
+    """The maximum size of the operations in one batch, and of repeated batches in one message; a
+    single larger one is sent alone.
     """
 
     def check(self) -> None:

@@ -41,7 +41,7 @@ class PbftReplica(
     AcknowledgedViewChanges,
     Successions,
 ):
-    """Practical Byzantine Fault Tolerance, with signatures or with MACs."""
+    """One PBFT replica, which authenticates messages with signatures or with MACs."""
 
     keeps = rejoins = True
     for_all = (Status, CatchUp, Succession, Lineage)

@@ -1,4 +1,4 @@
-"""Proofs: messages that together prove something to a replica that trusts none of their senders.
+"""Checks of certificates: sets of signed votes that convince a replica that trusts no sender.
 
 A correct replica never sends a false proof.  So a message that contains one is dropped as a whole,
 as if its sender were silent, and cannot hide what others prove.
@@ -42,26 +42,24 @@ class Proofs(State):
         )
 
     def proof_of(self, votes: tuple[V, ...], needed: int) -> tuple[V, ...]:
-        """Return the `votes` worth keeping: a proof, or, where nothing can be proved, one vote that
-        shows their subject.
-        """
+        """Return the `votes` to store: a certificate, or one vote if they are unsigned (MACs)."""
         provable = not self.by_macs or all(vote.signature for vote in votes)
         return votes[: needed if provable else 1]
 
     def is_genuine(self, batch: Batch) -> bool:
-        """Did the clients make all requests of `batch`?
+        """Is every request of `batch` signed by its client?
 
-        Mostly their signatures were checked before.
+        Requests that already wait here were checked when they arrived.
         """
         return all(self.is_awaited(request) or self.is_signed(request) for request in batch)
 
     def is_awaited(self, request: ClientRequest) -> bool:
-        """Does this very request wait here, its signature checked?"""
+        """Is this exact request already waiting here, so that its signature was checked?"""
         _, known = self.waiting.get((request.client, request.timestamp), (0, None))
         return known == request
 
     def is_prepared(self, proof: Prepared) -> bool:
-        """Section 4.2: a PRE-PREPARE of the view's primary, and PREPAREs of different *backups*.
+        """Section 4.2: does `proof` hold the primary's PRE-PREPARE and PREPAREs of *backups*?
 
         Together they are a quorum.  The PRE-PREPARE is the primary's vote: a PREPARE from it would
         count it twice.
@@ -79,7 +77,7 @@ class Proofs(State):
         )
 
     def is_committed(self, proof: Committed) -> bool:
-        """Section 4.2, committed-local: COMMITs of a quorum for the digest of the batch."""
+        """Section 4.2, committed-local: does `proof` hold a quorum's COMMITs for its batch?"""
         commits = proof.commits
         return (
             self.are_votes(commits, self.quorum)
@@ -106,8 +104,7 @@ class Proofs(State):
         )
 
     def choose(self, view_changes: tuple[ViewChange, ...]) -> tuple[Stable, tuple[Batch, ...]]:
-        """Section 4.4, the contents of O: min-s as a proof, and the batches from
-        min-s + 1 to max-s.
+        """Section 4.4: return checkpoint min-s and the batches of O, from min-s + 1 to max-s.
 
         A batch that may have committed has prepared at a quorum, and one correct member of that
         quorum has sent a VIEW-CHANGE here.  It reports the latest view in which a batch prepared,
@@ -130,5 +127,5 @@ class Proofs(State):
 
 
 def _subject(vote: object) -> tuple[object, ...]:
-    """Return the subject of a vote: (v, n, d)."""
+    """Return what a vote is for: (view, sequence number, digest)."""
     return tuple(getattr(vote, name, None) for name in ("view", "sequence", "digest"))

@@ -1,12 +1,12 @@
-"""Read-only requests: section 5.1.  One round trip, no place in the order, nothing on disk.
+"""Read-only requests: section 5.1.  They take one round trip, and are neither ordered nor stored.
 
-A client asks all replicas and accepts an answer that a quorum gives alike.  If there is none,
-because a write is under way, it makes an ordinary request.
+A client asks all replicas and accepts an answer on which a quorum agrees.  If there is none,
+because a write is in flight, it makes an ordinary request.
 
 A batch that any replica has executed had prepared at a quorum before.  So every quorum includes a
 correct replica at which it had prepared.  A replica answers only after it has executed all batches
-that had prepared there when the question arrived.  So a quorum's answer shows everything that was
-executed, or read, before the question.
+that had prepared there when the request arrived.  So a quorum's answer shows everything that was
+executed, or read, before the request.
 
 This is true only for quorums of one configuration.  So a client names the configuration that it
 asks, and a replica that is in another, or enters another meanwhile, does not answer.
@@ -46,7 +46,7 @@ class ReadOnlyRequests(Section):
             self.looks += ((self.known, request),)
 
     def answer_read_only(self, out: Out) -> None:
-        """The turn ends: answer the reads whose batches are executed by now."""
+        """At the end of a turn, answer the reads whose batches are now executed."""
         if not self.looks:
             return
         now, waiting = self.executed, []

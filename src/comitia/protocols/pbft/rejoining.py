@@ -1,14 +1,14 @@
 """A replica that has lost its disk takes part again once it cannot contradict its former messages.
 
 In the paper a recovering replica bounds what it may have said before (TOCS 2002, section 4.3.2);
-here the bound is a view.  A replica has promised never to accept two batches at one place of a
-view, never to vote in a view that it has left, and to report in its VIEW-CHANGEs every batch that
-has prepared there.  A replica that has forgotten these promises keeps them as follows.
+here the bound is a view.  A replica has promised never to accept two batches at one sequence number
+of a view, never to vote in a view that it has left, and to report in its VIEW-CHANGEs every batch
+that has prepared there.  A replica that has forgotten these promises keeps them as follows.
 
 - *It votes only in later views than it can have known.* It entered a view only after a quorum had
   moved to it, and on its own it moved on by one view at most.  Any quorum of others includes a
   correct replica that has been in that view.  So the view after the highest one in such a quorum is
-  late enough; and the lowest such quorum counts, because liars exaggerate.
+  late enough; and the lowest such quorum counts, because Byzantine nodes exaggerate.
 - *It changes views only when it can again report what has prepared.* The NEW-VIEW by which it
   enters repeats everything that can have committed before: once all of this has prepared here in
   this view, or is stable, the replica cannot hide anything.
@@ -27,18 +27,19 @@ from comitia.protocols.pbft.messages import Status
 from comitia.protocols.pbft.section import Section
 
 VIEW_TICKS = 100
-"""For how many STATUS messages a view lasts at least before it ends for the sake of one member,
-since a liar can ask for that as well.
+"""The fewest ticks that a view lasts before replicas change it to let one member rejoin.
+
+A Byzantine node can ask for that as well.
 """
 LIVES = 1 << 10
-"""A replica does not know how often it had started before it forgot.
+"""The assumed bound on a replica's restarts since its last executed request.
 
-It assumes fewer starts than this since its last executed request.
+A replica that has lost its disk does not know how often it had started.
 """
 
 
 class Rejoining(Section):
-    """Lets a replica that has forgotten its promises take part again, with the others' help."""
+    """Lets a replica that has lost its disk take part again, with the help of the others."""
 
     def may_enter(self, view: int) -> bool:
         """Is `view` later than any in which this replica can have voted, or has left?"""
@@ -50,8 +51,8 @@ class Rejoining(Section):
     def hear_of_view(self, src: NodeId, message: Status, out: Out) -> None:
         """Begin a new view for a replica that cannot take part in this one, and lacks nothing else.
 
-        Such a replica has forgotten its promises, or has left this view alone.  Without it the next
-        crash would stop the others until they had found a common view.
+        Such a replica has lost its disk, or has left this view alone.  Without it the next crash
+        would stop the others until they had found a common view.
         """
         if self.forgotten:
             if not message.forgotten and src not in self.views_told:
@@ -67,7 +68,7 @@ class Rejoining(Section):
             self.start_view_change(self.view + 1, out)
 
     def remember(self) -> None:
-        """The turn ends: have all batches carried into this view prepared here again?"""
+        """End the recovery from a lost disk once the new view's batches have prepared here."""
         if not self.forgotten or not self.entered or self.new_view is None:
             return
         first = self.start_of(self.new_view)

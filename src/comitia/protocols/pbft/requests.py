@@ -15,7 +15,7 @@ from comitia.protocols.pbft.section import Section
 from comitia.protocols.pbft.state import CLIENT_WINDOW, FORGOTTEN, LARGEST_BATCH, WISH, is_new
 
 LIFE_SHIFT = 40
-"""A timestamp is the replica's lifetime followed by a count of this many bits."""
+"""A timestamp holds the replica's number of starts above a counter of this many bits."""
 
 
 class Requests(Section):
@@ -61,7 +61,7 @@ class Requests(Section):
         self.wait_for(request)
 
     def on_read(self, request: Read, out: Out) -> None:
-        """Order a read like any request: no single replica, nor its clock, can be trusted."""
+        """Order a read like any request: neither a single replica nor its clock can be trusted."""
         if self.id not in self.members:
             out.refuse(request, "this replica is no member")
         elif self.forgotten:
@@ -73,7 +73,7 @@ class Requests(Section):
             self.question_due = True
 
     def send_requests(self, out: Out) -> None:
-        """The turn ends: request one place in the order for all reads of the turn."""
+        """At the end of a turn, send this replica's new requests, and one empty one for reads."""
         if self.question_due and not self.is_full:
             self.question_due = False
             self.ask_for(b"")
@@ -91,7 +91,8 @@ class Requests(Section):
             return
         if self.is_open(message) and size_of(message) < LARGEST_BATCH - PROOF_BYTES:
             own = sum(client == message.client for client, _ in self.waiting)
-            if own < 2 * CLIENT_WINDOW:  # of this process of the client, and of the one before
+            # a window each for the client's current and previous process
+            if own < 2 * CLIENT_WINDOW:
                 self.wait_for(message)
 
     def wait_for(self, request: ClientRequest) -> None:
@@ -110,9 +111,7 @@ class Requests(Section):
         return tuple(request for _, request in sorted(self.waiting.values(), key=_arrival))
 
     def queue_again(self) -> None:
-        """A view begins: its primary orders all waiting requests that have no place
-        in it already.
-        """
+        """In a new view, queue again the waiting requests that its first batches do not contain."""
         placed = {
             (request.client, request.timestamp)
             for _, proposal in self.accepted.items()
@@ -142,7 +141,7 @@ class Requests(Section):
 
     def patience(self, weight: int = 0) -> tuple[int, int]:
         """Return the timeout: it doubles with each view until a batch is executed, and grows with
-        the `weight` in bytes that is on its way.
+        the `weight` in bytes that is in flight.
         """
         doublings = min(self.failures, self.options.most_doublings)
         after = (self.options.view_change_timeout_ms << doublings) + weight // BYTES_A_MS
@@ -161,8 +160,8 @@ class Requests(Section):
         if self.waiting:
             self.awaited = min(self.waiting.items(), key=lambda item: item[1][0])[0]
             weight = sum(size_of(request) for _, request in self.waiting.values())
-            # At most the time for one batch, or lying clients could make all replicas
-            # wait for long.
+            # At most the time for one batch, or Byzantine clients could make all replicas wait for
+            # long.
             out.set_timer("view-change", after=self.patience(min(weight, LARGEST_BATCH)))
         elif before is not None:
             out.cancel_timer("view-change")

@@ -36,7 +36,7 @@ class Section(Proofs, ABC):
 
     @abstractmethod
     def queue_again(self) -> None:
-        """A view begins: its primary orders all waiting requests."""
+        """In a new view, queue again the waiting requests that its first batches do not contain."""
 
     @abstractmethod
     def forget_executed(self, clients: set[NodeId]) -> None:
@@ -52,7 +52,7 @@ class Section(Proofs, ABC):
     def ask_for(self, operation: bytes) -> None:
         """Send a request as this replica's own client."""
 
-    # normal.py
+    # normal_case.py
 
     @abstractmethod
     def send_prepare(self, chosen: PrePrepare, out: Out) -> None:
@@ -64,7 +64,7 @@ class Section(Proofs, ABC):
 
     @abstractmethod
     def check(self, sequence: int, out: Out) -> None:
-        """There is news about `sequence`: check whether it has prepared or committed."""
+        """Send COMMIT once the batch at `sequence` has prepared, and execute it once committed."""
 
     @abstractmethod
     def execute_committed(self, out: Out) -> None:
@@ -74,15 +74,13 @@ class Section(Proofs, ABC):
 
     @abstractmethod
     def confirm(self, committed: Committed, out: Out) -> None:
-        """The batch after the last one executed is committed: undo another one that was executed
-        tentatively in its place.
-        """
+        """Roll back the tentatively executed batch if it differs from the `committed` one."""
 
     # checkpoints.py
 
     @abstractmethod
     def perform(self, committed: Committed, out: Out) -> None:
-        """The batch after the last one executed is committed."""
+        """Execute the next batch, which `committed` proves to be the next."""
 
     @abstractmethod
     def execute_again(self, out: Out) -> None:
@@ -90,7 +88,9 @@ class Section(Proofs, ABC):
 
     @abstractmethod
     def answer_asked(self, timestamp: int, slot: int, out: Out) -> None:
-        """The question that this replica asked at `timestamp` has got its place in the order."""
+        """Answer the reads that the empty request `timestamp` ordered: they may be served at
+        `slot`.
+        """
 
     @abstractmethod
     def send_checkpoint(self, out: Out) -> None:
@@ -98,7 +98,7 @@ class Section(Proofs, ABC):
 
     @abstractmethod
     def stabilise(self, stable: Stable) -> None:
-        """A quorum has reached this checkpoint."""
+        """Discard everything up to the stable checkpoint, if this replica has reached it."""
 
     # state_transfer.py
 
@@ -119,23 +119,23 @@ class Section(Proofs, ABC):
 
     @abstractmethod
     def with_wishes(self, executed: Executed, new: tuple[ClientRequest, ...]) -> Executed:
-        """Return `executed` with the wishes in its last batch taken into account."""
+        """Return `executed` after applying the membership requests (wishes) among `new`."""
 
     @abstractmethod
     def begin_configuration(self, out: Out) -> None:
-        """The executed batches have named other members."""
+        """Switch to the new configuration, discarding the old members' votes and proposals."""
 
     @abstractmethod
     def hear_of_member(self, src: NodeId, message: Status, out: Out) -> None:
-        """`src`, a member or not, reports its progress."""
+        """Record the progress that `src` reports, whether or not it is a member."""
 
-    # succession.py
+    # configuration_proofs.py
 
     @property
     @abstractmethod
     def believed(self) -> tuple[tuple[tuple[NodeId, ...], Keys], ...]:
-        """The groups of members, with their keys, of which f + 1 equal votes suffice
-        for this replica.
+        """The configurations, as members and keys, in which this replica trusts f + 1 matching
+        votes.
         """
 
     @property
@@ -145,28 +145,28 @@ class Section(Proofs, ABC):
 
     @abstractmethod
     def tell_succession(self, out: Out) -> None:
-        """Sign which configuration has followed the previous one."""
+        """Broadcast a signed SUCCESSION for the current configuration."""
 
     @abstractmethod
     def send_lineage(self, src: NodeId, message: Status, out: Out) -> None:
         """`src` may have missed changes of membership: send it the proofs."""
 
-    # catching_up.py
+    # retransmission.py
 
     @property
     @abstractmethod
     def source(self) -> NodeId:
         """The member to ask for a snapshot."""
 
-    # rejoining.py
+    # lost_disk_recovery.py
 
     @abstractmethod
     def may_enter(self, view: int) -> bool:
-        """Is this replica free of forgotten promises that would bind it in `view`?"""
+        """May this replica enter `view` without contradicting votes that it lost with its disk?"""
 
     @abstractmethod
     def hear_of_view(self, src: NodeId, message: Status, out: Out) -> None:
-        """Another replica reports its view."""
+        """Handle the view that another replica reports, for the recovery from a lost disk."""
 
     # view_change.py
 
@@ -180,13 +180,13 @@ class Section(Proofs, ABC):
 
     @abstractmethod
     def follow_others(self, out: Out) -> None:
-        """Another replica has left its view: leave this one, too, if enough have."""
+        """Join a view change if f + 1 replicas have left this view."""
 
     @abstractmethod
     def enter(
         self, stable: Stable, chosen: tuple[PrePrepare, ...], batches: tuple[Batch, ...], out: Out
     ) -> None:
-        """Continue in this view."""
+        """Enter this view, starting with the batches that its NEW-VIEW carries over."""
 
     @abstractmethod
     def follow(
@@ -196,13 +196,13 @@ class Section(Proofs, ABC):
         batches: tuple[Batch, ...],
         out: Out,
     ) -> None:
-        """Enter a view whose primary has proved its start."""
+        """Enter a view as a backup, after its NEW-VIEW was verified."""
 
     # authenticators.py
 
     @abstractmethod
     def may_end(self, batch: Batch) -> bool:
-        """May `batch` end its configuration, where only signed COMMITs could prove that?"""
+        """May `batch` be the last of its configuration, so that its COMMITs need signatures?"""
 
     @abstractmethod
     def commit_to(self, chosen: PrePrepare) -> Commit | None:
@@ -216,11 +216,11 @@ class Section(Proofs, ABC):
 
     @abstractmethod
     def hear_committed(self, src: NodeId, message: CatchUp, out: Out) -> None:
-        """Another replica reports committed batches."""
+        """Execute batches that f + 1 replicas report as committed, or that are proved."""
 
     @abstractmethod
     def hear_stable(self, src: NodeId, message: Status, out: Out) -> None:
-        """Another replica reports its stable checkpoint."""
+        """Record the stable checkpoint that `src` reports."""
 
     @abstractmethod
     def vote_again(self, to: NodeId, message: Status, out: Out) -> None:
@@ -238,7 +238,7 @@ class Section(Proofs, ABC):
     def keep_from(self, sequence: int) -> None:
         """Keep the prepared batches above `sequence`, and no others."""
 
-    # acknowledged.py
+    # view_change_macs.py
 
     @abstractmethod
     def account(self) -> UnsignedViewChange:
@@ -246,4 +246,4 @@ class Section(Proofs, ABC):
 
     @abstractmethod
     def forget_accounts(self) -> None:
-        """A view has begun."""
+        """Drop the view change messages of this view and earlier ones, now that it has begun."""

@@ -1,4 +1,4 @@
-"""The variables of Pbft.tla in the class `PbftReplica`."""
+"""The refinement mapping from the class `PbftReplica` to the variables of Pbft.tla."""
 
 from __future__ import annotations
 

@@ -54,18 +54,18 @@ It is half a network frame, because batches prepared in one view may come on top
 next has accepted.
 """
 LARGEST_BATCH = 6 << 20
-"""More than the longest command with all that may accompany it."""
+"""The size limit of a batch; it exceeds the longest command with all its overhead."""
 FORGOTTEN = "this replica has lost its disk and does not take part again yet"
 WISH = b"\0members\0"
 """The prefix of operations by which members request a change of membership."""
 VIEWS = 10**9
-"""The count of view numbers of each configuration: number 2000000003 is the fourth view of the
-third configuration.  So a vote for a view never counts in another configuration.
+"""How many view numbers each configuration owns: 2000000003 is the fourth view of the third
+configuration.  So a vote for a view never counts in another configuration.
 """
 LONGEST_BEATS = 16
-"""For how many ticks, at most, a large message may be on its way before it is repeated."""
+"""The most ticks that a replica waits before it resends a large message."""
 CLIENT_WINDOW = 256
-"""The most requests that a client may have under way, and timestamps remembered of it."""
+"""The most requests that a client may have in flight, and how many timestamps replicas keep."""
 
 
 M = TypeVar("M", Map[int, Any], Table[int, Any])
@@ -73,7 +73,7 @@ M = TypeVar("M", Map[int, Any], Table[int, Any])
 Permits = Callable[[NodeId, bytes], bool]
 """permits(client, operation): whether the client may request the operation.
 
-Only the machine's owner can know which ones are restricted, such as one made in the name of
+Only the state machine's owner can know which ones are restricted, such as one made in the name of
 another client.
 """
 
@@ -88,7 +88,7 @@ def is_new(latest: tuple[int, ...], timestamp: int) -> bool:
 
     `latest` are its client's timestamps.
 
-    A client may have several requests under way, and a primary may order a later one first, so it
+    A client may have several requests in flight, and a primary may order a later one first, so it
     is not enough to remember the highest timestamp.  A request older than all remembered ones
     counts as executed; clients avoid this (`Requests.is_full`).
     """
@@ -157,9 +157,9 @@ class State(Replica):
         "lineage",
     )
     lifetime: int
-    """Grows with every start, and timestamps with it, so that none is ever used twice."""
+    """Increases with every start; it is the high part of timestamps, so none is used twice."""
     forgotten: bool
-    """Whether this replica has lost its promises with its disk, and they may still bind it."""
+    """Whether this replica has lost its disk, and may still be bound by votes that it forgot."""
     view: int
     entered: bool
     """Whether this replica has the NEW-VIEW of `view`; if not, it is changing views."""
@@ -215,9 +215,7 @@ class State(Replica):
         self.saved, self.content, self.proof = Executed(), b"", ()
         self.lineage = ()
         self.suspects: Map[NodeId, str] = Map()
-        """Members that signed something no correct replica signs, each with a
-        description for people.
-        """
+        """Members caught signing what no correct replica signs, each with a description."""
         self.waiting: Map[Key, tuple[int, ClientRequest]] = Map()
         """Requests that are not executed yet, each with its place in the order of arrival."""
 
@@ -227,12 +225,12 @@ class State(Replica):
         self.unsent: tuple[ClientRequest, ...] = ()  # made in this turn
         self.queue: tuple[ClientRequest, ...] = ()  # primary: requests without a sequence number
         self.question_due = False
-        self.asked: tuple[tuple[int, int], ...] = ()  # (timestamp, question) of reads
+        # (timestamp, read number) of the requests for reads
+        self.asked: tuple[tuple[int, int], ...] = ()
         self.awaited: Key | None = None  # the request that the view-change timer runs for
         self.failures = 0  # view changes since something was executed
 
-        # Read-only requests: section 5.1.
-        # each with the last sequence number it waits for
+        # Read-only requests (section 5.1), each with the last sequence number that it waits for.
         self.looks: tuple[tuple[int, ReadOnly], ...] = ()
 
         # Tentative execution: section 5.1.
@@ -246,19 +244,19 @@ class State(Replica):
 
         # Checkpoints: section 4.3.
         self.checkpoints: Map[int, Map[NodeId, Checkpoint]] = Map()
-        self.kept: tuple[Executed, ...] = ()  # states that this host was told to keep
-        self.moments = Moments()  # at which hosts could take snapshots
+        # states of which the host was asked to take a snapshot
+        self.kept: tuple[Executed, ...] = ()
+        self.moments = Moments()  # when snapshots were due
         self.resumed: Slot | None = None  # the moment for a snapshot while the archive is executed
 
         # State transfer.
         self.saves: Map[NodeId, tuple[Saved, ...]] = Map()  # the latest of each member
         self.offered: tuple[Executed, Digest] | None = None  # a later snapshot, not proved yet
 
-        # A view change: section 4.4.
-        # the last of each replica
+        # View changes (section 4.4): the last VIEW-CHANGE of each replica.
         self.view_changes: Map[NodeId, ViewChange | UnsignedViewChange] = Map()
-        self.timed = False  # the timer of the next view runs
-        # this replica's own, and how often it was sent
+        self.timed = False  # the timer of the next view is running
+        # This replica's own VIEW-CHANGE, and how often it was sent.
         self.told: ViewChange | UnsignedViewChange | None = None
         self.tellings = 0
 
@@ -273,7 +271,7 @@ class State(Replica):
 
         # Catching up: since the last STATUS.
         self.executed_before = 0
-        self.arrived = (0,) * LONGEST_BEATS  # how many requests, now and at each tick before
+        self.arrived = (0,) * LONGEST_BEATS  # the count of `arrivals` at each recent tick
         self.ticks = 0
         self.waits = 0  # ticks since the last VIEW-CHANGE
         # When each replica last reported its progress, and what it had executed by then.
@@ -298,12 +296,12 @@ class State(Replica):
 
     @property
     def faults(self) -> int:
-        """f: how many members may behave arbitrarily."""
+        """The paper's f: how many members may be Byzantine."""
         return (len(self.members) - 1) // 3
 
     @property
     def quorum(self) -> int:
-        """Any two quorums have a correct replica in common.
+        """The quorum size, chosen so that any two quorums share a correct replica.
 
         This is 2f + 1 when there are 3f + 1 replicas; with more, 2f + 1 would be too few.
         """
@@ -312,7 +310,7 @@ class State(Replica):
 
     @property
     def configuration(self) -> Configuration:
-        """The configuration that decides after the batches executed here."""
+        """The configuration in force after the batches executed here."""
         return self.executed.configuration
 
     @property
@@ -330,21 +328,21 @@ class State(Replica):
     def admit(self, clients: tuple[tuple[NodeId, bytes], ...]) -> None:
         """Admit these clients as well.
 
-        An existing client keeps its key, because its requests may be under way and other replicas
+        An existing client keeps its key, because its requests may be in flight and other replicas
         check them with that key.
         """
         new = [(id, key) for id, key in clients if id < 0 and not self.first_keys.public_of(id)]
         self.first_keys, self.keys = self.first_keys.knowing(new), self.keys.knowing(new)
 
     def is_current(self, view: int) -> bool:
-        """Is `view` one of this configuration?
+        """Does `view` belong to the current configuration?
 
-        Only members of its own configuration judge a view.
+        Only the members of that configuration can verify the messages of a view.
         """
         return view // VIEWS == self.configuration.epoch
 
     def primary_of(self, view: int) -> NodeId:
-        """Section 4: p = v mod |R|."""
+        """Return the primary of `view`: p = v mod |R| (section 4)."""
         return self.members[view % len(self.members)]
 
     @property
@@ -364,7 +362,7 @@ class State(Replica):
 
     @property
     def low(self) -> int:
-        """h: the last stable checkpoint."""
+        """The low water mark h: the sequence number of the last stable checkpoint."""
         return self.height(self.checkpoint)
 
     def height(self, stable: Stable) -> int:
@@ -380,7 +378,7 @@ class State(Replica):
         return max(self.height(each.stable) for each in new_view.view_changes)
 
     def is_in_window(self, sequence: int) -> bool:
-        """Section 4.2: h < n <= H, so that no primary can use up the sequence numbers."""
+        """Section 4.2: is h < n <= H?  The bound keeps a primary from using up the numbers."""
         low = self.low
         return low < sequence <= low + self.options.window
 
@@ -454,7 +452,7 @@ class State(Replica):
     def may_ask(self, request: ClientRequest) -> bool:
         """May the client named in `request` request that operation?
 
-        Every client may ask for a place in the order.
+        Every client may send an empty request.
         """
         client, operation = request.client, request.operation
         if not operation or operation.startswith(WISH):
@@ -463,6 +461,6 @@ class State(Replica):
         return (asks or client < 0) and self.permits(client, operation)
 
     def suspect(self, member: NodeId, lie: str) -> None:
-        """`member` has signed something that no correct replica signs."""
+        """Record that `member` has signed something that no correct replica signs."""
         if member not in self.suspects:
             self.suspects = self.suspects.set(member, lie)

@@ -1,9 +1,8 @@
 """State transfer, for replicas that need batches the others have dropped: TOCS 2002, section 5.3.
 
-At some checkpoints all replicas have their hosts keep the machine's state, and sign a digest of
-it.  A digest that f + 1 have signed alike is right, because one of them is correct.  So a replica
-can install a snapshot without trusting its sender, and a replica with a proved snapshot needs no
-batch before it.
+At some checkpoints all replicas take a snapshot and sign its digest.  A digest that f + 1 have
+signed is right, because one of them is correct.  So a replica can install a snapshot without
+trusting its sender, and a replica with a proved snapshot needs no batch before it.
 """
 
 from __future__ import annotations
@@ -21,10 +20,10 @@ class StateTransfer(Section):
     """Proves snapshots, and installs them."""
 
     def on_compact(self, request: Compact, out: Out) -> None:
-        """The host has the state on disk that it was told to keep.
+        """Announce a snapshot that the host has written to disk.
 
-        It replaces the previous snapshot only when it is proved.  Hosts are not equally fast, and
-        may have kept different states: a lagging replica then gets the last one that all had.
+        It replaces the previous snapshot only when it is proved.  Hosts differ in speed, and may
+        have taken different snapshots: a lagging replica then gets the last one that all had.
         """
         if not request.trailing:
             self.begin_with(request)
@@ -32,13 +31,13 @@ class StateTransfer(Section):
         self.moments = self.moments.written(request.slot)
         state = next((state for state in self.kept if state.slot == request.slot), None)
         if state is None or request.slot <= self.snapshot:
-            return  # outdated, or from a machine that is ahead of this restarted replica
+            return  # outdated, or from a state machine that is ahead of this restarted replica
         self.offered = state, request.digest
         self.kept = tuple(later for later in self.kept if later.slot > request.slot)
         self.send_saved(out)
 
     def begin_with(self, request: Compact) -> None:
-        """A new cluster begins with an imported state, as if no batch had been executed before."""
+        """Start a new cluster from an imported snapshot, as if no batch had been executed."""
         self.base = self.saved = Executed(slot=request.slot, kept=request.slot)
         self.adopt(self.base)
         self.moments = self.moments.after(request.slot)
@@ -117,10 +116,13 @@ class StateTransfer(Section):
 
     @received(State)
     def on_state(self, src: NodeId, message: State, out: Out) -> None:
-        """Ignore a state without its snapshot: only a liar sends one."""
+        """Ignore a state without its snapshot: only a Byzantine node sends one."""
 
     def expected(self, src: NodeId, message: Message) -> Digest | None:
-        """Accept the snapshot only if f + 1 members have signed that this replica is behind it."""
+        """Return the digest that the snapshot must have; None refuses the snapshot.
+
+        It is accepted only if it is ahead of this replica, and f + 1 members have signed it.
+        """
         return message.content if isinstance(message, State) and self.is_vouched(message) else None
 
     def describes(self, message: Message, slot: Slot) -> bool:
@@ -130,7 +132,7 @@ class StateTransfer(Section):
         """Have f + 1 members signed this later state?
 
         They must belong to this replica's configuration, or to the last one it has heard of
-        (`succession.py`).
+        (`configuration_proofs.py`).
         """
         ahead = message.executed.sequence
         if ahead <= self.executed.sequence:
@@ -177,7 +179,5 @@ class StateTransfer(Section):
 
 
 def proved_by(executed: Executed, content: Digest) -> Digest:
-    """Return the digest that SAVED signs: of this state, with a machine snapshot
-    of this content.
-    """
+    """Return the digest that SAVED signs: it covers `executed` and the snapshot's digest."""
     return digest((executed, content))

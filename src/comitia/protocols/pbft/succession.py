@@ -1,12 +1,12 @@
-"""Succession: how a replica that missed several configurations learns the present members.
+"""Configuration proofs: how a replica that missed membership changes learns the current members.
 
-A replica judges messages by the members that it knows, and few of those may be left.  So the
+A replica verifies messages against the members that it knows, and few of those may be left.  So the
 members of each configuration, once they have executed its last batch, sign which one follows it.  A
-successor that f + 1 of them have signed alike is right, because one of them is correct; and the
-members named there vouch for the next.  This lineage is kept for ever: it takes a few hundred bytes
-for each change.
+successor that f + 1 of them have signed is right, because one of them is correct; and the members
+named there vouch for the next.  This lineage is kept for ever: it takes a few hundred bytes for
+each change.
 
-A member agrees to the next change only when the last one has its place in the lineage.
+A member agrees to the next change only when the last one is in the lineage.
 """
 
 from __future__ import annotations
@@ -28,8 +28,8 @@ class Successions(Section):
 
     @property
     def believed(self) -> tuple[tuple[tuple[NodeId, ...], Keys], ...]:
-        """The groups of members, with their keys, of which f + 1 equal votes suffice: those of this
-        replica's configuration, and those of the last one it has heard of.
+        """The configurations, as members and keys, in which this replica trusts f + 1 matching
+        votes: its own, and the latest one that the lineage proves.
         """
         present = self.members, self.keys
         if len(self.lineage) <= self.configuration.epoch:
@@ -61,7 +61,7 @@ class Successions(Section):
         )
 
     def tell_succession(self, out: Out) -> None:
-        """Sign which configuration has followed, until the proof is complete here."""
+        """Broadcast a signed SUCCESSION for the current configuration, until it is proved here."""
         before = self.former
         if before is None or self.is_proved:
             return

@@ -1,4 +1,4 @@
-"""The view of a replica that status and the explorer show."""
+"""How `comitia status` and the explorer display a PBFT replica."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ LOOK = Appearance(
 
 
 def view(node: PbftReplica) -> View:
-    """Return the present state of `node`."""
+    """Summarise the state of `node` in the terms common to all protocols."""
     role = "primary" if node.is_primary else "backup" if node.entered else "view-change"
     if node.forgotten:
         role = "rejoining"

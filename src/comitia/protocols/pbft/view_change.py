@@ -18,11 +18,11 @@ from comitia.protocols.pbft.section import Section
 
 
 class ViewChanges(Section):
-    """Replaces a primary that does not do its work."""
+    """Replaces a primary that fails to get requests executed."""
 
     @fired("view-change")
     def on_view_change_timer(self, out: Out) -> None:
-        """A request has waited too long, or a view has not begun in time."""
+        """Start a view change: a request has waited too long, or a view has not begun in time."""
         if not self.entered or self.awaited is not None:
             self.start_view_change(self.view + 1, out)
 
@@ -37,7 +37,7 @@ class ViewChanges(Section):
         self.send_view_change(self.members, out)
 
     def send_view_change(self, to: tuple[NodeId, ...], out: Out) -> None:
-        """Send this replica's proofs, so that no committed batch is lost."""
+        """Send this replica's VIEW-CHANGE, whose proofs ensure that no committed batch is lost."""
         if self.forgotten:
             return  # it would hide the batches that it has forgotten
         if self.told is None or self.told.view != self.view:
@@ -146,7 +146,7 @@ class ViewChanges(Section):
         batches: tuple[Batch, ...],
         out: Out,
     ) -> None:
-        """Enter a view whose primary has proved its start."""
+        """Enter a view as a backup, after its NEW-VIEW was verified."""
         self.new_view, self.view = new_view, new_view.view
         self.enter(stable, new_view.pre_prepares, batches, out)
         for chosen in new_view.pre_prepares:
@@ -158,7 +158,7 @@ class ViewChanges(Section):
     def enter(
         self, stable: Stable, chosen: tuple[PrePrepare, ...], batches: tuple[Batch, ...], out: Out
     ) -> None:
-        """Continue in this view, first with the batches that may have committed before it.
+        """Enter this view, starting with the batches that may have committed before it.
 
         A replica that has executed min-s uses it as its h from now on.  So a primary finds no
         quorum for another batch at or below it, even if some replicas lag.

@@ -4,8 +4,8 @@ Understandable Consensus Algorithm (Extended Version)", 2014 (the paper).
 
 Covered: leader election with PreVote and CheckQuorum (3.4, 3.6.1, 6.2, 9.6), log replication and
 the commit rule (3.5, 3.6), pipelining and the leader's disk in parallel (10.2), membership changes
-by single steps and by joint consensus, with learners (chapter 4), compaction and snapshots
-(chapter 5), linearizable reads by rounds and by leases (6.4), leadership transfer (3.10).
+by single steps and by joint consensus, with learners (chapter 4), compaction and snapshots (chapter
+5), linearizable reads by read index and by leases (6.4), leadership transfer (3.10).
 
 Read `messages.py`, `state.py` and `raft.py`, then one file per section; `section.py` lists the
 methods by which sections call each other.
@@ -13,12 +13,12 @@ methods by which sections call each other.
 **Left out**: client sessions (6.3), which one module outside the protocols provides for all of
 them; witnesses.
 
-**Differs**: the host runs the state machine, so lastApplied is not kept here.  Snapshots travel
-beside the protocol and InstallSnapshot arrives when the last chunk is durable.  Heartbeats carry a
-round number, for reads and leases.  A follower protects its leader until its own election timer
-fires, at least the minimum election timeout of 4.2.3.  A change of several voters at once uses
-joint consensus, which the leader leaves by itself, as in etcd/raft.  Unlike there, a server uses a
-configuration as soon as it is appended (4.1), not only when it is applied.
+**Differs**: the host runs the state machine, so lastApplied is not kept here.  The host sends
+snapshots separately, and InstallSnapshot arrives when the last chunk is durable.  Heartbeats carry
+a round number, for reads and leases.  A follower votes for no other server until its own election
+timer fires, which takes at least the minimum election timeout of 4.2.3.  A change of several voters
+at once uses joint consensus, which the leader leaves by itself, as in etcd/raft.  Unlike there, a
+server uses a configuration as soon as it is appended (4.1), not only when it is applied.
 """
 
 from __future__ import annotations
@@ -45,7 +45,8 @@ from comitia.protocols.raft.view import LOOK, view
 
 
 def make(id: NodeId, voters: tuple[NodeId, ...], **options: Any) -> Raft:
-    """Return a fresh server of a cluster founded by `voters`; `options` are those of `Options`.
+    """Return a fresh server of a cluster whose initial members are `voters`; `options` are those of
+    `Options`.
 
     Raises ValueError when the options cannot work together, TypeError for one that is unknown.
     """

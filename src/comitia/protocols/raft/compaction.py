@@ -1,4 +1,4 @@
-"""Log compaction: chapter 5.  The host writes the snapshots; this section cuts the log."""
+"""Log compaction: chapter 5.  The host writes the snapshots; this section truncates the log."""
 
 from __future__ import annotations
 
@@ -16,10 +16,10 @@ from comitia.protocols.raft.state import FOLLOWER, LEADER
 
 
 class Compaction(Section):
-    """Cuts the beginning of the log, and brings followers that need it up to the snapshot."""
+    """Discards the prefix of the log, and sends the snapshot to followers that lag behind it."""
 
     def on_compact(self, request: Compact, out: Out) -> None:
-        """The host's snapshot at `request.slot` is on disk: the log up to there can be cut."""
+        """Discard the log up to `request.slot`, where the host's snapshot is now on disk."""
         slot = request.slot
         assert slot <= self.commit_index, "a snapshot of what was never delivered"
         if slot <= self.snapshot.index:
@@ -29,13 +29,16 @@ class Compaction(Section):
         self.log = self.log.cut_before(self.first_to_keep(slot) if request.trailing else slot)
 
     def first_to_keep(self, slot: int) -> int:
-        """Keep some entries behind the snapshot: entries are cheaper to send than a snapshot."""
+        """Return the first index to keep after a snapshot at `slot`.
+
+        Some entries that the snapshot covers are kept: they are cheaper to send than a snapshot.
+        """
         options = self.options
         kept = self.log.trailing(slot, options.trailing_entries, size_of, options.trailing_bytes)
         return max(self.log.first, kept - 1)  # this entry is kept only for its term
 
     def send_snapshot(self, peer: NodeId, progress: Progress, out: Out) -> None:
-        """Chapter 5: bring a follower that is too far behind up to the snapshot.
+        """Chapter 5: send the snapshot to a follower that needs compacted entries.
 
         The leader repeats this with every round as long as the follower answers, so an interrupted
         transfer resumes.
@@ -62,7 +65,7 @@ class Compaction(Section):
 
     @received(InstallSnapshot)
     def on_install_snapshot(self, src: NodeId, message: InstallSnapshot, out: Out) -> None:
-        """Figure 5.3.
+        """Figure 5.3: install the leader's snapshot.
 
         The runtime delivers the message only when the whole snapshot is durable, so a partial one
         has no effect.

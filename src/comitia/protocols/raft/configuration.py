@@ -1,6 +1,6 @@
-"""Members of the cluster, and the results of votes among them (sections 4.1 and 4.3).
+"""The members of the cluster, and how votes among them are counted (sections 4.1 and 4.3).
 
-`Electorate` determines which members decide, also while a change is under way.
+The base class `Electorate` defines the quorums, also during a membership change.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ class Tally(enum.Enum):
 
 
 class Configuration(Electorate):
-    """Members of the cluster; every tuple ascending."""
+    """The members of the cluster; every tuple is sorted."""
 
     learners: tuple[NodeId, ...] = ()
     """Servers that receive the log and do not vote (section 4.2.1)."""
@@ -34,19 +34,22 @@ class Configuration(Electorate):
         return tuple(sorted({*self.voters, *self.outgoing, *self.learners, *self.learners_next}))
 
     def tally(self, granted: AbstractSet[NodeId], refused: AbstractSet[NodeId]) -> Tally:
-        """Return the result of these votes: a win needs both majorities, a loss only one."""
+        """Return the result of these votes.
+
+        In a joint configuration a candidate must win both majorities, and loses if it loses one.
+        """
         if self.is_quorum(granted):
             return Tally.WON
         undecided = {*self.electors()} - refused
         return Tally.PENDING if self.is_quorum(granted | undecided) else Tally.LOST
 
     def enter(self, voters: Iterable[NodeId], learners: Iterable[NodeId]) -> Configuration:
-        """Return the configuration on the way to exactly `voters` and `learners`.
+        """Return the next configuration in a change to `voters` and `learners`.
 
         If at most one voter is added or removed, this is the target itself (section 4.1): any
         majority before the change overlaps any majority after it.  Otherwise it is the joint
-        configuration (section 4.3).  Raises ValueError when the target, or this moment, allows no
-        change.
+        configuration (section 4.3).  Raises ValueError if the target is invalid or this
+        configuration is joint.
         """
         target = Configuration(tuple(sorted(set(voters))), (), tuple(sorted(set(learners))))
         if self.joint:
@@ -63,7 +66,7 @@ class Configuration(Electorate):
         return Configuration(target.voters, self.voters, at_once, waiting)
 
     def leave(self) -> Configuration:
-        """Return the configuration after this joint one, where the incoming voters decide alone."""
+        """Return the configuration after this joint one, in which only the new voters count."""
         assert self.joint, self
         return Configuration(
             self.voters, (), tuple(sorted({*self.learners, *self.learners_next})), ()

@@ -1,5 +1,5 @@
 """Leader election: section 3.4, with the election restriction (3.6.1), PreVote (9.6), and the rule
-that no server votes against a leader that it hears (4.2.3, 6.4.1).
+that no server grants a vote while it hears from a leader (4.2.3, 6.4.1).
 
 `leader_heard` says that less than an election timeout may have passed since the leader was heard:
 it is set when a new round of the leader arrives and at every start, and cleared by the election
@@ -27,7 +27,7 @@ class Election(Section):
     """Elects a leader."""
 
     def restart_election_timer(self, out: Out) -> None:
-        """Random timeouts make split votes rare (section 3.4)."""
+        """Restart the election timer with a random timeout, which makes split votes rare (3.4)."""
         low = self.options.election_timeout_ms
         out.set_timer("election", after=(low, 2 * low))
 
@@ -61,9 +61,9 @@ class Election(Section):
         self.drop_confirming("leadership was lost", out)
 
     def hear(self, round: int, out: Out) -> None:
-        """The leader has begun a new round since this server last heard it: it was alive then.
+        """Record that the leader has begun a new heartbeat round, and restart the election timer.
 
-        Older rounds do not count: a long delayed message does not show that the leader still lives.
+        Older rounds do not count: a long delayed message does not show that the leader is alive.
         """
         self.heard_round = round
         self.leader_heard = True
@@ -94,7 +94,9 @@ class Election(Section):
         self.count_vote(self.id, True, out)  # this vote promises nothing: no disk is needed
 
     def stand(self, leader_transfer: bool, out: Out) -> None:
-        """Become a candidate in a new term, vote for itself and ask the others for their votes."""
+        """Become a candidate in a new term: cast this server's own vote and ask the others for
+        theirs.
+        """
         self.current_term += 1
         self.voted_for = self.id
         self.role = CANDIDATE
@@ -112,21 +114,21 @@ class Election(Section):
         voters = {*self.configuration.voters, *self.configuration.outgoing}
         return tuple(sorted(voters - {self.id}))
 
-    # How voters answer.
+    # Voters: answering requests for votes.
 
     def is_up_to_date(self, last_log_index: int, last_log_term: int) -> bool:
-        """Section 3.6.1: the candidate's log is at least as complete as this one."""
+        """Section 3.6.1: is the candidate's log at least as up to date as this server's?"""
         last = self.log.last
         return (last_log_term, last_log_index) >= (self.log[last].term, last)
 
     def hears_a_leader(self) -> bool:
-        """Sections 4.2.3 and 6.4.1: a vote now would depose a leader that may be alive."""
+        """May a current leader still be alive?  If so, grant no vote (sections 4.2.3 and 6.4.1)."""
         return self.options.check_quorum and (self.leader_heard or self.role == LEADER)
 
     @received(RequestPreVote)
     def on_request_pre_vote(self, src: NodeId, message: RequestPreVote, out: Out) -> None:
         if message.term <= self.current_term:
-            # This tells a server that has slept through a term which term it is.
+            # The response carries the current term to a server that has missed it.
             out.send(src, RequestPreVoteResponse(self.current_term, False))
             return
         granted = not self.hears_a_leader() and self.is_up_to_date(
@@ -152,7 +154,7 @@ class Election(Section):
             self.restart_election_timer(out)
         out.send(src, RequestVoteResponse(self.current_term, granted))
 
-    # How candidates handle the answers.
+    # Candidates: counting the answers.
 
     @received(RequestPreVoteResponse)
     def on_request_pre_vote_response(
@@ -178,7 +180,7 @@ class Election(Section):
             self.count_vote(src, message.vote_granted, out)
 
     def count_vote(self, src: NodeId, granted: bool, out: Out) -> None:
-        """Count each member once, by its first answer, however many messages it sends."""
+        """Count the first answer of `src`, and act once the election is won or lost."""
         if src in self.votes:
             return
         self.votes = self.votes.set(src, granted)
@@ -196,7 +198,7 @@ class Election(Section):
             self.role, self.votes = FOLLOWER, Map()  # until the election timer fires again
 
     def become_leader(self, out: Out) -> None:
-        """Section 3.4, end.
+        """Take over as leader after winning the election (end of section 3.4).
 
         The leader first appends a no-op, to learn the commit index (section 6.4).
         """

@@ -81,7 +81,7 @@ class LeaderAppendOnly(Invariant):
 class LogMatching(Invariant):
     """If two logs hold an entry of the same index and term, they are equal up to it.
 
-    Held step by step: index and term determine the entry and the term before it.
+    Checked by induction: index and term determine the entry and the term of the previous one.
     """
 
     watch: ClassVar[tuple[str, ...]] = ("log",)
@@ -115,7 +115,7 @@ class LogMatching(Invariant):
 
 
 class Committed(Invariant):
-    """Remembers the term of every committed entry; the base of three invariants."""
+    """Base of three invariants: records the term of every committed entry."""
 
     def __init__(self) -> None:
         self.terms: Map[int, int] = Map()
@@ -139,11 +139,11 @@ class LeaderCompleteness(Committed):
             self.learn(node)
         if node.role != LEADER or node.commit_index >= self.last:
             return
-        # By LogMatching the last committed entry represents all before it.
+        # By LogMatching, a log with the last committed entry has all earlier ones.
         log, last = node.log, self.last
         term = self.terms.get(last)
         if term is None or term >= node.current_term:
-            return  # an older leader that does not know of the later one
+            return  # an older leader that does not know of its successor
         if log.last < last or (log.first <= last and log[last].term != term):
             raise Broken(
                 f"n{node.id} leads term {node.current_term} without the entry committed at {last} "
@@ -152,8 +152,8 @@ class LeaderCompleteness(Committed):
 
 
 class CommittedNeverLost(Committed):
-    """A committed entry that a server holds is never removed from its log, but by compaction; and
-    what a server says is committed is what everybody says is committed.
+    """Only compaction removes a committed entry from a server's log, and all servers agree on which
+    entries are committed.
     """
 
     watch: ClassVar[tuple[str, ...]] = ("log", "commit_index")
@@ -187,7 +187,7 @@ class CommittedNeverLost(Committed):
 
 
 class CommittedOnAMajority(Invariant):
-    """A leader takes an entry for committed when a majority holds it (section 3.5).
+    """A leader commits an entry only when a majority holds it (section 3.5).
 
     This means a majority at that moment: servers that become voters later may lack committed
     entries.  The log of a stopped server is unknown here, so it counts as holding the entry.
@@ -220,12 +220,13 @@ class CommittedOnAMajority(Invariant):
 
 
 class ElectableCompleteness(Committed):
-    """LeaderCompleteness, one election ahead: nobody who lacks a committed entry could be elected.
+    """No server that lacks a committed entry could win the next election.
 
-    The servers that are up and would vote for one that lacks the entry, in a term above all, are no
-    quorum of its configuration.  Asked while configurations differ: it is why majorities must
-    overlap over a change (section 4.1), and two leaders that changed one member each break it long
-    before a vote shows it.
+    This is LeaderCompleteness, one election ahead: the running servers that would vote for such a
+    server in a new term must not be a quorum of its configuration.  It is checked while
+    configurations differ, and is the reason why majorities must overlap across a change (section
+    4.1).  Two leaders that each changed one member violate it long before an election shows the
+    fault.
     """
 
     watch: ClassVar[tuple[str, ...]] = ("configuration", "commit_index")
@@ -253,9 +254,9 @@ class ElectableCompleteness(Committed):
 
 
 class LeaseExclusivity(Invariant):
-    """While a leader may answer reads alone, nobody leads a later term (section 6.4.1).
+    """While a leader holds a read lease, no server leads a later term (section 6.4.1).
 
-    Asked whenever a leader begins a round: under a lease it does so a few times.
+    Checked whenever a leader begins a heartbeat round, which happens several times per lease.
     """
 
     watch: ClassVar[tuple[str, ...]] = ("role", "round")
@@ -282,7 +283,7 @@ class StateMachineSafety(DeliveriesAgree):
 
 
 class MonotoneTermsAndCommits(Invariant):
-    """Terms and commit indexes never fall while a server runs; it votes once in a term."""
+    """A running server's term and commit index never decrease, and it votes once per term."""
 
     watch: ClassVar[tuple[str, ...]] = ("current_term", "commit_index", "voted_for")
 
@@ -308,7 +309,7 @@ class MonotoneTermsAndCommits(Invariant):
 
 class SameConfiguration(ConfigurationsAgree):
     """Chapter 4 and section 5.1: servers that have committed the same entries use the same
-    configuration, also where a snapshot has replaced the entry that it came with.
+    configuration, also where a snapshot has replaced the configuration's entry.
     """
 
     watch: ClassVar[tuple[str, ...]] = ("commit_index", "snapshot", "configurations")

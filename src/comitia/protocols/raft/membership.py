@@ -17,7 +17,7 @@ from comitia.quorums.reconfiguration import Changes, changes_in, configuration_a
 
 
 class Membership(Section):
-    """Changes the members."""
+    """Changes the members of the cluster."""
 
     @property
     def configuration_index(self) -> int:
@@ -29,7 +29,10 @@ class Membership(Section):
         return configuration_at(index, self.snapshot.configuration, self.configurations)
 
     def may_stand(self) -> bool:
-        """Is this server a voter in any configuration that may be the committed one?"""
+        """May this server stand for election?
+
+        It may if it is a voter in any configuration that could be the committed one.
+        """
         founded = self.snapshot.configuration
         return may_be_needed(self.id, self.commit_index, founded, self.configurations)
 
@@ -70,7 +73,7 @@ class Membership(Section):
             out.refuse(request, "a change of membership is under way")
         elif self.commit_index < self.term_start:
             # Without an entry of this term committed, an older leader's uncommitted change could
-            # still win over this one, and their quorums need not meet.
+            # still win over this one, and their quorums need not overlap.
             out.refuse(request, "this leader has not committed anything in its term yet")
         else:
             try:
@@ -85,7 +88,7 @@ class Membership(Section):
             self.append(Entry(self.current_term, configuration=target))
 
     def on_commit(self, out: Out) -> None:
-        """Take the next step of a change once the previous one is committed."""
+        """Advance a membership change once its latest configuration is committed."""
         if not self.change_pending or self.configuration_index > self.commit_index:
             return
         if self.configuration.joint:
@@ -95,7 +98,7 @@ class Membership(Section):
         if self.reconfigure is not None:
             request, self.reconfigure = self.reconfigure, None
             out.answer(request, None)
-        # Servers that left receive the commit that removed them, and nothing after it.
+        # Removed servers receive the commit index that covers their removal, and nothing later.
         members = self.configuration.members()
         self.tell_commit(tuple(peer for peer in self.peers if peer not in members), out)
         if self.id in self.configuration.voters:

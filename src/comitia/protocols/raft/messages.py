@@ -1,4 +1,4 @@
-"""Messages between servers, and the records they store: the thesis' names (figure 3.1)."""
+"""Raft's messages and stored records, under the names of the thesis (figure 3.1)."""
 
 from __future__ import annotations
 
@@ -20,7 +20,10 @@ def size_of(entry: Entry) -> int:
 
 
 class Snapshot(Record):
-    """Replaces all entries up to `index` (figure 5.3); the host keeps the state machine's state."""
+    """A snapshot's metadata: it replaces all entries up to `index` (figure 5.3).
+
+    The host stores the state machine's data.
+    """
 
     index: int
     term: int
@@ -28,7 +31,7 @@ class Snapshot(Record):
 
 
 class RequestPreVote(Message):
-    """Would you vote for me in `term`?  Changes nothing (section 9.6)."""
+    """Asks whether the receiver would vote for the sender in `term`; changes no state (9.6)."""
 
     term: int
     last_log_index: int
@@ -36,20 +39,22 @@ class RequestPreVote(Message):
 
 
 class RequestPreVoteResponse(Message):
-    """If granted, `term` is the requested one; otherwise it is the current term of the sender."""
+    """The answer to a pre-vote.  If granted, `term` is the requested one; otherwise it is the
+    current term of the sender.
+    """
 
     term: int
     vote_granted: bool
 
 
 class RequestVote(Message):
-    """Vote for me in `term` (section 3.4); the candidate is the sender."""
+    """A candidate asks for the receiver's vote in `term` (section 3.4)."""
 
     term: int
     last_log_index: int
     last_log_term: int
     leader_transfer: bool = False
-    """The leader asked for this election (section 3.10): voters do not protect that leader."""
+    """The leader asked for this election (3.10), so voters vote even though they hear from it."""
 
 
 class RequestVoteResponse(Message):
@@ -66,7 +71,7 @@ class AppendEntries(Message):
     entries: tuple[Entry, ...]
     leader_commit: int
     round: int
-    """Grows with every heartbeat of a term.
+    """The number of the heartbeat round, which increases within a term.
 
     A follower that repeats it in its answer proves that it still followed this leader after the
     round began (section 6.4, step 3).
@@ -74,7 +79,7 @@ class AppendEntries(Message):
 
 
 class AppendEntriesResponse(Message):
-    """My log equals yours up to `match_index`, on disk."""
+    """Success: the sender's log on disk matches the leader's up to `match_index`."""
 
     term: int
     match_index: int
@@ -82,10 +87,10 @@ class AppendEntriesResponse(Message):
 
 
 class AppendEntriesConflict(Message):
-    """My log does not have your `prev_log_index`, or has another entry there.
+    """Rejection: the sender's log lacks `prev_log_index`, or has another entry there.
 
-    Your log can agree with mine only at or before `hint_index`, where my term is `hint_term`
-    (section 3.5, last but one paragraph: fewer rejected AppendEntries).
+    The leader's log can match it only at or before `hint_index`, where the sender's term is
+    `hint_term`.  The hint saves rejected AppendEntries (section 3.5, last but one paragraph).
     """
 
     term: int
@@ -96,7 +101,7 @@ class AppendEntriesConflict(Message):
 
 
 class InstallSnapshot(Message):
-    """Arrives together with the machine's state up to `last_included_index` (chapter 5)."""
+    """Delivered with the leader's snapshot, which ends at `last_included_index` (chapter 5)."""
 
     term: int
     last_included_index: int
@@ -108,7 +113,7 @@ class ReadIndex(Message):
     """A follower asks which index it must have applied before it may serve a read (section 6.4).
 
     (`incarnation`, `sequence`) is never reused, not even after a restart: so a follower cannot
-    mistake a delayed answer for the answer to a later question.
+    mistake a delayed answer for the answer to a later request.
     """
 
     term: int
@@ -117,7 +122,7 @@ class ReadIndex(Message):
 
 
 class ReadIndexResponse(Message):
-    """Every read that began before question `sequence` may be served at `read_index`."""
+    """Every read that began before ReadIndex `sequence` may be served at `read_index`."""
 
     incarnation: int
     sequence: int

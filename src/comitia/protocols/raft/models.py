@@ -1,4 +1,4 @@
-"""Raft as bounded models: every order of messages and timeouts, crashes among them.
+"""Raft as bounded models: every order of messages, timeouts and crashes.
 
 A model has no clock, so PreVote and CheckQuorum, which only save time, are off, and the leader
 confirms reads by rounds.  Heartbeats beyond the first round of a term are left out: a late
@@ -32,7 +32,7 @@ SUCCEEDED = "a later leader commits it too"
 
 
 def replication(servers: int = 3, terms: int = 2, entries: int = 1, crashes: int = 0) -> Model:
-    """n1 and n2 lead in turn, n1 the odd terms, and n1's clients propose."""
+    """n1 leads the odd terms and n2 the even ones, while clients send proposals to n1."""
     sometimes = {COMMITTED: committed}
     if terms > 1:
         sometimes[SUCCEEDED] = lambda nodes: committed(nodes) and nodes_lead(nodes, 2)
@@ -53,7 +53,7 @@ FIRST: tuple[ScriptedStep, ...] = (
     (1, RequestVoteResponse, 1),
     (1, RequestVoteResponse, 3),
 )
-"""n1 is elected in term 1, by n3."""
+"""The steps in which n1 is elected in term 1, with the vote of n3."""
 
 SECOND: tuple[ScriptedStep, ...] = (
     (2, "election"),
@@ -61,14 +61,14 @@ SECOND: tuple[ScriptedStep, ...] = (
     (2, RequestVoteResponse, 2),
     (2, RequestVoteResponse, 3),
 )
-"""n2 is elected in term 2, by n3, and n1 does not know it."""
+"""The steps in which n2 is elected in term 2, with the vote of n3 and unknown to n1."""
 
 COMMITS: tuple[ScriptedStep, ...] = (
     (2, AppendEntries),
     (1, AppendEntriesResponse, 1),
     (1, AppendEntriesResponse, 2),
 )
-"""n1 commits its first entry with n2."""
+"""The steps in which n1 commits its first entry, acknowledged by n2."""
 
 
 def figure_8(terms: int = 4, crashes: int = 0) -> Model:
@@ -90,7 +90,7 @@ def figure_8(terms: int = 4, crashes: int = 0) -> Model:
 
 
 def reads(rounds: int = 2) -> Model:
-    """Clients ask two leaders for reads, and the older leader does not know of the younger."""
+    """Clients read from two leaders, and the old leader does not know of the new one."""
     return Model(
         nodes=_servers(3),
         clients=(((1, Read(1)),), ((2, Read(2)),)),
@@ -101,7 +101,7 @@ def reads(rounds: int = 2) -> Model:
 
 
 def snapshots(rounds: int = 2) -> Model:
-    """A leader compacts its log, and a server that led earlier holds other entries there."""
+    """A leader compacts its log, while a former leader holds conflicting entries in that range."""
     value = Propose(b"0")
     return Model(
         nodes=_servers(3),
@@ -129,7 +129,7 @@ def members(terms: int = 2) -> Model:
 
 
 def elections(servers: int = 3, terms: int = 1, crashes: int = 1) -> Model:
-    """Any server may stand, and a crash makes it forget all that is not on its disk."""
+    """Any server may stand for election, and a crash loses all that is not on its disk."""
     return Model(
         nodes=_servers(servers),
         within=lambda server: server.current_term <= terms and server.round <= 1,
@@ -140,7 +140,7 @@ def elections(servers: int = 3, terms: int = 1, crashes: int = 1) -> Model:
 
 
 def elects(servers: int = 3, terms: int = 1, lossy: bool = False) -> Model:
-    """If no timer fires after the first one of the last term, that term gets a leader."""
+    """Liveness: the last term elects a leader if no further timer fires after it begins."""
     return Model(
         nodes=_servers(servers),
         within=_in_turn(terms, 1),
@@ -167,8 +167,9 @@ def nodes_lead(nodes: Nodes, term: int) -> bool:
 
 
 def dead(server: Raft) -> dict[str, Any]:
-    """Return the attributes that have no effect without reads, CheckQuorum and a full window, and
-    those that a former leader keeps from its term.
+    """Return fixed values for irrelevant attributes, so that the checker merges more states.
+
+    These matter only to reads, CheckQuorum or a full window, or are left from a former leadership.
     """
     values: dict[str, Any] = {
         "incarnation": 1,
@@ -187,7 +188,7 @@ def dead(server: Raft) -> dict[str, Any]:
 
 
 def _in_turn(terms: int, rounds: int) -> Callable[[Raft], bool]:
-    """Return the bound under which n1 leads the odd terms and n2 the even ones."""
+    """Return a bound on states, under which n1 leads the odd terms and n2 the even ones."""
     return lambda server: (
         server.current_term <= terms
         and server.round <= rounds

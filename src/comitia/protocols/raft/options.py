@@ -8,12 +8,15 @@ from comitia.kernel import Record, choose_beat
 
 
 class Options(Record, kw_only=True):
-    """Times in ms, sizes in bytes.  All members of a cluster should run with equal options."""
+    """Times are in ms and sizes in bytes.  All members of a cluster should use the same options."""
 
     election_timeout_ms: int = 300
-    """A server that hears from no leader for this long, or up to twice, stands for election."""
+    """A server that hears no leader for once to twice this time stands for election."""
     heartbeat_ms: int = 0
-    """0 means 100, or a third of the election timeout if that is shorter."""
+    """The interval between heartbeats.
+
+    0 means 100, or a third of the election timeout if that is shorter.
+    """
     clock_drift_ms: int = 30
     """By how much one member's clock may lag behind another's during an election timeout.
 
@@ -23,16 +26,16 @@ class Options(Record, kw_only=True):
     check_quorum: bool = True
     reads: Literal["lease", "index"] = "lease"
     max_append_bytes: int = 1 << 20
-    """The size of the values in one AppendEntries; a single larger value is sent alone."""
+    """The maximum size of the values in one AppendEntries; a single larger value is sent alone."""
     max_inflight: int = 64
-    """The most AppendEntries under way to one follower."""
+    """The most AppendEntries in flight to one follower."""
     max_inflight_bytes: int = 16 << 20
     max_uncommitted: int = 4096
     """The most uncommitted entries that a leader holds before it refuses proposals."""
     trailing_entries: int = 4096
-    """The entries kept behind a snapshot, so that a slow follower seldom needs one ..."""
+    """How many entries to keep behind a snapshot, so that a slow follower seldom needs one."""
     trailing_bytes: int = 8 << 20
-    """... and the limit on their size."""
+    """The maximum total size of the entries kept behind a snapshot."""
 
     def __post_init__(self) -> None:
         choose_beat(self, "heartbeat_ms", self.election_timeout_ms)

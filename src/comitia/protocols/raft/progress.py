@@ -1,5 +1,5 @@
 """Progress: a leader's view of a follower, with nextIndex and matchIndex (figure 3.1), and the
-messages under way.
+messages in flight.
 
 A leader *probes*, one message at a time, until it knows where the logs agree.  Then it
 *replicates*, sending many messages ahead of the answers (section 10.2.2, pipelining).  A follower
@@ -26,13 +26,13 @@ class Progress(Record):
     """The follower's log equals the leader's up to here, on the follower's disk."""
     state: str = PROBE
     waiting: bool = False
-    """PROBE: a message is under way; its answer, or that of a heartbeat, triggers the next one."""
+    """PROBE: a message is in flight; its answer, or that of a heartbeat, triggers the next one."""
     inflight: tuple[tuple[int, int], ...] = ()
     """The (last index, bytes) of each unanswered message with entries."""
     inflight_bytes: int = 0
     commit_sent: int = 0
-    """The greatest commit index sent, which shows whether the follower must learn a newer one."""
+    """The highest commit index sent to the follower, to detect that it needs a newer one."""
     round: int = 0
-    """The latest round that the follower has answered."""
+    """The latest heartbeat round that the follower has answered."""
     active: bool = False
     """Has the follower answered since the last check of the quorum?"""

@@ -14,10 +14,10 @@ from comitia.protocols.raft.transfer import LeadershipTransfer
 
 
 class Raft(Election, Replication, Compaction, Membership, Reads, LeadershipTransfer):
-    """One server (figure 3.1)."""
+    """One Raft server (figure 3.1)."""
 
     def on_start(self, out: Out) -> None:
-        """Restore the volatile state, which follows from the disk."""
+        """Rebuild the volatile state from the stored state, and start the election timer."""
         self.incarnation += 1
         self.commit_index = max(self.snapshot.index, self.decided)
         self.use_configurations(())
@@ -32,7 +32,7 @@ class Raft(Election, Replication, Compaction, Membership, Reads, LeadershipTrans
             self.ask(out)
 
     def may_wait(self, message: Message) -> bool:
-        """Only the answer to a heartbeat may wait, if all is committed and nothing under way."""
+        """May the host handle `message` late?  Only a heartbeat's answer to an idle leader."""
         return (
             type(message) is AppendEntriesResponse
             and message.match_index == self.commit_index == self.log.last

@@ -1,7 +1,7 @@
-"""Read-only queries: section 6.4, by rounds of heartbeats, and 6.4.1, by leases.
+"""Read-only queries: section 6.4, by read index, and 6.4.1, by leases.
 
-A read may be served when the machine has applied `read_index`, provided that the leader still led
-after the read began.  `read_index` is the commit index, or the index of this term's no-op while
+A read may be served when the state machine has applied `read_index`, provided that the leader still
+led after the read began.  `read_index` is the commit index, or the index of this term's no-op while
 that is not committed yet: all entries that were ever acknowledged stand before it in the log.  In
 that case the read waits for the no-op to be committed: if the leader died first, the log might
 never reach that index.
@@ -9,16 +9,16 @@ never reach that index.
 **Lease.**  Suppose a round of heartbeats began at `t` on the leader's clock.  Each follower in the
 quorum that answered received it after `t`, restarted its election timer, and grants no vote until
 that timer fires, which takes at least `election_timeout_ms` (see `election.py`).  So no other
-leader can be elected before `t + election_timeout_ms`, and this leader may answer reads alone until
-`clock_drift_ms` before that.
+leader can be elected before `t + election_timeout_ms`, and this leader may answer reads locally
+until `clock_drift_ms` before that.
 
 Leases rest on three assumptions about `out.now`.  During one election timeout two members' clocks
-diverge by at most `clock_drift_ms`; the clock goes on while the process is paused or the machine
+diverge by at most `clock_drift_ms`; the clock goes on while the process is paused or the computer
 sleeps; and it never goes back (CLOCK_BOOTTIME, where the system has it).  A forward jump only ends
 the lease.  A jump back to before the lease began ends it too; a jump back within the lease cannot
-be detected, and so must not happen.  The assumptions fail where a hypervisor pauses machines,
-because all clocks of a paused machine stand still.  Timers may fire late, but not early by more
-than the drift.  With `reads="index"` Raft assumes nothing about clocks.
+be detected, and so must not happen.  The assumptions fail where a hypervisor pauses virtual
+machines, because all clocks of a paused one stand still.  Timers may fire late, but not early by
+more than the drift.  With `reads="index"` Raft assumes nothing about clocks.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ from comitia.protocols.raft.section import Section
 from comitia.protocols.raft.state import LEADER, Asked, Confirming
 
 ROUNDS: Final = 16
-"""The number of rounds that a leader keeps to start a lease from: the oldest, and the last."""
+"""How many unconfirmed rounds a leader tracks for its lease: the oldest ones and the newest."""
 
 
 class Reads(Section):
@@ -51,15 +51,13 @@ class Reads(Section):
     # The leader.
 
     def confirm(self, question: Read | Asked, out: Out) -> None:
-        """Answer `question` at once under a lease, otherwise when a quorum has
-        answered a new round.
-        """
+        """Answer a read at once under a lease, otherwise when a quorum has answered a new round."""
         read_index = max(self.commit_index, self.term_start)
         if self.knows_commits and self.has_lease(out.now):
             self.serve(question, read_index, out)
         else:
-            # A round that begins after this moment confirms the question.  One round, at the end of
-            # this turn, serves all questions of the turn.
+            # Only a round that begins after this moment confirms the read.  One round, at the end
+            # of this turn, serves all reads of the turn.
             self.confirming = (
                 *self.confirming,
                 Confirming(self.round + 1, read_index, question),
@@ -71,7 +69,7 @@ class Reads(Section):
         return self.commit_index >= self.term_start
 
     def begin_wanted_round(self, out: Out) -> None:
-        """The leader's turn ends: begin the round that this turn's questions wait for, if any."""
+        """At the end of the leader's turn, begin a heartbeat round if reads wait for one."""
         if self.confirming and self.confirming[-1].round > self.round:
             self.begin_round(out)
 
@@ -103,7 +101,7 @@ class Reads(Section):
             out.send(question.src, answer)
 
     def drop_confirming(self, reason: str, out: Out) -> None:
-        """Refuse the reads of this member; other members ask the next leader by themselves."""
+        """Refuse this member's unconfirmed reads; other members retry with the next leader."""
         waiting, self.confirming = self.confirming, ()
         for dropped in waiting:
             if isinstance(dropped.question, Read):
@@ -111,20 +109,20 @@ class Reads(Section):
 
     @received(ReadIndex)
     def on_read_index(self, src: NodeId, message: ReadIndex, out: Out) -> None:
-        # A question that finds no room is repeated later.
+        # If too many reads wait, drop the request: the follower repeats it later.
         if self.role == LEADER and message.term == self.current_term and not self.is_full():
             self.confirm(Asked(src, message.incarnation, message.sequence), out)
 
     # Leases.
 
     def measure_lease(self, out: Out) -> None:
-        """A round begins: note its start before it is sent, since a lease may count from then."""
+        """Record when a heartbeat round begins, before it is sent: a lease may count from then."""
         if self.options.reads == "lease":
-            # If only the last round were kept, slow answers would never find the round they answer.
+            # Keep older rounds too: otherwise slow answers would never start a lease.
             self.rounds = (*self.rounds[: ROUNDS - 1], (self.round, out.now))
 
     def has_lease(self, now: Micros) -> bool:
-        """May this leader answer reads alone at `now`, on its own clock?"""
+        """Does this leader hold a read lease at `now`, on its own clock?"""
         if self.lease_from is None or self.lease_given_up:
             return False
         length_ms = self.options.election_timeout_ms - self.options.clock_drift_ms
@@ -133,7 +131,7 @@ class Reads(Section):
     # The other members.
 
     def ask(self, out: Out) -> None:
-        """The turn ends: send the leader one question for all reads of the turn."""
+        """At the end of a turn, send the leader one ReadIndex for all reads of the turn."""
         if self.sequence > self.sequence_sent and self.leader_id is not None:
             self.sequence_sent = self.sequence
             question = ReadIndex(self.current_term, self.incarnation, self.sequence)
@@ -142,7 +140,7 @@ class Reads(Section):
 
     @fired("ask")
     def on_ask_timeout(self, out: Out) -> None:
-        """A question or its answer may be lost: this turn repeats the unanswered ones."""
+        """Repeat the ReadIndex at the end of this turn: it or its response may have been lost."""
         if self.questions:
             self.sequence_sent = self.questions[0][0] - 1
 

@@ -1,10 +1,10 @@
 """Log replication: section 3.5, the commit rule of 3.6.2, pipelining and batching of 10.2.
 
 At the end of a turn the leader sends each follower one AppendEntries with all proposals of the
-turn.  The leader's entries may overtake its own disk (`send_early`, section 10.2.1): they claim
-nothing about the leader's disk, and the leader counts its own copy only when it receives a message
-to itself, which waits for the disk.  Heartbeats repair losses: like any AppendEntries they carry
-`prev_log_index`, and a follower that lacks an entry reports it.
+turn.  The leader's entries may be sent before they are on its own disk (`send_early`, section
+10.2.1): they claim nothing about the leader's disk, and the leader counts its own copy only when it
+receives a message to itself, which waits for the disk.  Heartbeats repair losses: like any
+AppendEntries they carry `prev_log_index`, and a follower that lacks an entry reports it.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from comitia.protocols.raft.section import Section
 from comitia.protocols.raft.state import FOLLOWER, LEADER
 
 MESSAGES = 2
-"""The number of AppendEntries with entries that one follower gets per turn.
+"""The maximum number of AppendEntries with entries that one follower gets per turn.
 
 A follower that lacks many entries gets more with each answer, and the others need not wait while
 the leader prepares a whole window for it.
@@ -65,7 +65,7 @@ class Replication(Section):
         self.on_round(out)  # a leader alone in its cluster is a quorum
 
     def replicate(self, out: Out) -> None:
-        """The leader's turn ends: send entries and heartbeats to every peer."""
+        """At the end of the leader's turn, send entries and heartbeats to every peer."""
         for peer in self.peers:
             self.replicate_to(peer, self.progress[peer], out)
         self.round_due = False
@@ -163,7 +163,9 @@ class Replication(Section):
     def answering(
         self, src: NodeId, message: AppendEntriesResponse | AppendEntriesConflict, out: Out
     ) -> Progress | None:
-        """Return the progress of `src`, which answered; None if the answer no longer counts."""
+        """Record an answer of `src` and return its progress, or None if the answer is to be
+        ignored.
+        """
         if self.role != LEADER:
             return None
         progress = self.progress.get(src)
@@ -203,7 +205,8 @@ class Replication(Section):
     # Section 3.6.2: which entries are committed.
 
     def advance_commit_index(self, out: Out) -> None:
-        """Commit the entries that a quorum holds, but count copies only for an entry of this term.
+        """Commit the entries that a quorum holds, but count replicas only for an entry of this
+        term.
 
         An older entry on a quorum can still be overwritten (figure 3.7; figure 8 of the paper);
         one of this term cannot, and commits everything before it.
@@ -228,9 +231,9 @@ class Replication(Section):
     @received(AppendEntries)
     def on_append_entries(self, src: NodeId, message: AppendEntries, out: Out) -> None:
         if message.term < self.current_term:
-            # This tells an old leader that a newer term exists.  The answer names no round: `src`
-            # may lead the present term as well, and the number would then confirm a round that it
-            # has not begun there.
+            # This tells an old leader that a newer term exists.  The answer has round 0: `src` may
+            # lead the current term as well, and the number would then confirm a round that it has
+            # not begun there.
             self.send_conflict(src, replace(message, round=0), out)
             return
         if message.term > self.current_term or self.role != FOLLOWER or self.leader_id != src:

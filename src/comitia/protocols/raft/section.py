@@ -19,11 +19,11 @@ class Section(State, ABC):
 
     @abstractmethod
     def become_follower(self, term: int, leader: NodeId | None, out: Out) -> None:
-        """Follow `leader`, or no server yet, in `term`."""
+        """Become a follower of `leader` in `term`; `leader` is None while it is unknown."""
 
     @abstractmethod
     def hear(self, round: int, out: Out) -> None:
-        """The leader was alive when it began `round`."""
+        """Record that the leader has begun heartbeat `round`, and restart the election timer."""
 
     @abstractmethod
     def stand(self, leader_transfer: bool, out: Out) -> None:
@@ -37,7 +37,7 @@ class Section(State, ABC):
 
     @abstractmethod
     def begin_round(self, out: Out) -> None:
-        """Begin a round, which every follower answers."""
+        """Begin a heartbeat round, which every follower answers."""
 
     @abstractmethod
     def send_append(
@@ -47,23 +47,23 @@ class Section(State, ABC):
 
     @abstractmethod
     def commit_to(self, index: int, out: Out) -> None:
-        """Everything up to `index` is committed."""
+        """Advance the commit index to `index`, and deliver the newly committed entries."""
 
     # compaction.py
 
     @abstractmethod
     def send_snapshot(self, peer: NodeId, progress: Progress, out: Out) -> None:
-        """`peer` needs entries that are compacted away."""
+        """Send the snapshot to `peer`, which needs compacted entries."""
 
     # membership.py
 
     @abstractmethod
     def adopt_configurations(self, since: int) -> None:
-        """The log has changed after position `since`."""
+        """Update the configurations after the log has changed beyond index `since`."""
 
     @abstractmethod
     def use_configurations(self, configurations: Changes[Configuration]) -> None:
-        """Use the last of these, which are the configurations in the log after the snapshot."""
+        """Store the log's configurations after the snapshot, and use the last of them."""
 
     @abstractmethod
     def configuration_at(self, index: int) -> Configuration:
@@ -71,36 +71,36 @@ class Section(State, ABC):
 
     @abstractmethod
     def may_stand(self) -> bool:
-        """Is this server a voter in any configuration that may be the committed one?"""
+        """May this server stand for election, as a voter in a possibly committed configuration?"""
 
     @abstractmethod
     def on_commit(self, out: Out) -> None:
-        """The commit index has advanced."""
+        """Called when the commit index has advanced."""
 
     # reads.py
 
     @abstractmethod
     def measure_lease(self, out: Out) -> None:
-        """A round begins."""
+        """Record when a heartbeat round begins: a lease may count from then."""
 
     @abstractmethod
     def on_round(self, out: Out) -> None:
-        """A follower has answered a newer round."""
+        """Renew the lease and serve waiting reads, if a quorum has answered a newer round."""
 
     @abstractmethod
     def on_new_leader(self, out: Out) -> None:
-        """This server has found a leader to follow."""
+        """Called when this server becomes leader or learns of a new one."""
 
     @abstractmethod
     def drop_confirming(self, reason: str, out: Out) -> None:
         """Refuse the reads that this leader cannot confirm any more."""
 
-    # transfer.py
+    # leadership_transfer.py
 
     @abstractmethod
     def on_match(self, peer: NodeId, out: Out) -> None:
-        """`peer` has acknowledged entries."""
+        """Called when `peer` has acknowledged entries."""
 
     @abstractmethod
     def end_transfer(self, reason: str, out: Out) -> None:
-        """End the transfer, whether it succeeded or not."""
+        """End the leadership transfer, whether it succeeded or not."""

@@ -1,4 +1,4 @@
-"""The variables of Raft.tla in the class `Raft`."""
+"""The refinement mapping from the class `Raft` to the variables of Raft.tla."""
 
 from __future__ import annotations
 

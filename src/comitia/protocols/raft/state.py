@@ -29,7 +29,7 @@ LEADER: Final = "leader"
 
 
 class Asked(Record):
-    """Question `sequence` of member `src`."""
+    """A ReadIndex request that the leader has received from member `src`."""
 
     src: NodeId
     incarnation: int
@@ -45,7 +45,7 @@ class Confirming(Record):
 
 
 class State(Replica):
-    """Attributes under the paper's names.
+    """A server's state, under the paper's names.
 
     The host keeps lastApplied: it receives every committed entry in the step that commits it.
     """
@@ -66,7 +66,7 @@ class State(Replica):
     """
     snapshot: Snapshot
     incarnation: int
-    """The number of starts of this server, which tells its present questions from earlier ones."""
+    """How often this server has started; it identifies the ReadIndex requests of each run."""
 
     decided: int = 0
     """The log was committed and executed at least up to here before this start."""
@@ -102,14 +102,14 @@ class State(Replica):
         self.transfer: Transfer | None = None
         self.transfer_told = False
         self.reconfigure: Reconfigure | None = None
-        self.change_pending = False  # the log holds a configuration whose commit needs a next step
+        self.change_pending = False  # the leader must act when the latest configuration commits
 
         # Leases (section 6.4.1).
-        self.rounds: tuple[tuple[int, Micros], ...] = ()  # under way, each with its start
+        self.rounds: tuple[tuple[int, Micros], ...] = ()  # unconfirmed, with start times
         self.lease_from: Micros | None = None
         self.lease_given_up = False
 
-        # Reads under way: those this leader confirms, and those that wait for another leader.
+        # Reads in flight: those this leader confirms, and those that wait for another leader.
         self.confirming: tuple[Confirming, ...] = ()
         self.sequence_sent = 0
 

@@ -35,14 +35,16 @@ class LeadershipTransfer(Section):
         if progress is not None and progress.match_index == self.log.last:
             self.transfer_told = True
             # Voters will grant their votes in this election, whenever TimeoutNow arrives: so this
-            # leader may not answer reads alone any more in this term.
+            # leader must not use a lease for the rest of this term.
             self.lease_given_up = True
             out.send(peer, TimeoutNow(self.current_term))
             out.answer(request, None)
 
     @fired("transfer")
     def on_transfer_timeout(self, out: Out) -> None:
-        """Step 3: the target did not take over within an election timeout: serve clients again."""
+        """Step 3: abort a transfer that took longer than an election timeout, and serve clients
+        again.
+        """
         self.end_transfer("the target did not catch up in time", out)
 
     def end_transfer(self, reason: str, out: Out) -> None:

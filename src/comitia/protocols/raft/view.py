@@ -1,4 +1,4 @@
-"""The view of a server that status and the explorer show."""
+"""How `comitia status` and the explorer display a Raft server."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ LOOK = Appearance(
 
 
 def view(server: Raft) -> View:
-    """Return the present state of `server` in the words common to all protocols."""
+    """Summarise the state of `server` in the terms common to all protocols."""
     members = server.configuration
     facts = [("snapshot", str(server.snapshot.index)), ("voted for", name(server.voted_for))]
     if members.joint:

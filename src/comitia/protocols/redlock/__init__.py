@@ -1,5 +1,6 @@
 """Redlock: the page "Distributed Locks with Redis" of Redis' documentation, Salvatore Sanfilippo,
-2014; judged by Martin Kleppmann, "How to do distributed locking", 2016, who asks for tokens.
+2014; analysed by Martin Kleppmann, "How to do distributed locking", 2016, who asks for fencing
+tokens.
 
 A client holds a lock when a majority of independent masters have granted it, each for a limited
 time.  The models here make no assumption about time, which may pass or stand still on any node, as

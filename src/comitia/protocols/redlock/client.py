@@ -1,4 +1,4 @@
-"""A program that takes the lock, writes once to what it guards, and frees it."""
+"""A Redlock client: it takes the lock, writes once to the resource, and releases the lock."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ class Client(Node):
 
     stable = ("attempt",)
     attempt: int
-    """Grows, so that no attempt is confused with an earlier one."""
+    """The number of the current attempt, so that no answer to an earlier one counts."""
 
     def __init__(
         self,

@@ -1,4 +1,4 @@
-"""The guarantees that people expect of a lock, and those that they can have."""
+"""The guarantees that people expect of a lock, and those that fencing tokens can give."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from comitia.protocols.redlock.resource import Resource
 
 
 class OneHolder(Invariant):
-    """No two clients take the lock for their own.  No lock with a time to live keeps it."""
+    """No two clients believe that they hold the lock.  No lock that expires guarantees this."""
 
     def on_step(self, node: Any, nodes: Mapping[NodeId, Any]) -> None:
         holders = [id for id in sorted(nodes) if getattr(nodes[id], "holds", False)]
@@ -46,7 +46,7 @@ class TokensGrow(Invariant):
 
 
 class Fenced(Invariant):
-    """No write of an earlier holder is taken after that of a later one."""
+    """The resource accepts no write of an earlier holder after one of a later holder."""
 
     def on_step(self, node: Any, nodes: Mapping[NodeId, Any]) -> None:
         if isinstance(node, Resource) and node.last < node.highest:

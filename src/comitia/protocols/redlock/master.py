@@ -9,7 +9,7 @@ from comitia.protocols.redlock.messages import Count, Counted, Lock, Locked, Unl
 
 LAPSE: Final = "lapse"
 TTL_MS: Final = 1_000
-"""After this time, by its own clock, a master frees the lock by itself."""
+"""The lock's time to live: a master releases it after this time on its own clock."""
 
 FREE: Final = (0, 0)
 
@@ -24,7 +24,7 @@ class Master(Node):
     """The highest token that was written on this master."""
 
     def __init__(self, id: NodeId, counts: bool = False) -> None:
-        """`counts`: the master counts whenever it grants the lock, for tokens of one round."""
+        """With `counts`, every grant increments the counter, for clients that use `one_round`."""
         super().__init__(id)
         self.holder, self.count = FREE, 0
         self.counts = counts

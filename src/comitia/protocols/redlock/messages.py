@@ -38,7 +38,7 @@ class Unlock(Message):
 
 
 class Use(Message):
-    """A write to what the lock guards."""
+    """A write to the resource, with the client's fencing token."""
 
     token: int
 

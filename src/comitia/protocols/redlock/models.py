@@ -1,8 +1,8 @@
 """Redlock in every order of events: which events break it, and what tokens guarantee even then.
 
-In all these models two clients ask for the lock once each.  `lapses` lists the masters where
-the lock may expire at any moment: all of them for a client that is paused long enough, or one
-whose clock jumps.
+In all these models two clients ask for the lock once each.  `lapses` lists the masters where the
+lock may expire at any moment: all of them for a client that is paused long enough, or a single
+master whose clock jumps.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The resource that the lock guards: a file, a row, a machine."""
+"""The resource that the lock guards, such as a file, a row or a server."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The variables of Redlock.tla in masters, clients and the resource."""
+"""The refinement mapping from masters, clients and the resource to Redlock.tla."""
 
 from __future__ import annotations
 

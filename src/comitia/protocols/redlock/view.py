@@ -1,4 +1,4 @@
-"""The view of each node that status and the explorer show."""
+"""How `comitia status` and the explorer display a master, a client or the resource."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ LOOK = Appearance(
 
 
 def view(node: Master | Client | Resource) -> View:
-    """Return the present state of a node in the words common to all protocols."""
+    """Summarise the state of `node` in the terms common to all protocols."""
     if isinstance(node, Master):
         role, shown, facts = "master", node.count, (("holder", str(node.holder[0] or "nobody")),)
     elif isinstance(node, Client):

@@ -9,7 +9,7 @@ other general has to attack too.  So the messenger was not needed, and the run w
 
 Covered: handshakes of any number of messengers under every rule of decision (`general.py`), their
 requirements (`invariants.py`), models for the checker, which finds the bad run of each
-(`models.py`), and how far the probability of a split can be reduced (`chances.py`).
+(`models.py`), and how far the probability of a split can be reduced (`probabilities.py`).
 
 **Left out**: generals that crash; randomised coordinated attack.
 

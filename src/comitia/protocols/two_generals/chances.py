@@ -6,7 +6,7 @@ from fractions import Fraction
 
 
 def chance_of_lone_attack(handshake: int, loss: Fraction) -> Fraction:
-    """Return it for generals who attack if all expected messengers have come.
+    """Return the probability that one attacks alone, if each needs all expected messengers.
 
     A messenger leaves only when the previous one has arrived, so at most one is caught.  The
     generals decide differently only if it is the last one: all that its sender expected have come,
@@ -18,7 +18,10 @@ def chance_of_lone_attack(handshake: int, loss: Fraction) -> Fraction:
 
 
 def chance_of_lone_attack_with_copies(copies: int, loss: Fraction) -> Fraction:
-    """Return it for a general who sends `copies` at once and attacks; all must be caught."""
+    """Return the probability that a general who sends `copies` messengers attacks alone.
+
+    He attacks in any case, so he is alone only if all of them are caught.
+    """
     assert copies >= 1
     assert 0 <= loss <= 1
     return loss**copies

@@ -1,4 +1,4 @@
-"""Handshakes as bounded models: each of them breaks something, which is the theorem."""
+"""Handshakes as bounded models: each violates a requirement, as the theorem predicts."""
 
 from __future__ import annotations
 

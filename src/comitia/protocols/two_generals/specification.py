@@ -1,4 +1,4 @@
-"""The variables of TwoGenerals.tla in the class of a general."""
+"""The refinement mapping from the class `General` to the variables of TwoGenerals.tla."""
 
 from __future__ import annotations
 

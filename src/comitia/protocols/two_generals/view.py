@@ -1,4 +1,4 @@
-"""The view of a general that status and the explorer show."""
+"""How `comitia status` and the explorer display a general."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ LOOK = Appearance(nodes=2, epoch="", fields=("received", "decision"))
 
 
 def view(general: General) -> View:
-    """Return the present state of `general` in the words common to all protocols."""
+    """Summarise the state of `general` in the terms common to all protocols."""
     due = awaited(general.handshake, general.first)
     return View(
         role=general.decision or "waiting",

@@ -4,9 +4,10 @@ Covered: section 4 (normal operation, view changes, recovery), 5 (checkpoints, s
 efficient view changes), 6.3 (reads at the primary), 7 (reconfiguration with warm-up), and transfer
 of the primary's role on request.
 
-Read `messages.py`, `state.py` and `viewstamped.py`, then the sections in order: `normal.py`,
-`view_change.py`, `recovery.py`, `compaction.py`, `state_transfer.py`, `reads.py`, `membership.py`,
-`transfer.py`.  `section.py` lists the methods by which they call each other.
+Read `messages.py`, `state.py` and `viewstamped.py`, then the sections in order:
+`normal_operation.py`, `view_change.py`, `recovery.py`, `compaction.py`, `state_transfer.py`,
+`reads.py`, `membership.py`, `leadership_transfer.py`.  `section.py` lists the methods by which they
+call each other.
 
 Readers who know Raft will notice three differences.  The number of a view determines its primary,
 so there is no election, only a change of view.  The log carries no terms: the view in which a log
@@ -14,15 +15,15 @@ was last normal (`last_normal_view`) decides which of two logs is right.  And a 
 over the best log instead of overwriting others with its own.
 
 **Left out**: witnesses and batching by the protocol (sections 6.1 and 6.2; the host batches), the
-client-table (it is part of the replicated machine, for all protocols), application-level state
-transfer by Merkle trees (section 5.1; the host streams whole checkpoints).
+client-table (it is part of the replicated state machine, for all protocols), application-level
+state transfer by Merkle trees (section 5.1; the host streams whole checkpoints).
 
 **Differs**: the state is on disk by default, and the view always is (see `recovery.py` for why the
 paper's diskless recovery is wrong); state transfer drops no op before it has the replacement (see
 `state_transfer.py`: the paper loses committed ops there); committed ops are transferred
 independently of views; replicas join no view change while they hear their primary, on which leases
-rest; a primary that restarts begins the next view, because its PREPAREs may overtake its disk; a
-replaced replica goes on answering until its operator stops it.
+rest; a primary that restarts begins the next view, because it sends PREPAREs before they are on its
+disk; a replaced replica goes on answering until its operator stops it.
 """
 
 from comitia.kernel import Codec, NodeId, Protocol

@@ -1,4 +1,4 @@
-"""Checkpoints: section 5.1.  The machine's state on disk replaces the log up to that point."""
+"""Checkpoints (section 5.1): a snapshot of the state machine replaces the log before it."""
 
 from __future__ import annotations
 
@@ -8,13 +8,13 @@ from comitia.protocols.viewstamped.section import Section
 
 
 class Compaction(Section):
-    """Cuts the beginning of the log."""
+    """Discards the prefix of the log, and installs checkpoints."""
 
     def on_compact(self, request: Compact, out: Out) -> None:
-        """Section 5.1: a checkpoint replaces the log's prefix."""
+        """Section 5.1: record the host's checkpoint, and discard the ops that it covers."""
         slot = request.slot
         if not self.checkpoint.op_number < slot <= self.executed:
-            return  # outdated, or from a machine that is ahead of this restarted replica
+            return  # outdated, or from a state machine that is ahead of this restarted replica
         at = max(i for i, group in enumerate(self.groups) if group.since <= slot)
         self.groups = self.groups[at:]
         self.checkpoint = Checkpoint(slot, self.groups[0])
@@ -24,8 +24,9 @@ class Compaction(Section):
 
     @received(InstallCheckpoint)
     def on_install_checkpoint(self, src: NodeId, message: InstallCheckpoint, out: Out) -> None:
-        """Section 5.1: the machine's state replaces committed ops; `take_committed` says which
-        later ops stay.
+        """Section 5.1: replace committed ops by another replica's checkpoint.
+
+        `take_committed` explains why later ops are kept.
         """
         checkpoint = message.checkpoint
         end = checkpoint.op_number

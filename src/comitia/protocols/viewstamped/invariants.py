@@ -28,7 +28,7 @@ class ViewsNeverGoBack(Invariant):
         self.views: Map[NodeId, View] = Map()
 
     def on_restart(self, node: Any) -> None:
-        # State that a crash took back had not left the replica: the second law ensures that.
+        # No message revealed the state that the crash lost: messages wait for the disk.
         self.views = self.views.set(node.id, node.view)
 
     def on_step(self, node: Any, nodes: Mapping[NodeId, Any]) -> None:
@@ -43,7 +43,7 @@ class ViewsNeverGoBack(Invariant):
 
 
 class OnePrimary(Invariant):
-    """At most one replica leads a view."""
+    """Each view has at most one primary."""
 
     watch: ClassVar = ("status", "view")
 
@@ -106,7 +106,7 @@ class LogsOfAViewAgree(Invariant):
 
 
 class OneGroupAnEpoch(ConfigurationsAgree):
-    """Section 7: replicas of one epoch have the same group, however they came to know it."""
+    """Section 7: all replicas agree on the members of each epoch."""
 
     watch: ClassVar = ("groups",)
 

@@ -11,12 +11,12 @@ from comitia.protocols.viewstamped.messages import EpochStarted, Group, Op, Star
 from comitia.protocols.viewstamped.section import Section
 from comitia.protocols.viewstamped.state import NORMAL, RECOVERING
 
-WARM = 64  # a newcomer this many ops behind is caught up well enough
+WARM = 64  # a new replica fewer ops behind than this counts as caught up
 WARM_UP_MS = 30_000
 
 
 class Membership(Section):
-    """Changes the group."""
+    """Changes the members of the replica group."""
 
     def on_reconfigure(self, request: Reconfigure, out: Out) -> None:
         members = tuple(sorted(request.voters))
@@ -46,7 +46,7 @@ class Membership(Section):
             self.proposed += (Op(members=tuple(sorted(self.reconfigure.voters))),)
 
     def cold(self) -> tuple[NodeId, ...]:
-        """Return the newcomers that have not answered yet, or lag."""
+        """Return the joining replicas that have not answered yet or still lag."""
         warm = self.commit_number - WARM
         return tuple(n for n in self.joining if n not in self.prepared or self.prepared[n] < warm)
 
@@ -57,7 +57,10 @@ class Membership(Section):
             self.end_reconfigure(f"{names} did not catch up; is it running?", out)
 
     def end_reconfigure(self, reason: str, out: Out) -> None:
-        """Drop the change: refuse it if it was not ordered; otherwise its outcome is open."""
+        """Drop the pending reconfiguration.
+
+        It is refused if it was not proposed yet; otherwise its outcome is unknown.
+        """
         if self.reconfigure is not None and not self.ordered:
             out.refuse(self.reconfigure, reason)
         self.reconfigure, self.joining = None, ()
@@ -78,7 +81,7 @@ class Membership(Section):
             out.broadcast((*everybody, self.id), EpochStarted(group.epoch))
 
     def recall_group(self, members: tuple[NodeId, ...]) -> None:
-        """A RECONFIGURATION older than the current group is executed again after a restart.
+        """Restore an earlier group when its RECONFIGURATION is executed again after a restart.
 
         A replica that lost its log lost the older group too, and a checkpoint may need it.
         """
@@ -89,7 +92,7 @@ class Membership(Section):
             self.groups = (*before, group, *later)
 
     def begin_epoch(self, out: Out) -> None:
-        """Every op up to the start of this epoch is here: become normal in its first view."""
+        """Become normal in the epoch's first view; this replica holds all ops of earlier epochs."""
         waiting, self.reconfigure = self.reconfigure, None
         self.leave_normal("a new epoch has begun", out)
         self.reconfigure, self.started = waiting, frozenset()
@@ -109,9 +112,10 @@ class Membership(Section):
 
     @fired("hand-on")
     def on_hand_on_timer(self, out: Out) -> None:
-        """Section 7.1.2: a replaced replica announces the epoch to the new group until a quorum of
-        it runs, since no other replica may know.  So does the replica that received the request,
-        since an answer may be lost.
+        """Section 7.1.2: repeat STARTEPOCH until a quorum of the new group has started.
+
+        A replaced replica does so because no other replica may know of the epoch.  So does the
+        replica that received the request, because an answer may be lost.
         """
         owes = self.reconfigure is not None or not self.is_member
         if owes and not self.quorum.is_write_quorum(self.started):
@@ -132,7 +136,10 @@ class Membership(Section):
             self.note_started(src, out)
 
     def note_started(self, src: NodeId, out: Out) -> None:
-        """Section 7.1.2: when a quorum runs, the replaced replicas may be stopped."""
+        """Section 7.1.2: record that `src` has started the epoch.
+
+        Once a quorum has, the change is complete and the replaced replicas may be stopped.
+        """
         if src not in self.group.configuration:
             return
         self.started |= {src}

@@ -17,7 +17,7 @@ class Op(Record):
 
 
 class Group(Record):
-    """The deciding replicas (section 7); every reconfiguration begins a new epoch."""
+    """The replica group of one epoch (section 7); every reconfiguration begins a new epoch."""
 
     epoch: int
     configuration: tuple[NodeId, ...]
@@ -39,7 +39,10 @@ def size_of(op: Op) -> int:
 
 
 class Checkpoint(Record):
-    """Replaces all ops up to `op_number` (section 5.1); the host keeps the machine's state."""
+    """A checkpoint's metadata: it replaces all ops up to `op_number` (section 5.1).
+
+    The host stores the state machine's data.
+    """
 
     op_number: int
     group: Group
@@ -49,7 +52,7 @@ class Checkpoint(Record):
 
 
 class Prepare(Message):
-    """PREPARE: the ops from `first` on, and k, the commit-number."""
+    """PREPARE: the ops from op-number `first` on, with the primary's commit-number."""
 
     view: View
     first: int
@@ -58,14 +61,14 @@ class Prepare(Message):
 
 
 class PrepareOk(Message):
-    """The sender has every op of this view up to `op_number` on disk."""
+    """PREPAREOK: the sender has every op of this view up to `op_number` on disk."""
 
     view: View
     op_number: int
 
 
 class Commit(Message):
-    """COMMIT, sent when there is nothing to prepare; `round` grows with each one in a view."""
+    """COMMIT: an idle primary's heartbeat; `round` increases with each one in a view."""
 
     view: View
     commit_number: int
@@ -84,9 +87,9 @@ class CommitOk(Message):
 
 
 class AskToLeave(Message):
-    """Asks whether the receiver hears the primary of `view`.
+    """Asks whether the receiver has also lost contact with the primary of `view`.
 
-    Changes nothing (not in the paper).
+    Like Raft's PreVote, it changes no state.  It is not in the paper.
     """
 
     view: View
@@ -95,17 +98,17 @@ class AskToLeave(Message):
 
 
 class AgreeToLeave(Message):
-    """The sender does not hear that primary either."""
+    """The answer to AskToLeave: the sender does not hear from that primary either."""
 
     view: View
 
 
 class StartViewChange(Message):
-    """STARTVIEWCHANGE."""
+    """STARTVIEWCHANGE: the sender has begun the change to `view`."""
 
     view: View
     given_up: View | None = None
-    """The view whose primary itself asks for this change: replicas do not protect it."""
+    """The view whose own primary asked for this change: replicas join although they hear it."""
 
 
 class DoViewChange(Message):
@@ -130,10 +133,9 @@ class StartView(Message):
 
 
 class Recovery(Message):
-    """RECOVERY: the sender has lost its log; `nonce` is never used twice; it recovers into no view
-    before `view`.
+    """RECOVERY: the sender has lost its log, and will recover into `view` or a later one.
 
-    (The paper's message carries no view, since its replica keeps none.)
+    `nonce` is never used twice.  The paper's message has no view, since its replica stores none.
     """
 
     view: View
@@ -179,7 +181,7 @@ class CommittedState(Message):
 
 
 class InstallCheckpoint(Message):
-    """Arrives together with the machine's state at `checkpoint`, which is committed."""
+    """Delivered together with the state machine's data for `checkpoint`, which is committed."""
 
     checkpoint: Checkpoint
 
@@ -196,7 +198,7 @@ class ReadRequest(Message):
 
 
 class ReadReply(Message):
-    """Reads that began before question `sequence` may be served once `op_number` is executed."""
+    """Reads that began before ReadRequest `sequence` may be served once `op_number` is executed."""
 
     lifetime: int
     sequence: int
@@ -207,9 +209,7 @@ class ReadReply(Message):
 
 
 class StartEpoch(Message):
-    """STARTEPOCH: this group has taken over; the sender has op `group.since` for
-    those without it.
-    """
+    """STARTEPOCH: `group` has taken over; the sender can supply the ops up to `group.since`."""
 
     group: Group
 

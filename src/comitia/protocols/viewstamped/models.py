@@ -1,8 +1,8 @@
 """Viewstamped Replication as bounded models: every order of messages and timeouts.
 
-The replicas of these models leave out all that only saves or measures time: loyalty to the primary
-and the question before leaving a view (leases rest on them, and a model has no clock), rounds (only
-reads use them), and the timers that repeat messages (a model loses none).
+The replicas of these models leave out all that only saves or measures time: `loyal` and AskToLeave
+(leases rest on them, and a model has no clock), rounds (only reads use them), and the timers that
+repeat messages (a model loses none).
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ SUCCEEDED = "what one view executed, its successor executes"
 
 
 class Impatient(ViewstampedReplica):
-    """A replica that may lose patience at any time, and sends no message twice."""
+    """A replica that may time out at any moment, and sends no message twice."""
 
     def hear(self, out: Out) -> None:
         self.loyal = False
@@ -67,7 +67,7 @@ class Impatient(ViewstampedReplica):
 
 
 class Forgetful(Impatient):
-    """A replica that loses its log in a crash but keeps its view, and does not know it."""
+    """A replica that loses its log in a crash but keeps its view, and does not notice the loss."""
 
     stable: ClassVar[tuple[str, ...]] = ("lifetime", "view", "last_normal_view", "groups")
 
@@ -104,7 +104,7 @@ def forgotten_log(replicas: int = 3, views: int = 1, ops: int = 1, crashes: int 
 
 
 def dropping_transfer(views: int = 2) -> Model:
-    """The paper's state transfer (section 5.2): an op that n1 and n3 executed is in neither log.
+    """Must fail: the paper's state transfer (section 5.2) loses a committed op from n1 and n3.
 
     View 1 has begun without n3, n1 crashed, and both hear of that view before it sends its log.
     """

@@ -2,7 +2,7 @@
 
 One PREPARE carries all proposals of a turn.  It leaves before they are on the primary's own disk.
 This is safe: a PREPARE promises nothing about the primary's log, and the primary counts itself only
-by a PREPAREOK that it sends itself through the disk.  A primary that restarts begins the next view
+by a PREPAREOK to itself, which waits for the disk.  A primary that restarts begins the next view
 instead of continuing its own, so it cannot give the same number to another op.
 """
 
@@ -24,7 +24,7 @@ FEW = 64
 
 
 class NormalOperation(Section):
-    """Orders requests."""
+    """Orders, replicates and executes requests within a view."""
 
     def begin_as_primary(self, out: Out) -> None:
         assert self.primary_of(self.view) == self.id and self.view == self.last_normal_view
@@ -100,7 +100,7 @@ class NormalOperation(Section):
         self.proposed = tuple(taken)
 
     def tell_commit(self, out: Out) -> None:
-        """Step 6: COMMIT, when no PREPARE carries the commit-number."""
+        """Step 6: send COMMIT, when no PREPARE carries the commit-number."""
         self.told_commit = self.commit_number
         commit = Commit(self.view, self.commit_number, self.next_round(out))
         for replica in (*self.others, *self.joining):
@@ -114,7 +114,7 @@ class NormalOperation(Section):
         self.note_prepared(src, message.op_number, out)
 
     def note_prepared(self, src: NodeId, op_number: int, out: Out) -> None:
-        """Step 5: `src` has every op up to `op_number` on disk."""
+        """Step 5: record that `src` has every op up to `op_number` on disk."""
         if op_number > self.op_number:
             return  # it knows ops that a later view has committed, and refers to those
         self.note_started(src, out)  # first, in this epoch: this answer may begin the next one
@@ -156,8 +156,9 @@ class NormalOperation(Section):
         return last < self.op_number
 
     def repeat_lost(self, out: Out) -> None:
-        """Repeat ops that had enough time for their size but were not acknowledged, to replicas
-        that answered a later round: to the others they may still be on their way.
+        """Resend overdue, unacknowledged ops to the replicas that have answered a later round.
+
+        For other replicas they may still be in flight.  Larger ops are allowed more time.
         """
         if self.commit_number < self.silent_since:
             self.silent_ms += self.options.commit_ms
@@ -176,14 +177,14 @@ class NormalOperation(Section):
         self.watch_what_is_sent()
 
     def watch_what_is_sent(self) -> None:
-        """Note the end of the log: from now on, wait for all backups to acknowledge it."""
+        """Restart the retransmission timeout for the ops up to the current end of the log."""
         self.silent_since, self.silent_round, self.silent_ms = self.op_number, self.round, 0
 
     # Backups.
 
     @received(Prepare)
     def on_prepare(self, src: NodeId, message: Prepare, out: Out) -> None:
-        """Step 4: a backup takes ops in order only; a gap is filled by state transfer."""
+        """Step 4: append the ops in order and acknowledge them; fill a gap by state transfer."""
         self.hear(out)
         last, before = message.first + len(message.ops) - 1, self.op_number
         if message.first > self.op_number + 1:

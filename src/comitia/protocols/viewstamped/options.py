@@ -8,7 +8,7 @@ from comitia.kernel import Record, choose_beat
 
 
 class Options(Record, kw_only=True):
-    """Times in ms, sizes in bytes.  All members of a cluster should run with equal options."""
+    """Times are in ms and sizes in bytes.  All members of a cluster should use the same options."""
 
     view_change_timeout_ms: int = 300
     """A replica that hears from no primary for this long, or up to twice, starts a view change."""
@@ -31,19 +31,19 @@ class Options(Record, kw_only=True):
     executed ops are lost and the group never serves again.
     """
     max_message_bytes: int = 1 << 20
-    """The size of the values in one PREPARE; an answer to a replica that catches up holds a quarter
-    of it.  A single larger value is sent alone.
+    """The maximum size of the values in one PREPARE; an answer to a replica that catches up holds
+    up to four times as much.  A single larger value is sent alone.
     """
     max_uncommitted: int = 4096
-    """The most uncommitted ops that a primary holds before it refuses proposals ..."""
+    """The most uncommitted ops that a primary holds before it refuses proposals."""
     max_uncommitted_bytes: int = 16 << 20
-    """... and the limit on their size, unless a single op is larger: a view change sends all
-    uncommitted ops in one message.
+    """The maximum total size of uncommitted ops, unless a single op is larger: a view change sends
+    all of them in one message.
     """
     trailing_ops: int = 4096
-    """The ops kept behind a checkpoint, so that a slow backup seldom needs one ..."""
+    """How many ops to keep behind a checkpoint, so that a slow backup seldom needs one."""
     trailing_bytes: int = 8 << 20
-    """... and the limit on their size."""
+    """The maximum total size of the ops kept behind a checkpoint."""
 
     def __post_init__(self) -> None:
         choose_beat(self, "commit_ms", self.view_change_timeout_ms)

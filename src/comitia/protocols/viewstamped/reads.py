@@ -1,10 +1,10 @@
 """Reads that are not run through the log: section 6.3, "fast reads at the primary".
 
-A read may be served from a state that holds all ops committed before the read began, if the
-primary was still primary after that.  Either f backups confirm this after the question
-(`reads="index"`), or they have promised it in advance.  A replica that hears the primary joins no
-view change for one timeout (`loyal`), so a primary that f backups have answered has a lease from
-the moment it *sent* that round.
+A read may be served from a state that holds all ops committed before the read began, if the primary
+was still primary after that.  Either f backups confirm this after the read began (`reads="index"`),
+or they have promised it in advance.  A replica that hears the primary joins no view change for one
+timeout (`loyal`), so a primary that f backups have answered has a lease from the moment it *sent*
+that round.
 """
 
 from __future__ import annotations
@@ -14,20 +14,20 @@ from comitia.protocols.viewstamped.messages import CommitOk, ReadReply, ReadRequ
 from comitia.protocols.viewstamped.section import Section
 
 ROUNDS = 16
-"""The number of rounds that a primary keeps to start a lease from: the oldest, and the last."""
+"""How many unconfirmed rounds a primary tracks for its lease: the oldest ones and the newest."""
 
 
 class Reads(Section):
     """Serves linearizable reads without a log entry."""
 
     def forget_lease(self) -> None:
-        """A view begins: answers from another view do not count in this one."""
+        """Reset the lease for a new view: answers from another view do not count."""
         self.rounds, self.confirmed, self.lease_from = (), Map(), None
 
     def next_round(self, out: Out) -> int:
         self.round += 1
         self.round_due = False
-        # If only the last round were kept, slow answers would never find the round they answer.
+        # Keep older rounds too: otherwise slow answers would never start a lease.
         self.rounds = (*self.rounds[: ROUNDS - 1], (self.round, out.now))
         return self.round
 
@@ -105,10 +105,11 @@ class Reads(Section):
 
     @fired("question")
     def send_question(self, out: Out) -> None:
-        """Send the last question, which covers all before it; it or its answer may be lost.
+        """Send the primary one ReadRequest for all waiting reads, and repeat it until it is
+        answered.
 
-        A timer repeats it, never a COMMIT: a question begins a round and a round is a COMMIT, so
-        the two would cause each other without end.
+        A timer repeats it, never a COMMIT: a request begins a round and a round is a COMMIT, so the
+        two would trigger each other for ever.
         """
         self.question_due = False
         if self.questions and self.leader is not None:

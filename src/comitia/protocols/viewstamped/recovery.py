@@ -19,7 +19,9 @@ class RecoveryProtocol(Section):
     """Recovers a lost log from the other replicas."""
 
     def recover(self, out: Out) -> None:
-        """Step 1.  Until recovery ends the replica gives no answers and joins no view change."""
+        """Step 1: begin recovery.  Until it ends, the replica gives no answers and joins no view
+        change.
+        """
         self.status = RECOVERING
         self.send_recovery(out)
 
@@ -33,7 +35,7 @@ class RecoveryProtocol(Section):
 
     @received(Recovery)
     def on_recovery(self, src: NodeId, message: Recovery, out: Out) -> None:
-        """Step 2: only a normal replica answers."""
+        """Step 2: answer RECOVERY, but only as a normal replica."""
         if self.is_primary and message.view > self.view:
             # `src` promised to leave this view and cannot return to it: begin a later one.
             self.start_view_change(message.view, self.view, out)
@@ -43,7 +45,9 @@ class RecoveryProtocol(Section):
 
     @received(RecoveryResponse)
     def on_recovery_response(self, src: NodeId, message: RecoveryResponse, out: Out) -> None:
-        """Step 3: f + 1 answers, one of them from the primary of the latest view in them."""
+        """Step 3: wait for f + 1 answers, including one from the primary of the latest view in
+        them.
+        """
         if self.status != RECOVERING or message.nonce != self.lifetime:
             return
         self.responses = self.responses.set(src, message)
@@ -58,7 +62,11 @@ class RecoveryProtocol(Section):
             self.ask_for_state(self.primary_of(latest), out)
 
     def may_take_state(self, view: View) -> bool:
-        """In a later epoch this replica has promised nothing; committed ops lead there."""
+        """May this recovering replica accept ops from `view`?
+
+        Until it has found the view to recover into, only from a later epoch: it has promised
+        nothing there.
+        """
         if self.recover_into is not None:
             return view >= self.recover_into
         return view.epoch > self.group.epoch

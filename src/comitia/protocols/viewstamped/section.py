@@ -12,11 +12,11 @@ from comitia.protocols.viewstamped.state import State
 class Section(State, ABC):
     """The base of every section: sections share the state, and none imports another."""
 
-    # normal.py
+    # normal_operation.py
 
     @abstractmethod
     def begin_as_primary(self, out: Out) -> None:
-        """The view has begun, and this replica leads it."""
+        """Start acting as the primary of the view that has just begun."""
 
     @abstractmethod
     def tell_commit(self, out: Out) -> None:
@@ -24,11 +24,11 @@ class Section(State, ABC):
 
     @abstractmethod
     def note_prepared(self, src: NodeId, op_number: int, out: Out) -> None:
-        """`src` has every op up to `op_number` on disk."""
+        """Record that `src` has every op up to `op_number` on disk."""
 
     @abstractmethod
     def execute(self, commit_number: int, out: Out) -> None:
-        """Every op up to `commit_number` is committed."""
+        """Execute all ops up to `commit_number`, which are committed."""
 
     @abstractmethod
     def reconfiguring(self) -> bool:
@@ -38,11 +38,11 @@ class Section(State, ABC):
 
     @abstractmethod
     def hear(self, out: Out) -> None:
-        """The primary is alive; on the primary: a quorum is."""
+        """Restart the timeout after hearing from the primary; on the primary, from a quorum."""
 
     @abstractmethod
     def timeout(self) -> tuple[int, int]:
-        """Return how long to wait, at random so that few replicas lose patience at once."""
+        """Return the range of the random timeout, which keeps replicas from timing out together."""
 
     @abstractmethod
     def start_view_change(self, view: View, given_up: View | None, out: Out) -> None:
@@ -70,7 +70,7 @@ class Section(State, ABC):
 
     @abstractmethod
     def transfer_to(self, view: View, of: NodeId, out: Out) -> None:
-        """`view` has started without this replica: fetch its log."""
+        """Fetch the log of `view`, which has started without this replica, from `of`."""
 
     @abstractmethod
     def ask_for_state(self, of: NodeId, out: Out) -> None:
@@ -78,17 +78,17 @@ class Section(State, ABC):
 
     @abstractmethod
     def after_answer(self, out: Out) -> None:
-        """The requested ops have arrived."""
+        """End the pending GETSTATE, which was answered."""
 
     @abstractmethod
     def go_on(self, src: NodeId, out: Out) -> None:
-        """Some of the missing ops have arrived: ask for the rest, or begin the view."""
+        """After some missing ops have arrived, ask for the rest or try to start the view."""
 
     # reads.py
 
     @abstractmethod
     def forget_lease(self) -> None:
-        """A view begins: no lease yet."""
+        """Reset the lease for a new view."""
 
     @abstractmethod
     def next_round(self, out: Out) -> int:
@@ -98,23 +98,23 @@ class Section(State, ABC):
 
     @abstractmethod
     def order_when_warm(self, out: Out) -> None:
-        """Order the RECONFIGURATION if the newcomers have caught up."""
+        """Propose the RECONFIGURATION if the joining replicas have caught up."""
 
     @abstractmethod
     def note_started(self, src: NodeId, out: Out) -> None:
-        """`src` runs in the current epoch."""
+        """Record that `src` has started the current epoch."""
 
     @abstractmethod
     def enter_epoch(self, members: tuple[NodeId, ...], out: Out) -> None:
-        """A RECONFIGURATION is committed: `members` take over."""
+        """Begin the epoch of `members`, whose RECONFIGURATION is committed."""
 
     @abstractmethod
     def recall_group(self, members: tuple[NodeId, ...]) -> None:
-        """A RECONFIGURATION from before the current group is executed again."""
+        """Restore an earlier group when its RECONFIGURATION is executed again after a restart."""
 
     @abstractmethod
     def begin_epoch(self, out: Out) -> None:
-        """Everything up to the start of the current epoch is here."""
+        """Become normal in the epoch's first view; this replica holds all ops of earlier epochs."""
 
     # viewstamped.py
 

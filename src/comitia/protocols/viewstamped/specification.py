@@ -1,4 +1,4 @@
-"""The variables of Viewstamped.tla in the class `ViewstampedReplica`."""
+"""The refinement mapping from `ViewstampedReplica` to the variables of Viewstamped.tla."""
 
 from __future__ import annotations
 

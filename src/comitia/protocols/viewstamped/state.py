@@ -27,11 +27,11 @@ NORMAL, VIEW_CHANGE, RECOVERING = "normal", "view-change", "recovering"
 STATE_TRANSFER = "state-transfer"
 
 Waiting = tuple[int, int, NodeId, Read | ReadRequest]
-"""(round to be confirmed, op-number to execute, the replica that asks, its question)."""
+"""A waiting read: (round to confirm, op-number to execute, asking replica, request)."""
 
 
 class State(Replica):
-    """The attributes of figure 2, those that the sections add, and the arithmetic of groups."""
+    """A replica's state: the attributes of figure 2, those of other sections, and group helpers."""
 
     stable: ClassVar[tuple[str, ...]] = (
         "lifetime",
@@ -45,7 +45,7 @@ class State(Replica):
     keeps_log: ClassVar[bool] = True
     """Is the log on disk?  If not, the replica recovers it from the others (section 4.3)."""
     lifetime: int
-    """Grows with every start, so that numbers from one process are never reused by a later one."""
+    """How often this replica has started; it keeps nonces and request numbers unique."""
     view: View
     last_normal_view: View
     groups: tuple[Group, ...]
@@ -74,8 +74,8 @@ class State(Replica):
         self.commit_number = 0
         self.executed = 0  # ops handed to the host
         self.loyal = True
-        """Less than a view change timeout may have passed since this replica heard the primary (or,
-        as the primary, a quorum): so it joins no view change.  Leases rest on this.
+        """True until a view change timeout has passed since this replica heard the primary (or, as
+        the primary, a quorum).  Meanwhile it joins no view change.  Leases depend on this.
         """
 
         # The primary, in its view (section 4.1).
@@ -86,7 +86,7 @@ class State(Replica):
         self.view_is_durable = False  # this view is on the replica's disk
         self.silent_since = 0  # the op that all backups should have acknowledged by now
         self.silent_round = 0  # the last round that began before that op was sent
-        self.silent_ms = 0  # the least time since then
+        self.silent_ms = 0  # a lower bound on the time since then
 
         # A change of view (section 4.2).
         self.agreed: frozenset[NodeId] = frozenset()
@@ -98,7 +98,7 @@ class State(Replica):
         self.responses: Map[NodeId, RecoveryResponse] = Map()
         self.recover_into: View | None = None
         self.recover_until = 0
-        self.asked = False  # a GETSTATE is under way
+        self.asked = False  # a GETSTATE is in flight
         self.turns = 0  # counts requests, to ask another replica each time
 
         # Reads (section 6.3): the primary's lease, and waiting reads.
@@ -124,7 +124,7 @@ class State(Replica):
 
     @property
     def group(self) -> Group:
-        """The current group."""
+        """The current replica group."""
         return self.groups[-1]
 
     @property
@@ -133,7 +133,7 @@ class State(Replica):
 
     @property
     def quorum(self) -> Majority:
-        """f + 1 of 2f + 1 replicas."""
+        """The quorum system: f + 1 of 2f + 1 replicas."""
         return Majority(self.group.configuration)
 
     @property
@@ -164,7 +164,7 @@ class State(Replica):
         return max(self.checkpoint.op_number, self.committed)
 
     def uncommitted(self) -> tuple[Op, ...]:
-        """Return the end of the log that this replica does not know to be committed."""
+        """Return the suffix of the log that this replica does not know to be committed."""
         return self.log.slice(self.commit_number + 1, self.op_number)
 
     def carrying_ms(self) -> int:

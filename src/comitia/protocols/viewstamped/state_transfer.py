@@ -26,9 +26,9 @@ from comitia.protocols.viewstamped.section import Section
 from comitia.protocols.viewstamped.state import NORMAL, RECOVERING, STATE_TRANSFER, VIEW_CHANGE
 
 AT_ONCE = 4
-"""The number of full messages that a lagging replica gets for each request.
+"""The size of an answer to a lagging replica, as a multiple of `max_message_bytes`.
 
-With fewer, a slow replica would get less than clients write meanwhile, and never catch up.
+With less, a slow replica would receive less than clients write meanwhile, and never catch up.
 """
 
 
@@ -36,7 +36,7 @@ class StateTransfer(Section):
     """Lets a replica catch up."""
 
     def transfer_to(self, view: View, of: NodeId, out: Out) -> None:
-        """`view` has started without this replica: fetch its log."""
+        """Fetch the log of `view`, which has started without this replica, from `of`."""
         self.leave_normal("this replica lags", out)
         self.status = STATE_TRANSFER
         self.view = view
@@ -53,9 +53,9 @@ class StateTransfer(Section):
 
     @fired("transfer")
     def on_transfer_timer(self, out: Out) -> None:
-        """No answer came: ask another replica.
+        """GETSTATE timed out: ask another replica.
 
-        In other states the next message shows what is missing.
+        Outside state transfer and view changes, the next message shows what is missing.
         """
         self.asked = False
         if self.status == STATE_TRANSFER and self.others:
@@ -66,7 +66,9 @@ class StateTransfer(Section):
 
     @received(GetState)
     def on_get_state(self, src: NodeId, message: GetState, out: Out) -> None:
-        """Only a normal replica may send its log, but every replica may send committed ops."""
+        """Answer GETSTATE.  Any replica may send committed ops; only a normal one sends its whole
+        log.
+        """
         base = message.op_number
         normal = self.status == NORMAL and self.view >= message.view
         if base + 1 < self.log.first:
@@ -86,13 +88,13 @@ class StateTransfer(Section):
             return
         before = self.commit_number
         self.take_committed(message.base, message.ops, out)
-        # a copy triggers no request, or every answer would come twice
+        # a duplicate triggers no request, or every answer would come twice
         if self.commit_number > before:
             self.after_answer(out)
             self.go_on(src, out)
 
     def go_on(self, src: NodeId, out: Out) -> None:
-        """Some of the missing ops have arrived."""
+        """After some missing ops have arrived, ask for the rest or try to start the view."""
         if self.status != VIEW_CHANGE:
             self.ask_for_state(src, out)
         elif self.primary_of(self.view) == self.id:
@@ -120,7 +122,7 @@ class StateTransfer(Section):
 
     @received(NewState)
     def on_new_state(self, src: NodeId, message: NewState, out: Out) -> None:
-        """The whole log of a view has arrived: replace the differing part of this one."""
+        """Adopt the log of the sender's view, replacing the part of this log that differs."""
         if self.status == RECOVERING and not self.may_take_state(message.view):
             return
         # The sender may know fewer committed ops than this replica, whose last one is at `base`.
@@ -129,7 +131,7 @@ class StateTransfer(Section):
         self.after_answer(out)
         end = message.base + len(message.ops)
         if (
-            message.base > self.commit_number  # an answer to a question of an earlier process
+            message.base > self.commit_number  # it answers a request from before a restart
             or end < self.commit_number
             or message.view.epoch != self.group.epoch
             or message.view < self.view

@@ -1,4 +1,4 @@
-"""The view of a replica that status and the explorer show."""
+"""How `comitia status` and the explorer display a Viewstamped Replication replica."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ LOOK = Appearance(
 
 
 def view(node: State) -> View:
-    """Return the role (or the status that prevents one), the view and the ends of the log."""
+    """Summarise the replica: its role (its status unless it is normal), view and log positions."""
     role = node.status
     if not node.is_member:
         role = "outsider"

@@ -1,4 +1,4 @@
-"""View changes: section 4.2, with the economy of section 5.3 (only the log's end is sent).
+"""View changes: section 4.2, optimised as in section 5.3 (only the log's suffix is sent).
 
 A DOVIEWCHANGE carries the log after its sender's commit-number.  A new primary that lacks committed
 ops fetches those first: they are the same in every log that it can choose.
@@ -24,10 +24,10 @@ from comitia.protocols.viewstamped.state import NORMAL, RECOVERING, VIEW_CHANGE
 class ViewChange(Section):
     """Replaces the primary."""
 
-    # Loyalty and patience.
+    # Detecting that the primary has failed.
 
     def hear(self, out: Out) -> None:
-        """The primary is alive; on the primary: a quorum is."""
+        """Restart the timeout after hearing from the primary; on the primary, from a quorum."""
         low = self.options.view_change_timeout_ms
         self.loyal = True
         self.agreed = frozenset()
@@ -36,25 +36,28 @@ class ViewChange(Section):
 
     @fired("silence")
     def on_silence(self, out: Out) -> None:
-        """A whole timeout has passed without the primary: loyalty ends, and patience soon after."""
+        """The primary was silent for a timeout: clear `loyal`, and start the view change timer."""
         self.loyal = False
         if self.is_member and self.status == NORMAL:
             out.set_timer("view-change", after=(1, self.options.view_change_timeout_ms))
 
     def timeout(self) -> tuple[int, int]:
-        """Return a random timeout, so that two replicas seldom start two view changes at once."""
+        """Return the range of the random timeout, so that replicas seldom start view changes
+        together.
+        """
         low, more = self.options.view_change_timeout_ms, self.carrying_ms()
         return low + more, 2 * low + more
 
     @fired("view-change")
     def on_view_change_timer(self, out: Out) -> None:
-        """The primary is silent, or the view change itself does not end.
+        """Ask the others to leave the view, because the primary is silent or a view change is
+        stuck.
 
-        Ask the others before step 1: a replica that is cut off must not advance through views
-        alone, since it could not return to the view in which the others continue.
+        This comes before step 1: a partitioned replica must not advance through views alone, since
+        it could not return to the view in which the others continue.
 
-        A primary that has asked in vain gives up its view: replicas that do not hear it may need
-        one of those still loyal to it to form a quorum.
+        A primary that has asked without success leaves its view: replicas that do not hear it may
+        need one of those that still do to form a quorum.
         """
         if not self.is_member or self.status == RECOVERING:
             return
@@ -68,7 +71,8 @@ class ViewChange(Section):
 
     @received(AskToLeave)
     def on_ask_to_leave(self, src: NodeId, message: AskToLeave, out: Out) -> None:
-        """A replica is loyal to the primary of its own view, not to a later one.
+        """Agree unless this replica still hears its primary and knows of no later view that
+        started.
 
         A view that has started ends all before it: the primary of an older one may still be heard
         but commits nothing more, and a replica that waited for it could deny the others a quorum.
@@ -91,9 +95,9 @@ class ViewChange(Section):
         return View(self.view.epoch, self.view.number + 1)
 
     def start_view_change(self, view: View, given_up: View | None, out: Out) -> None:
-        """Advance to `view` and tell the others.
+        """Step 1: advance to `view` and notify the others.
 
-        A replica never goes back, since `view` is stable.
+        A replica never goes back, since `view` is on disk.
         """
         assert view >= self.view, (view, self.view)
         self.leave_normal("the primary is being replaced", out)
@@ -123,7 +127,7 @@ class ViewChange(Section):
             # Other replicas' view changes must not depose a living primary: see `loyal`.
             if self.loyal and message.given_up != self.view and not self.is_primary:
                 return
-            # A primary protects no other replica, and `src` cannot return to this view.
+            # The primary may end its own view, and `src` cannot return to this view.
             given_up = self.view if self.is_primary else message.given_up
             self.start_view_change(message.view, given_up, out)
         if message.view < self.view:
@@ -137,16 +141,16 @@ class ViewChange(Section):
                 self.do_view_change(out)
 
     def do_view_change(self, out: Out) -> None:
-        """Step 2: f others (and this replica) have left the old view."""
+        """Step 2: send DOVIEWCHANGE, now that this replica and f others have left the old view."""
         known = self.commit_number
         message = DoViewChange(self.view, self.last_normal_view, known, self.uncommitted())
         out.send(self.primary_of(self.view), message)
 
     @received(DoViewChange)
     def on_do_view_change(self, src: NodeId, message: DoViewChange, out: Out) -> None:
-        """Step 3.
+        """Step 3: collect a DOVIEWCHANGE as the new primary.
 
-        The sender has counted a quorum that left the old view, so loyalty is pointless.
+        The sender has counted a quorum that left the old view, so `loyal` is ignored.
         """
         if message.view > self.view:
             self.start_view_change(message.view, None, out)

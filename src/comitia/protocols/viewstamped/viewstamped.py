@@ -27,7 +27,7 @@ class ViewstampedReplica(
     Membership,
     LeadershipTransfer,
 ):
-    """Viewstamped Replication Revisited, with everything on disk."""
+    """One replica of Viewstamped Replication Revisited, with all its state on disk."""
 
     def __init__(self, *args: Any) -> None:
         """Take the arguments of `State`: id, members, options.
@@ -49,7 +49,7 @@ class ViewstampedReplica(
             if self.group.epoch:
                 out.set_timer("hand-on", after=self.timeout())
             return
-        self.hear(out)  # a crash makes the replica forget which primary it heard: be loyal
+        self.hear(out)  # a restarted replica may have granted a lease, so it waits a full timeout
         if self.lifetime > 1 and not self.keeps_log:
             self.recover(out)
         elif self.view != self.last_normal_view:
@@ -59,11 +59,11 @@ class ViewstampedReplica(
             self.status = NORMAL
         elif self.lifetime == 1:
             self.begin_as_primary(out)
-        else:  # its PREPAREs may have gone further than its disk, so it must not continue this view
+        else:  # it may have sent PREPAREs that its disk lacks, so it must not continue this view
             self.start_view_change(self.next_view(), self.view, out)
 
     def on_turn(self, out: Out) -> None:
-        """Send one PREPARE, one round for reads and one question for all input of this turn."""
+        """Send at most one PREPARE, one round for reads and one ReadRequest per turn."""
         self.prepare(out)
         if self.round_due and self.is_primary:
             self.tell_commit(out)
@@ -71,7 +71,7 @@ class ViewstampedReplica(
             self.send_question(out)
 
     def may_wait(self, message: Message) -> bool:
-        """Only the answer to a COMMIT may wait, when all is committed and nothing under way."""
+        """May the host handle `message` late?  Only the answer to an idle primary's COMMIT."""
         return (
             type(message) is m.CommitOk
             and message.op_number == self.commit_number == self.op_number
@@ -126,7 +126,7 @@ class ViewstampedReplica(
             super().on_message(src, message, out)
 
     def follows(self, src: NodeId, view: m.View, out: Out) -> bool:
-        """Section 4.1: handle only messages of this replica's view; if it is behind, catch up."""
+        """Section 4.1: is this replica normal in `view`?  If it lags, start a state transfer."""
         if view == self.view and self.status == NORMAL:
             return True
         if view > self.view or (view == self.view and self.status == VIEW_CHANGE):

@@ -4,11 +4,12 @@ theory and practice", 2012, whose algorithms 1 to 3 are the steps named here.
 
 Covered: the four phases (election, discovery, synchronisation, broadcast), Fast Leader Election,
 DIFF, TRUNC and SNAP, reconfiguration with observers (Shraer and others, USENIX ATC 2012),
-linearizable reads, handing over on request, snapshots and compaction.
+linearizable reads, leadership transfer, snapshots and compaction.
 
 Read `messages.py`, `state.py` and `zab.py`, then the phases in order: `election.py`,
 `discovery.py`, `synchronisation.py`, `broadcast.py`; then `compaction.py`, `reads.py`,
-`membership.py`, `transfer.py`.  `section.py` lists the methods by which they call each other.
+`membership.py`, `leadership_transfer.py`.  `section.py` lists the methods by which they call each
+other.
 
 Readers who know Raft will notice that winning an election does not yet make a leader.  An election
 promises nothing and writes nothing.  A leader needs an epoch that a quorum accepts (f.p), and whose
@@ -16,17 +17,17 @@ history a quorum takes over (f.a); these are two numbers.  A new leader appends 
 to commit the history it found: the acknowledgement of NEWLEADER commits it.
 
 **Left out**: the primary's execution of requests (the papers' primary broadcasts state changes; the
-host here broadcasts commands and every machine executes them), ZooKeeper's local reads and its
-sessions (the host provides them for all protocols), hierarchical quorums, read-only mode.
+host here broadcasts commands and every state machine executes them), ZooKeeper's local reads and
+its sessions (the host provides them for all protocols), hierarchical quorums, read-only mode.
 
 **Differs**: f.p is stored together with the leader of that epoch, so that a follower that restarts
 may promise the same epoch again to the same leader, and to no other; a leader that finds a better
 history in phase 1 gives up, as in ZooKeeper, while the paper's leader takes that history over;
 channels may lose, repeat and reorder messages, so each message names its predecessor and a server
 that misses one reports it, while the papers return to phase 0; a leader begins a later epoch when a
-member has accepted a later one, while ZooKeeper leaves that member out; proposals may overtake the
-leader's disk; a server on its way out loses ties in an election; followers accept no other leader's
-epoch for one timeout, which leases need.
+member has accepted a later one, while ZooKeeper leaves that member out; proposals may be sent
+before they are on the leader's disk; a server that is being removed loses ties in an election;
+followers accept no other leader's epoch for one timeout, which leases need.
 """
 
 from __future__ import annotations
@@ -52,7 +53,8 @@ from comitia.protocols.zab.zab import ZabServer
 
 
 def make(id: NodeId, voters: tuple[NodeId, ...], **options: Any) -> ZabServer:
-    """Return a fresh server of an ensemble founded by `voters`; `options` are those of `Options`.
+    """Return a fresh server of an ensemble whose initial members are `voters`; `options` are those
+    of `Options`.
 
     Raises ValueError when the options cannot work together, TypeError for one that is unknown.
     """

@@ -4,9 +4,9 @@ The primary assigns the next zxids to all proposals of a turn and sends each fol
 with them.  A follower logs it and acknowledges.  Transactions that a quorum has logged are
 committed, in order.
 
-The papers' channels are FIFO and lose nothing without breaking.  Ours may lose messages.  So a
-PROPOSE names its predecessor, a PING names the last transaction that the leader has sent, and a
-follower that misses something reports it.
+The papers' channels are FIFO and lose nothing without breaking.  Here channels may lose messages.
+So a PROPOSE names its predecessor, a PING names the last transaction that the leader has sent, and
+a follower that misses something reports it.
 """
 
 from __future__ import annotations
@@ -61,7 +61,7 @@ class Broadcast(Section):
             self.adopt_configurations(self.history.last - 1)
 
     def replicate(self, out: Out) -> None:
-        """The leader's turn ends: send proposals and commits to every peer."""
+        """At the end of the leader's turn, send proposals and commits to every peer."""
         history = self.history
         last = history.last
         for peer, learner in self.peers():
@@ -81,7 +81,7 @@ class Broadcast(Section):
 
     @received(Ack)
     def on_ack(self, src: NodeId, message: Ack, out: Out) -> None:
-        """Step l.3.2: an acknowledgement counts in its own epoch only."""
+        """Step l.3.2: count an ACK, but only one of this epoch."""
         if self.role != LEADING or message.epoch != self.epoch:
             return
         learner = self.note_acked(src, message.slot, out)
@@ -102,7 +102,7 @@ class Broadcast(Section):
             inflight = tuple(end for end in inflight if end > slot)
         elif not news:
             return learner
-        # After a complaint, repeated transactions may be acknowledged already.
+        # After a reported gap, resent transactions may be acknowledged already.
         following = max(learner.next, slot + 1) if learner.next else 0
         acked = max(slot, learner.acked)
         learner = replace(learner, acked=acked, inflight=inflight, next=following)
@@ -143,11 +143,11 @@ class Broadcast(Section):
 
     @received(Proposal)
     def on_proposal(self, src: NodeId, message: Proposal, out: Out) -> None:
-        """Step f.3.1: log it, then acknowledge."""
+        """Step f.3.1: log the proposed transactions, then acknowledge them."""
         if not self.is_from_leader(src, message.epoch):
             return
         if self.epoch != self.current_epoch:
-            # NEWLEADER is on its way or lost: keep the transactions after it with the rest.
+            # NEWLEADER is in flight or lost: buffer these transactions with the received history.
             self.receive(message, out)
             return
         if message.base > self.history.last:
@@ -176,7 +176,7 @@ class Broadcast(Section):
 
     @received(Commit)
     def on_commit(self, src: NodeId, message: Commit, out: Out) -> None:
-        """Step f.3.2: deliver the committed transactions that are here."""
+        """Step f.3.2: deliver the committed transactions that this server holds."""
         if self.is_from_leader(src, message.epoch) and self.is_synchronised:
             self.commit_up_to(message.slot, out)
 

@@ -1,4 +1,4 @@
-"""Snapshots: the history before one may be dropped."""
+"""Log compaction: a snapshot replaces the history before it."""
 
 from __future__ import annotations
 
@@ -8,10 +8,10 @@ from comitia.protocols.zab.section import Section
 
 
 class Compaction(Section):
-    """Cuts the beginning of the history."""
+    """Discards the prefix of the history."""
 
     def on_compact(self, request: Compact, out: Out) -> None:
-        """The machine's state after `slot` is on disk and replaces the history up to there."""
+        """Discard the history up to `request.slot`, where the host's snapshot is now on disk."""
         slot = request.slot
         if not self.snapshot.slot < slot <= self.committed:
             return
@@ -21,7 +21,11 @@ class Compaction(Section):
         self.history = self.history.cut_before(first)
 
     def first_to_keep(self, slot: Slot) -> Slot:
-        """Keep some transactions for slightly slower followers, to save sending a snapshot."""
+        """Return the first slot to keep after a snapshot at `slot`.
+
+        Some transactions that it covers are kept, so that a slightly slower follower needs no
+        snapshot.
+        """
         options = self.options
         kept = self.history.trailing(slot, options.trailing_txns, size_of, options.trailing_bytes)
         return max(self.history.first, kept - 1)  # this transaction is kept only for its zxid

@@ -1,4 +1,4 @@
-"""Members of the ensemble; `Electorate` determines which sets of them decide.
+"""The members of the ensemble; the base class `Electorate` defines their quorums.
 
 The papers have a fixed ensemble.  In ZooKeeper's reconfiguration (Shraer, Reed, Malkhi, Junqueira,
 "Dynamic Reconfiguration of Primary/Backup Clusters", USENIX ATC 2012) a change is decided by a
@@ -12,17 +12,17 @@ from comitia.quorums import Electorate
 
 
 class Configuration(Electorate):
-    """Members of the ensemble; every tuple ascending."""
+    """The members of the ensemble; every tuple is sorted."""
 
     observers: tuple[NodeId, ...] = ()
-    """Servers that receive everything and decide nothing: the kernel calls them learners."""
+    """Servers that receive all transactions and do not vote; the kernel calls them learners."""
 
     def members(self) -> tuple[NodeId, ...]:
         """Return all servers that receive transactions, ascending."""
         return tuple(sorted({*self.voters, *self.outgoing, *self.observers}))
 
     def towards(self, voters: frozenset[NodeId], observers: frozenset[NodeId]) -> Configuration:
-        """Return the next configuration on the way to exactly `voters` and `observers`.
+        """Return the next configuration in a change to `voters` and `observers`.
 
         Raises ValueError if there would be no voter, or a server would be both voter and observer.
         """

@@ -19,7 +19,7 @@ class Discovery(Section):
 
     @received(CEpoch)
     def on_cepoch(self, src: NodeId, message: CEpoch, out: Out) -> None:
-        """Step l.1.1: collect CEPOCH from a quorum.  A latecomer is sent the present epoch."""
+        """Step l.1.1: collect CEPOCH from a quorum.  A late follower gets the current epoch."""
         if self.role != LEADING or src not in self.configuration.members():
             return
         self.active |= {src}
@@ -74,7 +74,7 @@ class Discovery(Section):
 
     @received(AckE)
     def on_ack_e(self, src: NodeId, message: AckE, out: Out) -> None:
-        """Step l.1.2: a quorum has accepted the epoch, and no server in it has a better history."""
+        """Step l.1.2: collect ACK-E from a quorum; step down if a voter has a better history."""
         if self.role != LEADING or message.epoch != self.epoch:
             return
         self.active |= {src}

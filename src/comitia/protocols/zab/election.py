@@ -7,8 +7,8 @@ Nothing here is on disk, and only liveness depends on it: whichever server is ch
 makes it the leader.
 
 **Differs**: for a while servers do not vote for one that has just failed to keep a quorum (`vain`).
-Where links are cut in part, the greatest vote may be for a server that most cannot reach: it would
-win every round, and never lead.
+In a partial partition, the greatest vote may be for a server that most cannot reach: it would win
+every round, and never lead.
 
 `loyal` is not in the papers: reads under a lease need it.  It says that less than a timeout may
 have passed since this server told a leader that it follows it.  Such a message sets it, and so
@@ -25,10 +25,12 @@ from comitia.protocols.zab.state import FOLLOWING, LEADING, LOOKING
 
 
 class Election(Section):
-    """Chooses a leader to follow."""
+    """Chooses a leader by Fast Leader Election."""
 
     def own_vote(self) -> Vote:
-        """Return this server's vote for itself, the lowest of all if it has just failed to lead."""
+        """Return this server's vote for itself, or the lowest possible vote if it has just failed
+        to lead.
+        """
         if self.id in self.vain:
             return Vote(0, 0, False, self.id)
         voter = self.id in self.configuration.voters
@@ -47,7 +49,7 @@ class Election(Section):
         self.rounds, self.lease_from = (), None
 
     def look(self, out: Out) -> None:
-        """Begin a round of votes, in which this server votes for itself."""
+        """Enter phase 0: begin a new election round, in which this server votes for itself."""
         if self.leader_id is not None:
             self.vain |= {self.leader_id}
             if self.vain.issuperset(self.configuration.electors()):
@@ -66,7 +68,7 @@ class Election(Section):
             self.be_patient(out)
 
     def tell_vote(self, out: Out) -> None:
-        """Send the vote to all, repeatedly: some may not have been looking or reachable."""
+        """Broadcast this server's vote periodically: some may not be looking or reachable yet."""
         self.received = self.received.set(self.id, self.vote)
         self.referred = frozenset()
         # The candidate may not be a voter as far as this server knows, and still need this vote.
@@ -83,7 +85,7 @@ class Election(Section):
         return Notification(self.round, vote, self.role)
 
     def others(self) -> tuple[NodeId, ...]:
-        """All other voters."""
+        """Return all other voters."""
         return tuple(n for n in self.configuration.electors() if n != self.id)
 
     @fired("notify")
@@ -116,7 +118,7 @@ class Election(Section):
             self.on_vote(src, message, out)
 
     def look_on(self, out: Out) -> None:
-        """This server's leader votes for a better one in this very round, and so will not lead.
+        """Resume the election round: the chosen leader votes for a better server and will not lead.
 
         This server may have decided too early: where electorates differ, all servers that it knows
         may agree before those that it does not know have voted.
@@ -125,10 +127,10 @@ class Election(Section):
         self.begin_to_look(out)
 
     def on_follower(self, src: NodeId, message: Notification, out: Out) -> None:
-        """`src` already follows a leader: ask that one, unless it is this very server.
+        """Contact the leader that `src` follows, or count its vote if it follows this server.
 
-        Two servers that follow each other by mistake would forward the question for ever.  So this
-        server asks each leader once until it sends its vote to all again.
+        Two servers that follow each other by mistake would forward the notification for ever.  So
+        this server asks each leader once until it sends its vote to all again.
         """
         leader = message.vote.leader
         if self.role != LOOKING:
@@ -142,7 +144,7 @@ class Election(Section):
             self.count_votes(out)
 
     def second(self, src: NodeId, message: Notification, out: Out) -> None:
-        """Support any vote that is not worse than this server's own history.
+        """As a non-voter, echo any vote that is not worse than this server's own history.
 
         An observer, or a server that was told to leave, may be a voter without knowing it.
         """
@@ -171,11 +173,11 @@ class Election(Section):
             self.count_votes(out)
 
     def supporters(self) -> frozenset[NodeId]:
-        """The servers that have this server's vote in this round."""
+        """Return the servers that vote like this one in this round."""
         return frozenset(n for n, vote in self.received.items() if vote == self.vote)
 
     def count_votes(self, out: Out) -> None:
-        """A quorum agrees: wait a little for a better vote, unless all servers have voted."""
+        """Decide if all voters agree; if only a quorum does, wait a little for a better vote."""
         supporters = self.supporters()
         if supporters.issuperset(self.configuration.electors()):
             self.decide(out)
@@ -209,7 +211,7 @@ class Election(Section):
 
     @fired("resend")
     def on_resend_timer(self, out: Out) -> None:
-        """CEPOCH or NEWEPOCH was lost, or the chosen server does not lead yet."""
+        """Resend CEPOCH: it or NEWEPOCH was lost, or the chosen server does not lead yet."""
         if self.role == FOLLOWING and self.epoch == 0:
             self.send_cepoch(out)
 
@@ -222,10 +224,10 @@ class Election(Section):
         self.on_ping_timer(out)
         self.propose_epoch(out)
 
-    # Losing patience.
+    # Timeouts.
 
     def be_patient(self, out: Out) -> None:
-        """Restart the time limit of phases 1 and 2; while looking for a leader, that of `vain`."""
+        """Restart the timeout of phases 1 and 2; in phase 0, the timeout that clears `vain`."""
         out.set_timer("patience", after=(self.options.timeout_ms,) * 2)
 
     @fired("patience")
@@ -238,8 +240,8 @@ class Election(Section):
             self.tell_vote(out)
 
     def hear(self, out: Out) -> None:
-        """Phase 3: the leader learns that this server follows it, and relies on
-        that for a while.
+        """Set `loyal` for one timeout: the leader learns that this server follows, and relies on
+        it.
         """
         self.loyal = True
         self.vain = frozenset()
@@ -255,7 +257,7 @@ class Election(Section):
 
     @fired("quorum")
     def on_quorum_timer(self, out: Out) -> None:
-        """A leader that a quorum does not answer gives up: the others may have found a new one."""
+        """Step down if no quorum has answered: the others may have found a new leader."""
         assert self.role == LEADING
         if not self.configuration.is_quorum(self.active):
             self.look(out)

@@ -56,7 +56,7 @@ class Histories(Invariant):
 
 
 class Integrity(Histories):
-    """A transaction that a server holds was broadcast, as it is, by the primary of its epoch."""
+    """Every transaction in a history was broadcast, unchanged, by the primary of its epoch."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -68,7 +68,7 @@ class Integrity(Histories):
             txn = history[slot]
             known = broadcast.get(txn.zxid)
             if known is None:
-                # The primary is not always seen first: its step may be lost, its proposal not.
+                # A follower may be seen with it first: the primary may crash after sending it.
                 if epoch_of(txn.zxid) not in (node.epoch, node.current_epoch):
                     raise Broken(f"n{node.id} holds {written(txn.zxid)}, which nobody broadcast")
                 broadcast = broadcast.set(txn.zxid, txn)
@@ -78,10 +78,10 @@ class Integrity(Histories):
 
 
 class PrimaryOrder(Histories):
-    """Local and global primary order: what a primary broadcasts is in its order and without gaps,
-    and what a later primary broadcasts comes after it.
+    """Local and global primary order: a primary's transactions follow in its order without gaps,
+    and those of a later primary come after them.
 
-    So zxids rise along every history, and within an epoch by one from one.
+    So zxids increase along every history, and each epoch's counter runs 1, 2, 3 and so on.
     """
 
     def on_step(self, node: ZabServer, nodes: Nodes) -> None:
@@ -98,7 +98,7 @@ class PrimaryOrder(Histories):
 
 
 class OnePrimary(Invariant):
-    """An epoch has at most one leader that a quorum has promised itself to."""
+    """Each epoch has at most one leader that completes discovery with a quorum."""
 
     watch: ClassVar[tuple[str, ...]] = ("role", "current_epoch", "discovered")
 
@@ -115,7 +115,7 @@ class OnePrimary(Invariant):
 
 
 class Delivered(Invariant):
-    """Remembers the zxid delivered at every slot, and in which epoch; the base of the next."""
+    """Base of three invariants: records the zxid delivered at every slot, and in which epoch."""
 
     def __init__(self) -> None:
         self.zxids: Map[Slot, tuple[Zxid, int]] = Map()
@@ -135,7 +135,7 @@ class Agreement(DeliveriesAgree):
 
 
 class TotalOrder(Delivered):
-    """Everybody delivers the same transactions, by their zxids, in the same order."""
+    """All servers deliver the same transactions, compared by zxid, in the same order."""
 
     watch: ClassVar[tuple[str, ...]] = ("committed",)
 
@@ -153,8 +153,8 @@ class TotalOrder(Delivered):
 
 
 class PrimaryIntegrity(Delivered):
-    """A primary has delivered, or will before anything of its own, whatever was delivered of
-    earlier epochs: its history begins with it.
+    """A primary's history begins with all transactions delivered in earlier epochs, so it delivers
+    them before its own.
     """
 
     watch: ClassVar[tuple[str, ...]] = ("committed", "established", "discovered")
@@ -177,9 +177,7 @@ class PrimaryIntegrity(Delivered):
 
 
 class CommittedLogDurability(Delivered):
-    """A transaction that a server has, and that any server has delivered, stays in its history;
-    only a snapshot replaces it.
-    """
+    """Once any server has delivered a transaction, no server removes it, except by a snapshot."""
 
     watch: ClassVar[tuple[str, ...]] = ("history", "committed")
 
@@ -216,7 +214,7 @@ class EpochsOnlyGrow(Invariant):
 
     def on_restart(self, node: Node) -> None:
         assert isinstance(node, ZabServer)
-        # State that a crash took back had not left the server: the second law ensures that.
+        # No message revealed the state that the crash lost: messages wait for the disk.
         now = node.accepted_epoch, node.accepted_leader, node.current_epoch
         self.seen = self.seen.set(node.id, now)
 
@@ -231,8 +229,10 @@ class EpochsOnlyGrow(Invariant):
 
 
 class MonotonicReads(ReadsAreCurrent):
-    """A read shows everything that anybody had delivered when it was asked, on whichever server:
-    never an older state than an earlier read."""
+    """A read on any server sees all that any server had delivered when the read began.
+
+    So it never sees an older state than an earlier read.
+    """
 
 
 class SameConfiguration(ConfigurationsAgree):

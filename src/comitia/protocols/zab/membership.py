@@ -20,7 +20,7 @@ from comitia.quorums.reconfiguration import changes_in, configuration_at, may_be
 
 
 class Membership(Section):
-    """Changes the members."""
+    """Changes the members of the ensemble."""
 
     @property
     def configuration_slot(self) -> Slot:
@@ -82,7 +82,7 @@ class Membership(Section):
                 self.append(b"", target)
 
     def on_committed(self, out: Out) -> None:
-        """Take the next step of a change once the previous one is committed."""
+        """Advance a membership change once its latest configuration is committed."""
         if self.configuration_slot > self.committed:
             return
         configuration = self.configuration

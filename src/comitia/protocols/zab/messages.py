@@ -42,7 +42,10 @@ def size_of(txn: Txn) -> int:
 
 
 class Snapshot(Record):
-    """Replaces all transactions up to `slot`; the host keeps the machine's state."""
+    """A snapshot's metadata: it replaces all transactions up to `slot`.
+
+    The host stores the state machine's data.
+    """
 
     slot: Slot
     zxid: Zxid
@@ -137,7 +140,7 @@ class Got(Message):
 
 
 class NewLeader(Message):
-    """NEWLEADER(e', I_e'): the history ends here, with `zxid` at `slot`: take it over."""
+    """NEWLEADER(e', I_e'): take over the leader's history, which ends with `zxid` at `slot`."""
 
     epoch: int
     slot: Slot
@@ -208,14 +211,14 @@ class Designate(Message):
 
 
 class Sync(Message):
-    """Asks what must be applied for a read that began before this question (ZooKeeper's sync)."""
+    """Asks the leader which slot to apply before serving the waiting reads (ZooKeeper's sync)."""
 
     incarnation: int
     sequence: int
 
 
 class Synced(Message):
-    """The answer to every question up to `sequence`."""
+    """The leader's answer: reads up to `sequence` may be served once `slot` is applied."""
 
     incarnation: int
     sequence: int

@@ -1,4 +1,4 @@
-"""ZAB as bounded models: every order of messages, crashes, and changes of mind.
+"""ZAB as bounded models: every order of messages, crashes and changes of leader.
 
 Phase 0 may name any leader at any time without harm (DSN 2011, section 2: the oracle), and here it
 does.  A timer may give any leader to a server that looks for one, and a server that has one may
@@ -71,7 +71,7 @@ class OracleServer(ZabServer):
         """Measure no leases: a model has no clock."""
 
     def hear(self, out: Out) -> None:
-        """Grant no lease, since a model has no clock; only keep the timer that ends patience."""
+        """Grant no lease, since a model has no clock; only keep the timer that detects silence."""
         out.set_timer("silence", after=(1, 1))
 
     def send_cepoch(self, out: Out) -> None:
@@ -80,7 +80,7 @@ class OracleServer(ZabServer):
 
 
 def broadcast(servers: int = 3, txns: int = 1, crashes: int = 0) -> Model:
-    """n1 leads epoch 1 and its clients propose."""
+    """n1 leads epoch 1, and clients send it proposals."""
     return model(
         dict.fromkeys(range(1, servers + 1), OracleServer),
         (1,),
@@ -94,7 +94,7 @@ def broadcast(servers: int = 3, txns: int = 1, crashes: int = 0) -> Model:
 
 
 def recovery(crashes: int = 0) -> Model:
-    """n1 and n2 hold a transaction of epoch 1, which was delivered, n3 does not; n2 or n3 lead."""
+    """n1 and n2 hold a delivered transaction of epoch 1 that n3 lacks; then n2 or n3 leads."""
     return model(
         {1: Survivor, 2: Survivor, 3: OracleServer},
         (2, 3),
@@ -105,7 +105,7 @@ def recovery(crashes: int = 0) -> Model:
 
 
 class InTurn(OracleServer):
-    """A server whose oracle names one leader, and then another: each leads the epoch of its number.
+    """A server whose oracle names two leaders in turn; each leads the epoch that equals its id.
 
     After a crash the oracle names the second.
     """
@@ -126,7 +126,7 @@ class Latecomer(InTurn):
 
 
 class Survivor(OracleServer):
-    """A server that delivered a transaction in epoch 1, of n1, before the model begins."""
+    """A server that starts the model with one transaction, delivered in epoch 1 under n1."""
 
     def __init__(self, *args: Any) -> None:
         super().__init__(*args)
@@ -148,13 +148,13 @@ def past(nodes: Nodes) -> Iterator[ZabServer]:
 
 
 class Second(InTurn):
-    """A server that begins when epoch 1 is over."""
+    """A server that starts the model after epoch 1."""
 
     first = 2
 
 
 class Heir(Survivor, Second):
-    """A server that begins when epoch 1 is over, and delivered a transaction in it."""
+    """A server that starts the model after epoch 1, with a transaction delivered in that epoch."""
 
 
 class EpochFirst(Second):
@@ -172,7 +172,7 @@ ESTABLISHED_1: tuple[ScriptedStep, ...] = (
     (1, AckE, 2),
     (2, NewLeader),
 )
-"""n1 leads epoch 1, and n2 has taken over its history: the acknowledgements are on their way."""
+"""The steps until n1 leads epoch 1 and n2 has its history, with the ACK-LDs still in flight."""
 
 
 def epochs(txns: int = 1, crashes: int = 0) -> Model:
@@ -190,18 +190,18 @@ def succession(txns: int = 1, crashes: int = 1) -> Model:
 
 
 def relapse(crashes: int = 1) -> Model:
-    """n1 and n2 delivered a transaction in epoch 1; n2 leads epoch 2 and n3, which lacked it, 3."""
+    """n1 and n2 delivered a transaction in epoch 1; n2 leads epoch 2, then n3, which lacked it."""
     return in_turn({1: Heir, 2: Heir, 3: Second}, 0, crashes)
 
 
 def epoch_first(crashes: int = 1) -> Model:
-    """Must fail: a crash leaves n3 the epoch of n2 without its history, so n3 is elected."""
+    """Must fail: after a crash n3 has the epoch of n2 without its history, and is elected."""
     model = in_turn({1: Heir, 2: Heir, 3: EpochFirst}, 0, crashes)
     return dataclasses.replace(model, sometimes={}, breaks="PrimaryIntegrity")
 
 
 def in_turn(servers: dict[NodeId, type[InTurn]], txns: int, crashes: int) -> Model:
-    """Return the model of two epochs of these servers."""
+    """Return a model in which `servers` go through two epochs."""
     voters = tuple(servers)
     last = servers[1].first + 1
     return Model(
@@ -215,8 +215,9 @@ def in_turn(servers: dict[NodeId, type[InTurn]], txns: int, crashes: int) -> Mod
 
 
 def dead(server: ZabServer) -> dict[str, Any]:
-    """Return the attributes that no step reads without pings and a full window, and those that a
-    leader needed in an earlier phase.
+    """Return fixed values for irrelevant attributes, so that the checker merges more states.
+
+    These matter only to pings or a full window, or are left from a leader's earlier phase.
     """
     values: dict[str, Any] = {
         "active": frozenset(),
@@ -237,9 +238,7 @@ def dead(server: ZabServer) -> dict[str, Any]:
 def model(
     servers: dict[NodeId, type[OracleServer]], leaders: tuple[NodeId, ...], of: Model
 ) -> Model:
-    """Return the model `of` these servers, each of which chooses a leader once; it has one epoch
-    more than its start.
-    """
+    """Return the model `of` with `servers`, which each choose a leader once, for one new epoch."""
     voters = tuple(servers)
 
     def make(id: NodeId) -> OracleServer:

@@ -8,7 +8,7 @@ from comitia.kernel import Record, choose_beat
 
 
 class Options(Record, kw_only=True):
-    """Times in ms, sizes in bytes.  All members of a cluster should run with equal options."""
+    """Times are in ms and sizes in bytes.  All members of a cluster should use the same options."""
 
     timeout_ms: int = 300
     """A follower that hears from no leader for this long looks for another; a leader that a quorum
@@ -27,15 +27,15 @@ class Options(Record, kw_only=True):
     """
     reads: Literal["lease", "index"] = "lease"
     max_message_bytes: int = 1 << 20
-    """The size of the values in one PROPOSE or DIFF; a single larger value is sent alone."""
+    """The maximum size of the values in one PROPOSE or DIFF; a larger value is sent alone."""
     max_inflight: int = 64
-    """The most PROPOSEs or DIFFs under way to one follower."""
+    """The most PROPOSEs or DIFFs in flight to one follower."""
     max_uncommitted: int = 4096
     """The most uncommitted transactions that a leader holds before it refuses proposals."""
     trailing_txns: int = 4096
-    """The transactions kept behind a snapshot, so that a slow follower seldom needs it ..."""
+    """How many transactions to keep behind a snapshot, so that a slow follower seldom needs it."""
     trailing_bytes: int = 8 << 20
-    """... and the limit on their size."""
+    """The maximum total size of the transactions kept behind a snapshot."""
 
     def __post_init__(self) -> None:
         choose_beat(self, "ping_ms", self.timeout_ms)

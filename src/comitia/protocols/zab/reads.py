@@ -1,16 +1,16 @@
 """Linearizable reads without a transaction.
 
-ZooKeeper's reads are local and may be old; its `sync` goes through the leader's queue.  Here
-a server asks the leader which slot it must have applied (`Sync`), and the leader answers when
-it is certain that it still led after the question: by a round of pings that a quorum answers,
-or by a lease.
+ZooKeeper's reads are local and may be old; its `sync` goes through the leader's queue.  Here a
+server asks the leader which slot it must have applied (`Sync`), and the leader answers when it is
+certain that it still led after the request: by a round of pings that a quorum answers, or by a
+lease.
 
 **Lease.**  Suppose a round began at `t` on the leader's clock.  Each follower in the quorum that
 answered received it after `t`, and accepts no other leader's epoch for `timeout_ms` after that
 (`loyal`).  So no other leader can be established before `t + timeout_ms`, and this one may answer
-reads alone until `clock_drift_ms` before that.  This rests on three assumptions: during one timeout
-two members' clocks diverge by at most `clock_drift_ms`, clocks go on while a process is paused, and
-they never go back.  With `reads="index"` ZAB assumes nothing about clocks.
+reads locally until `clock_drift_ms` before that.  This rests on three assumptions: during one
+timeout two members' clocks diverge by at most `clock_drift_ms`, clocks go on while a process is
+paused, and they never go back.  With `reads="index"` ZAB assumes nothing about clocks.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from comitia.protocols.zab.section import Section
 from comitia.protocols.zab.state import LEADING, Waiting
 
 ROUNDS: Final = 16
-"""The number of rounds that a leader keeps to start a lease from: the oldest, and the last."""
+"""How many unconfirmed rounds a leader tracks for its lease: the oldest ones and the newest."""
 
 
 class Reads(Section):
@@ -35,7 +35,7 @@ class Reads(Section):
         The ping may leave early: it claims nothing about this server's disk.
         """
         self.ping_round += 1
-        # If only the last round were kept, slow answers would never find the round they answer.
+        # Keep older rounds too: otherwise slow answers would never start a lease.
         self.rounds = (*self.rounds[: ROUNDS - 1], (self.ping_round, out.now))
         for peer, learner in self.peers():
             if learner.acked >= 0:
@@ -83,19 +83,19 @@ class Reads(Section):
             self.ask(leader, out)
 
     def confirm(self, who: NodeId, question: Read | Sync, out: Out) -> None:
-        """Answer at once under a lease, otherwise after a round.
+        """Answer a read at once under a lease, otherwise after a round of pings.
 
-        An established leader knows what is committed, since the history that it began with is.
+        An established leader knows what is committed, because its initial history is committed.
         """
         slot = self.committed
         if self.has_lease(out):
             self.serve(who, question, slot, out)
         else:
-            # One round, at the end of this turn, serves all questions of the turn.
+            # One round, at the end of this turn, serves all reads of the turn.
             self.waiting = (*self.waiting, Waiting(self.ping_round + 1, slot, who, question))
 
     def begin_wanted_round(self, out: Out) -> None:
-        """The leader's turn ends: begin the round that this turn's questions wait for, if any."""
+        """At the end of the leader's turn, begin a round of pings if reads wait for one."""
         if self.waiting and self.waiting[-1].round > self.ping_round:
             self.begin_round(out)
 
@@ -118,13 +118,13 @@ class Reads(Section):
         self.answer_questions(message.sequence, message.slot, out)
 
     def ask(self, leader: NodeId, out: Out) -> None:
-        """Send the leader one question for all reads that wait here."""
+        """Send the leader one Sync for all reads that wait on this server."""
         out.send(leader, Sync(self.incarnation, self.sequence))
         out.set_timer("ask", after=(2 * self.options.ping_ms,) * 2)
 
     @fired("ask")
     def on_ask_timer(self, out: Out) -> None:
-        """The question or its answer may be lost: repeat it."""
+        """Repeat the Sync: it or its answer may have been lost."""
         if self.questions and self.leader is not None:
             self.ask(self.leader, out)
 

@@ -21,11 +21,11 @@ class Section(State, ABC):
 
     @abstractmethod
     def follow(self, leader: NodeId, out: Out) -> None:
-        """Phase 0 is over, `leader` leads."""
+        """End phase 0 as a follower of `leader`."""
 
     @abstractmethod
     def lead(self, out: Out) -> None:
-        """Phase 0 is over, this server leads."""
+        """End phase 0 as the prospective leader."""
 
     @abstractmethod
     def notification(self) -> Notification:
@@ -37,27 +37,29 @@ class Section(State, ABC):
 
     @abstractmethod
     def be_patient(self, out: Out) -> None:
-        """The leader is alive: continue phases 1 and 2."""
+        """Restart the timeout of phases 1 and 2."""
 
     @abstractmethod
     def hear(self, out: Out) -> None:
-        """A leader learns that this server follows it, and may rely on that for a while."""
+        """Set `loyal` for one timeout: the leader learns that this server follows, and relies on
+        it.
+        """
 
     # discovery.py
 
     @abstractmethod
     def propose_epoch(self, out: Out) -> None:
-        """Begin an epoch, if a quorum follows."""
+        """Propose a new epoch, if a quorum has sent CEPOCH."""
 
     # synchronisation.py
 
     @abstractmethod
     def begin_synchronisation(self, out: Out) -> None:
-        """A quorum has accepted the epoch."""
+        """Begin phase 2, now that a quorum has accepted the epoch."""
 
     @abstractmethod
     def synchronise(self, peer: NodeId, zxid: Zxid, out: Out) -> None:
-        """`peer` has accepted the epoch, and its history ends with `zxid`."""
+        """Begin to synchronise `peer`, whose history ends with `zxid`."""
 
     @abstractmethod
     def stream(self, peer: NodeId, learner: Learner, out: Out) -> None:
@@ -65,7 +67,7 @@ class Section(State, ABC):
 
     @abstractmethod
     def send_snap(self, peer: NodeId, learner: Learner, out: Out) -> None:
-        """The next transaction that `peer` needs is compacted away: send a snapshot."""
+        """Send a snapshot to `peer`, which needs compacted transactions."""
 
     @abstractmethod
     def send_new_leader(self, peer: NodeId, slot: Slot, out: Out) -> None:
@@ -73,7 +75,7 @@ class Section(State, ABC):
 
     @abstractmethod
     def establish(self, out: Out) -> None:
-        """A quorum has taken over the history."""
+        """Begin phase 3, now that a quorum has taken over the history."""
 
     @abstractmethod
     def receive(self, message: Diff | Proposal, out: Out) -> None:
@@ -81,21 +83,21 @@ class Section(State, ABC):
 
     @abstractmethod
     def say_where(self, out: Out) -> None:
-        """Something is missing: report to the leader where this server's history ends."""
+        """Report to the leader where the history received so far ends."""
 
     # broadcast.py
 
     @abstractmethod
     def append(self, value: bytes, configuration: Configuration | None) -> None:
-        """The primary assigns the next zxid to a value or a configuration."""
+        """Append a value or a configuration to the primary's history, with the next zxid."""
 
     @abstractmethod
     def note_acked(self, peer: NodeId, slot: Slot, out: Out) -> Learner | None:
-        """The disk of `peer` holds this epoch's history up to `slot`."""
+        """Record that `peer` has this epoch's history on disk up to `slot`."""
 
     @abstractmethod
     def commit_to(self, slot: Slot, out: Out) -> None:
-        """Every transaction up to `slot` is committed."""
+        """Commit and deliver all transactions up to `slot`."""
 
     @abstractmethod
     def on_ping_timer(self, out: Out) -> None:
@@ -113,7 +115,7 @@ class Section(State, ABC):
 
     @abstractmethod
     def on_round(self, out: Out) -> None:
-        """A follower has answered a newer round."""
+        """Renew the lease and serve waiting reads, if a quorum has answered a newer round."""
 
     @abstractmethod
     def drop_reads(self, reason: str, out: Out) -> None:
@@ -123,7 +125,7 @@ class Section(State, ABC):
 
     @abstractmethod
     def adopt_configurations(self, since: Slot) -> None:
-        """The history has changed after `since`."""
+        """Update the configurations after the history has changed beyond slot `since`."""
 
     @abstractmethod
     def configuration_at(self, slot: Slot) -> Configuration:
@@ -135,9 +137,9 @@ class Section(State, ABC):
 
     @abstractmethod
     def on_committed(self, out: Out) -> None:
-        """`committed` has advanced."""
+        """Called when `committed` has advanced."""
 
-    # transfer.py
+    # leadership_transfer.py
 
     @abstractmethod
     def designate(self, heir: NodeId, out: Out) -> None:
@@ -149,8 +151,8 @@ class Section(State, ABC):
 
     @abstractmethod
     def on_caught_up(self, peer: NodeId, out: Out) -> None:
-        """`peer` has acknowledged transactions."""
+        """Called when `peer` has acknowledged transactions."""
 
     @abstractmethod
     def end_transfer(self, reason: str, out: Out) -> None:
-        """End the transfer, whether it succeeded or not."""
+        """End the leadership transfer, whether it succeeded or not."""

@@ -1,4 +1,4 @@
-"""The variables of Zab.tla in the class `ZabServer`."""
+"""The refinement mapping from the class `ZabServer` to the variables of Zab.tla."""
 
 from __future__ import annotations
 

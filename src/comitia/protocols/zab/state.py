@@ -33,7 +33,7 @@ class Learner(Record):
     """A leader's view of one follower or observer in its epoch (ZooKeeper's LearnerHandler)."""
 
     next: Slot = 0
-    """The next slot to send; 0 until the leader knows where the two histories part."""
+    """The next slot to send; 0 until the leader knows where the two histories diverge."""
     needs_snapshot: bool = False
     """The next transaction that the learner needs is compacted away."""
     told: bool = False
@@ -46,7 +46,7 @@ class Learner(Record):
     round: int = 0
     """The latest round of pings that the learner has answered."""
     complained: bool = False
-    """The learner has missed something since the last ping, and the leader repeats it."""
+    """The learner has reported a gap since the last ping, and the leader is resending."""
 
 
 class Waiting(Record):
@@ -69,7 +69,7 @@ def joined(log: Log[Txn], base: Slot, txns: tuple[Txn, ...]) -> Log[Txn]:
 
 
 class State(Replica):
-    """Attributes under the paper's names, and those that only a leader uses."""
+    """A server's state, under the papers' names, and the attributes that only a leader uses."""
 
     stable: ClassVar[tuple[str, ...]] = (
         "accepted_epoch",
@@ -91,7 +91,7 @@ class State(Replica):
     """
     snapshot: Snapshot
     incarnation: int
-    """The number of starts of this server, which tells its present questions from earlier ones."""
+    """How often this server has started; it identifies the Sync requests of each run."""
 
     def __init__(self, id: NodeId, voters: tuple[NodeId, ...], options: Options) -> None:
         super().__init__(id)
@@ -115,15 +115,16 @@ class State(Replica):
         self.configuration = self.snapshot.configuration
         self.configurations: Changes[Configuration] = ()
         self.loyal = False
-        """Less than a timeout may have passed since this server told a leader that it follows it:
-        so it accepts no other leader's epoch.  Leases rest on this.
+        """True until a timeout has passed since this server told a leader that it follows it.
+        Meanwhile it accepts no other leader's epoch.  Leases depend on this.
         """
 
         # Fast Leader Election.
         self.round = 0
         self.vote = Vote(0, 0, True, id)
         self.vain: frozenset[NodeId] = frozenset()
-        """Servers that lost or never won a quorum since this server had an established leader."""
+        """Servers that lost or never won a quorum since this server last had an established leader.
+        """
         self.received: Map[NodeId, Vote] = Map()
         self.referred: frozenset[NodeId] = frozenset()
         """Servers that followers named as leader, and that were asked since the last vote."""
@@ -144,7 +145,7 @@ class State(Replica):
         self.transfer: Transfer | None = None
         self.reconfigure: Reconfigure | None = None
 
-        # Rounds of pings, leases, and reads under way.
+        # Rounds of pings, leases, and reads in flight.
         self.ping_round = 0
         self.rounds: tuple[tuple[int, Micros], ...] = ()
         self.lease_from: Micros | None = None
@@ -152,7 +153,7 @@ class State(Replica):
 
     @property
     def leader(self) -> NodeId | None:
-        """The server to send proposals to, which exists only in phase 3."""
+        """The server to send proposals to; None outside phase 3."""
         if self.role == LEADING:
             return self.id if self.established else None
         return self.leader_id if self.is_synchronised else None
@@ -180,7 +181,7 @@ class State(Replica):
         return self.history if self.incoming is None else self.incoming
 
     def peers(self) -> list[tuple[NodeId, Learner]]:
-        """All other servers that have accepted the epoch, ascending."""
+        """Return all other servers that have accepted the epoch, ascending."""
         return [item for item in sorted(self.learners.items()) if item[0] != self.id]
 
     def acked_by(self, voter: NodeId) -> Slot:

@@ -33,7 +33,7 @@ from comitia.protocols.zab.section import Section
 from comitia.protocols.zab.state import LEADING, Learner, joined
 
 MESSAGES = 2
-"""The number of DIFFs or PROPOSEs that one follower gets per turn.
+"""The maximum number of DIFFs or PROPOSEs that one follower gets per turn.
 
 A follower that lacks many transactions gets more with each answer, and the others need not wait
 while the leader prepares a whole window for it.
@@ -46,7 +46,7 @@ class Synchronisation(Section):
     # The leader.
 
     def begin_synchronisation(self, out: Out) -> None:
-        """Step l.2.1.  The leader accepts its own NEWLEADER at once."""
+        """Step l.2.1: begin phase 2.  The leader accepts its own NEWLEADER at once."""
         self.current_epoch = self.epoch
         self.initial = self.own_sent = self.history.last
         self.learners = Map({self.id: Learner(next=self.initial + 1, told=True)})
@@ -55,7 +55,7 @@ class Synchronisation(Section):
             self.synchronise(peer, zxid, out)
 
     def synchronise(self, peer: NodeId, zxid: Zxid, out: Out) -> None:
-        """Find where the histories part; `stream` sends the rest at the end of the turn.
+        """Find where the histories diverge; `stream` sends the rest at the end of the turn.
 
         From now on `peer` receives every proposal, long before it acknowledges the new leader.
         """
@@ -81,15 +81,16 @@ class Synchronisation(Section):
         self.learners = self.learners.set(peer, learner)
 
     def send_snap(self, peer: NodeId, learner: Learner, out: Out) -> None:
-        """The next transaction that `peer` needs is compacted away: send a snapshot."""
+        """Send a snapshot to `peer`, which needs compacted transactions."""
         out.send_snapshot(peer, Snap(self.epoch, self.snapshot))
         learner = replace(learner, next=0, needs_snapshot=True, inflight=(), told=False)
         self.learners = self.learners.set(peer, learner)
 
     @received(SyncPoint)
     def on_sync_point(self, src: NodeId, message: SyncPoint, out: Out) -> None:
-        """`src` answers TRUNC or SNAP, or reports a gap: begin again, but only once for many
-        messages that were under way.
+        """Restart the synchronisation of `src`, which answers TRUNC or SNAP or reports a gap.
+
+        Many messages in flight may cause the same report, so only the first after each ping counts.
         """
         if self.role != LEADING or message.epoch != self.epoch:
             return
@@ -148,7 +149,7 @@ class Synchronisation(Section):
 
     @received(AckLd)
     def on_ack_ld(self, src: NodeId, message: AckLd, out: Out) -> None:
-        """Step l.2.2: ACK-LDs of a quorum establish the leader; each counts as an ACK, too."""
+        """Step l.2.2: count an ACK-LD, also as an ACK; a quorum of them establishes the leader."""
         if self.role == LEADING and message.epoch == self.epoch:
             latecomer = self.established
             learner = self.note_acked(src, message.slot, out)
@@ -166,14 +167,14 @@ class Synchronisation(Section):
     # The followers.
 
     def say_where(self, out: Out) -> None:
-        """Report to the leader where its history ends here, as far as this server knows."""
+        """Report to the leader where the history received so far ends."""
         assert self.leader_id is not None
         log = self.received_history()
         out.send(self.leader_id, SyncPoint(self.epoch, log[log.last].zxid))
 
     @received(Trunc)
     def on_trunc(self, src: NodeId, message: Trunc, out: Out) -> None:
-        """Remove nothing from the disk: the omitted part may be needed if this leader fails."""
+        """Truncate the history in memory only: the rest may be needed if this leader fails."""
         if not self.is_from_leader(src, message.epoch) or self.is_synchronised:
             return
         self.be_patient(out)
@@ -247,7 +248,7 @@ class Synchronisation(Section):
         out.send(src, AckLd(self.epoch, self.history.last))
 
     def take_over(self, history: Log[Txn], out: Out) -> None:
-        """f.h := I_e' and f.a := e', atomically."""
+        """Adopt the leader's history and epoch atomically: f.h := I_e' and f.a := e'."""
         assert history.last >= self.committed, "a leader without something committed"
         self.history, self.incoming = history, None
         self.current_epoch = self.epoch

@@ -1,4 +1,4 @@
-"""Handing over leadership without a timeout.
+"""Leadership transfer, without waiting for a timeout.
 
 This is not in the papers, but in ZooKeeper's reconfiguration a leaving leader designates its
 successor.  The oracle may name any server (section 2 of DSN 2011), so it may name the leader's
@@ -14,7 +14,7 @@ from comitia.protocols.zab.state import LEADING
 
 
 class LeadershipTransfer(Section):
-    """Names the next leader."""
+    """Hands leadership over by naming the next leader."""
 
     def on_transfer(self, request: Transfer, out: Out) -> None:
         if self.role != LEADING or not self.established:
@@ -26,13 +26,13 @@ class LeadershipTransfer(Section):
         elif request.to not in self.configuration.voters:
             out.refuse(request, f"n{request.to} is not a voter")
         else:
-            # The leader proposes nothing meanwhile, so that the heir can catch up.
+            # The leader proposes nothing meanwhile, so that the successor can catch up.
             self.transfer = request
             out.set_timer("transfer", after=(self.options.timeout_ms,) * 2)
             self.on_caught_up(request.to, out)
 
     def on_caught_up(self, peer: NodeId, out: Out) -> None:
-        """Tell the heir to lead as soon as it has the whole history."""
+        """Tell the successor to lead as soon as it has the whole history."""
         request = self.transfer
         if request is not None and peer == request.to and self.acked_by(peer) == self.history.last:
             self.transfer = None
@@ -63,7 +63,10 @@ class LeadershipTransfer(Section):
             self.follow(heir, out)
 
     def renew_epoch(self, out: Out) -> None:
-        """A member has accepted a later epoch: begin a new one in which it can take part."""
+        """Begin a new epoch under the same leader.
+
+        This is needed when a member has accepted a later epoch, or the zxid counter runs out.
+        """
         self.designate(self.id, out)
 
     @received(Designate)

@@ -1,4 +1,4 @@
-"""The view of a server that status and the explorer show."""
+"""How `comitia status` and the explorer display a ZAB server."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ LOOK = Appearance(
 
 
 def view(server: ZabServer) -> View:
-    """Return the present state of `server` in the words common to all protocols."""
+    """Summarise the state of `server` in the terms common to all protocols."""
     members = server.configuration
     facts = [
         ("phase", phase(server)),
@@ -46,7 +46,7 @@ def view(server: ZabServer) -> View:
 
 
 def phase(server: ZabServer) -> str:
-    """Return the phase that `server` is in, one of four."""
+    """Return the name of the phase that `server` is in."""
     if server.leader_id is None:
         return "election"
     if server.leader is not None:
@@ -56,5 +56,5 @@ def phase(server: ZabServer) -> str:
 
 
 def written(zxid: Zxid) -> str:
-    """Return `zxid` as people write it: epoch and counter."""
+    """Format `zxid` as "epoch.counter"."""
     return f"{epoch_of(zxid)}.{counter_of(zxid)}"

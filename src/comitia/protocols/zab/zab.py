@@ -28,7 +28,7 @@ class ZabServer(
     """One server of the ensemble."""
 
     def on_start(self, out: Out) -> None:
-        """Restore the volatile state, which follows from the disk; then begin phase 0."""
+        """Rebuild the volatile state from the stored state, then begin phase 0."""
         self.incarnation += 1
         self.committed = self.snapshot.slot
         self.configuration = self.snapshot.configuration
@@ -44,7 +44,7 @@ class ZabServer(
             self.replicate(out)
 
     def may_wait(self, message: Message) -> bool:
-        """Only the answer to a ping may wait, when all is committed and nothing under way."""
+        """May the host handle `message` late?  Only the answer to an idle leader's ping."""
         return (
             type(message) is Ack
             and message.slot == self.committed == self.history.last

@@ -3,8 +3,8 @@
 Source: Robert Escriva and Robbert van Renesse, "Consus: Taming the Paxi", 2016.
 
 Every centre holds all data.  A transaction runs in one of them, its home, and commits if a majority
-of the centres would have run it the same way.  Read `messages.py`, `centre.py` (the commit), then
-`catching_up.py`.
+of the centres would have run it the same way.  Read `messages.py`, `data_centre.py` (the commit),
+then `anti_entropy.py`.
 
 **Left out**  The replication inside a centre, which is one node here; changes of the centres.
 
@@ -24,7 +24,7 @@ from comitia.protocols.commit.consus.view import LOOK, view
 
 
 def ask(token: int, verb: str, key: str, value: bytes) -> Request:
-    """Return a transaction of the simulator; every third write also changes a key of all."""
+    """Return a transaction for the simulator; every third write also changes one shared key."""
     if verb == "read":
         return Get(token, key.encode())
     shared = ((b"shared", value),) if token % 3 == 0 else ()

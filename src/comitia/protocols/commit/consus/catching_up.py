@@ -1,4 +1,4 @@
-"""Centres tell each other the outcomes that they have missed, and forget those that all know.
+"""Anti-entropy: data centres exchange the outcomes that they missed, and forget those all know.
 
 Any centre that knows an outcome passes it on, so a home may stay away for good.  While one centre
 is away, the others keep the record of every transaction for it.
@@ -13,7 +13,7 @@ from comitia.protocols.commit.ending import REMINDED
 
 
 class CatchingUp(State):
-    """Spreads outcomes."""
+    """Sends transaction outcomes to the data centres that have missed them."""
 
     @fired(TIDY)
     def on_tidy(self, out: Out) -> None:

@@ -29,7 +29,7 @@ from comitia.protocols.commit.consus.state import ABSENT, CONFLICT, TIDY, Kept, 
 from comitia.protocols.commit.ending import MOST_OPEN
 
 LESS_OFTEN = 3
-"""The number of times that the patience doubles while centres take over from each other."""
+"""How often the timeout may double while centres take a transaction over from each other."""
 
 
 class Consus(CatchingUp):
@@ -58,7 +58,7 @@ class Consus(CatchingUp):
     def begin(
         self, request: Request, reads: Reads, writes: Writes, result: bytes | None, out: Out
     ) -> None:
-        """A transaction leaves its home only with a vote of yes."""
+        """Start a transaction at its home, which sends it to others only if its own vote is yes."""
         versions = {key: self.version(key) for key, _ in writes} | dict(reads)
         execution = Execution(self.id, self.begun + 1, tuple(sorted(versions.items())), writes)
         if len(self.open) + len(self.ended) >= MOST_OPEN:
@@ -81,7 +81,7 @@ class Consus(CatchingUp):
     # Ballot 0: every centre votes, and accepts the votes of all.
 
     def can(self, execution: Execution) -> bool:
-        """Would the transaction read the same here, and can it lock its keys at once?"""
+        """May this centre vote yes: are the versions read current here, and the keys unlocked?"""
         return all(self.version(key) == version for key, version in execution.reads) and not any(
             execution.overwrites(kept.execution) or kept.execution.overwrites(execution)
             for _, kept in self.open.items()
@@ -121,7 +121,7 @@ class Consus(CatchingUp):
         self.hear(src, message.execution.name, message.ballot, message.votes, out)
 
     def hear(self, acceptor: NodeId, name: Name, ballot: Ballot, votes: Votes, out: Out) -> None:
-        """A transaction commits when a majority can, and aborts when a majority no longer can."""
+        """Count accepted votes: commit on a majority of yes, abort once that is impossible."""
         if name not in self.open:
             return
         heard = self.heard.get(name, frozenset()) | {(acceptor, ballot, *vote) for vote in votes}

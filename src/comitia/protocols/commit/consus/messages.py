@@ -28,7 +28,7 @@ class Execution(Record):
 
     @property
     def name(self) -> Name:
-        """The transaction's name, which no other has."""
+        """The transaction's unique name: (home, number)."""
         return self.home, self.number
 
     def overwrites(self, other: Execution) -> bool:
@@ -86,7 +86,7 @@ class Ended(Message):
 
 
 class Knows(Message):
-    """The transactions whose outcomes the sender knows; if it `asks`, the receiver answers so."""
+    """The transactions whose outcomes the sender knows; `asks` requests the receiver's report."""
 
     past: tuple[Past, ...]
     asks: bool

@@ -1,4 +1,4 @@
-"""Small worlds of Consus."""
+"""Bounded models of Consus, for the model checker."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def ended(nodes: Nodes) -> bool:
 def world(
     centres: int, clients: tuple[Script, ...], taker: NodeId, refuser: NodeId = 0, **more: Any
 ) -> Model:
-    """Each home begins one transaction, and centre `taker` may take each over once."""
+    """Return a model in which each home begins one transaction, and `taker` may take over once."""
     ids = tuple(range(1, centres + 1))
 
     def within(node: Consus) -> bool:
@@ -77,7 +77,7 @@ RACE: tuple[ScriptedStep, ...] = (*BEGUN, (2, Vote, 1), (3, Vote, 1), (3, timer_
 
 
 def consus_take_over(in_order: bool = True) -> Model:
-    """Two centres have voted yes, and the third takes over while their votes are on the way."""
+    """Two centres have voted yes, and the third takes over while their votes are in flight."""
     sometimes = {
         "the transaction commits": lambda nodes: True in outcomes(nodes),
         "the transaction aborts": lambda nodes: False in outcomes(nodes),

@@ -1,4 +1,4 @@
-"""The variables of Consus.tla in the class of a centre."""
+"""The refinement mapping from a data centre's class to the variables of Consus.tla."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The attributes of a centre, and what follows when it knows an outcome."""
+"""The state of a data centre, and how it applies the outcome of a transaction."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ class Kept(Record):
 
 
 class State(Sections):
-    """A data centre."""
+    """The state of a data centre."""
 
     stable: ClassVar[tuple[str, ...]] = ("begun", "data", "open", "ended", "past")
     begun: int
@@ -76,7 +76,7 @@ class State(Sections):
         return name[0] in self.past and self.past[name[0]].holds(name[1])
 
     def end(self, execution: Execution, committed: bool, out: Out) -> None:
-        """The outcome is chosen: take the writes, free the locks, and answer the client."""
+        """Apply the outcome: write if committed, release the locks, and answer the client."""
         name = home, number = execution.name
         if committed:
             self.write(execution)
@@ -97,7 +97,9 @@ class State(Sections):
                 out.refuse(request, CONFLICT)
 
     def write(self, execution: Execution) -> None:
-        """Take the writes, also after a vote of no.  Outcomes come in any order; versions grow."""
+        """Apply the writes, even after a vote of no.  Outcomes come in any order; versions only
+        grow.
+        """
         read = dict(execution.reads)
         for key, value in execution.writes:
             if read[key] >= self.version(key):

@@ -1,4 +1,4 @@
-"""The view of a centre that status and the explorer show."""
+"""How `comitia status` and the explorer display a data centre of Consus."""
 
 from __future__ import annotations
 
