@@ -26,7 +26,7 @@ from comitia.protocols.abd.messages import ReadRegister, WriteRegister
 from comitia.protocols.abd.node import Abd
 from comitia.protocols.caspaxos.messages import Change
 from comitia.protocols.caspaxos.node import CasPaxos
-from comitia.protocols.commit.consus.centre import Consus
+from comitia.protocols.commit.consus.data_centre import Consus
 from comitia.protocols.commit.consus.messages import Transact
 from comitia.protocols.raft import PROTOCOL as RAFT
 

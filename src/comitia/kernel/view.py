@@ -7,7 +7,7 @@ from comitia.kernel.request import Request
 
 
 class View(Record):
-    """A node at one moment, in words common to all protocols; made by a protocol's `view.py`."""
+    """A node at one moment, in words common to all protocols; made by a protocol's `status_view.py`."""
 
     role: str
     """The role in the paper's words: follower, candidate, leader; primary, backup; acceptor."""
@@ -34,7 +34,7 @@ class View(Record):
 
 
 class Appearance(Record, kw_only=True):
-    """The appearance of a protocol's nodes in pictures; declared in its `view.py`,
+    """The appearance of a protocol's nodes in pictures; declared in its `status_view.py`,
     beside `view`.
     """
 

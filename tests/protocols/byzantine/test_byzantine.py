@@ -14,9 +14,9 @@ from comitia.kernel import Broken, Message
 from comitia.protocols import load
 from comitia.protocols.byzantine import PROTOCOL
 from comitia.protocols.byzantine.adversary import Outbox, Search, exhaust
-from comitia.protocols.byzantine.counts import oral_messages, signed_messages
 from comitia.protocols.byzantine.general import ROUND, General
 from comitia.protocols.byzantine.invariants import IC1, IC2
+from comitia.protocols.byzantine.message_counts import oral_messages, signed_messages
 from comitia.protocols.byzantine.messages import ATTACK, RETREAT, Oral, Signed
 from comitia.protocols.byzantine.models import oral, three_generals
 from comitia.protocols.byzantine.oral import OralGeneral, majority

@@ -12,7 +12,7 @@ from caspaxos_mutants import (
 from caspaxos_story import Story
 
 from comitia.kernel import Ballot, Table
-from comitia.protocols.caspaxos import collector
+from comitia.protocols.caspaxos import tombstone_gc
 from comitia.protocols.caspaxos.messages import (
     Accept,
     Erase,
@@ -22,7 +22,7 @@ from comitia.protocols.caspaxos.messages import (
     Register,
 )
 from comitia.protocols.caspaxos.node import CasPaxos
-from comitia.protocols.caspaxos.view import view
+from comitia.protocols.caspaxos.status_view import view
 
 
 def registers(story: Story) -> list[int]:
@@ -67,7 +67,7 @@ def test_a_key_that_was_looked_for_and_then_written_is_left_in_peace() -> None:
 
 def test_more_is_collected_at_once_while_there_is_more(monkeypatch: pytest.MonkeyPatch) -> None:
     """Who deleted more than a hundred keys a second left more and more behind."""
-    monkeypatch.setattr(collector, "KEYS_A_COLLECTION", 5)
+    monkeypatch.setattr(tombstone_gc, "KEYS_A_COLLECTION", 5)
     story = Story((1, 2, 3))
     for number in range(23):
         story.change(1, b"", b"%d" % number)

@@ -7,6 +7,7 @@ from caspaxos_story import Story
 
 from comitia.kernel import Ballot, Reconfigure
 from comitia.protocols.caspaxos import membership
+from comitia.protocols.caspaxos.membership_steps import settled
 from comitia.protocols.caspaxos.messages import (
     EMPTY,
     Accept,
@@ -17,7 +18,6 @@ from comitia.protocols.caspaxos.messages import (
     Prepare,
 )
 from comitia.protocols.caspaxos.node import CasPaxos
-from comitia.protocols.caspaxos.walk import settled
 
 
 def move(story: Story, asked_of: int, *voters: int) -> Reconfigure:

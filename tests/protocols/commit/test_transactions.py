@@ -11,7 +11,7 @@ import pytest
 
 from comitia.kernel import Message, Node, NodeId, Out, Request
 from comitia.kernel.node_contract import ImmutabilityCheck
-from comitia.protocols.commit import ending
+from comitia.protocols.commit import presumed_abort
 from comitia.protocols.commit.messages import (
     ABORTED,
     COMMITTED,
@@ -26,7 +26,7 @@ from comitia.protocols.commit.messages import (
     Transaction,
     Willing,
 )
-from comitia.protocols.commit.seats import LEADER, RESOURCE
+from comitia.protocols.commit.role_instances import LEADER, RESOURCE
 from comitia.protocols.commit.transactions import Transactions
 
 IDS = (1, 2, 3)
@@ -383,7 +383,7 @@ def tick(world: World) -> None:
 def test_when_too_many_are_owed_their_end_no_more_are_begun_and_it_is_said_who_is_waited_for(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(ending, "MOST_OPEN", 3)
+    monkeypatch.setattr(presumed_abort, "MOST_OPEN", 3)
     world = World(1)
     world.random.random = lambda: 0.5  # type: ignore[method-assign]  # everybody is willing
     idle: list[tuple[NodeId, Request]] = []

@@ -10,7 +10,7 @@ import pytest
 from hand_world import HandWorld
 
 from comitia.kernel import NodeId
-from comitia.protocols.pbft import PROTOCOL, PbftReplica, rejoining
+from comitia.protocols.pbft import PROTOCOL, PbftReplica, lost_disk_recovery
 from comitia.protocols.pbft.messages import Commit, Prepare, Proposal, ViewChange
 from comitia.sim.faults.kinds import parse_faults
 from comitia.sim.run import Settings, build, run_to_end
@@ -24,7 +24,7 @@ LOST = Settings(
 @pytest.fixture
 def seen(monkeypatch: pytest.MonkeyPatch) -> Counter[str]:
     """Count disks that are lost, and replicas that take part again."""
-    monkeypatch.setattr(rejoining, "VIEW_TICKS", 3)
+    monkeypatch.setattr(lost_disk_recovery, "VIEW_TICKS", 3)
     counts = Counter[str]()
     lose, remember = Simulation.lose_disk, PbftReplica.remember
 
@@ -112,7 +112,7 @@ def test_who_has_forgotten_learns_the_state_and_votes_from_the_next_view_on() ->
     world.deliver(*world.find(Proposal, to=4))
     assert not [f for kind in (Prepare, Commit, ViewChange) for f in world.find(kind, src=4)]
     world.settle()
-    world.tick(rejoining.VIEW_TICKS)
+    world.tick(lost_disk_recovery.VIEW_TICKS)
     assert {(node.view, node.entered) for node in world.nodes.values()} == {(1, True)}
     assert not world.nodes[4].forgotten
     world.crash(3)  # so the others cannot do without n4
@@ -170,7 +170,7 @@ def test_who_has_left_a_view_alone_is_joined_so_that_the_next_crash_stops_nobody
     world.step(4, lambda out: world.nodes[4].start_view_change(1, out))
     world.settle()
     assert [node.view for node in world.nodes.values()] == [0, 0, 0, 1]
-    world.tick(rejoining.VIEW_TICKS)
+    world.tick(lost_disk_recovery.VIEW_TICKS)
     assert {(node.view, node.entered) for node in world.nodes.values()} == {(1, True)}
     world.crash(3)
     world.propose(1, "x")

@@ -16,8 +16,8 @@ import test_pbft_tentative as tentative
 from mutants_by_rule import dies_by
 
 from comitia.protocols.pbft import PROTOCOL, PbftReplica
-from comitia.protocols.pbft.catching_up import CatchingUp
 from comitia.protocols.pbft.messages import Commit, Prepare, S
+from comitia.protocols.pbft.retransmission import CatchingUp
 from comitia.sim.cluster import Cluster
 from comitia.sim.faults.kinds import parse_faults
 from comitia.sim.host import Host

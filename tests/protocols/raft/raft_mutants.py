@@ -321,7 +321,7 @@ KEEPS_A_REMOVED_CONFIGURATION = edited(
 )
 
 
-# Reads: reads.py, and the lease that transfer.py gives up.
+# Reads: reads.py, and the lease that leadership_transfer.py gives up.
 
 SERVES_READS_UNCONFIRMED = edited(
     "a leader answers reads without asking anybody",

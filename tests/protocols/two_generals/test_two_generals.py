@@ -13,13 +13,13 @@ from comitia.check import Outcome, breadth_first, space_of
 from comitia.kernel import Broken, Codec, Message, Model, NodeId, Out
 from comitia.protocols import load
 from comitia.protocols.two_generals import PROTOCOL, General
-from comitia.protocols.two_generals.chances import (
-    chance_of_lone_attack,
-    chance_of_lone_attack_with_copies,
-)
 from comitia.protocols.two_generals.general import ATTACK, DAWN, RETREAT, awaited
 from comitia.protocols.two_generals.messages import MESSAGES, Messenger
 from comitia.protocols.two_generals.models import TOGETHER, cautious, handshake, hopeful, stubborn
+from comitia.protocols.two_generals.probabilities import (
+    chance_of_lone_attack,
+    chance_of_lone_attack_with_copies,
+)
 from comitia.sim.run import Settings, build
 
 HANDSHAKES = range(1, 6)

@@ -24,7 +24,7 @@ from comitia.protocols.abd import messages, models
 from comitia.protocols.abd.invariants import OneValueATimestamp
 from comitia.protocols.abd.node import Abd
 from comitia.protocols.abd.specification import SPECIFICATION
-from comitia.protocols.abd.view import LOOK, view
+from comitia.protocols.abd.status_view import LOOK, view
 
 PROTOCOL = Protocol(
     name="abd",

@@ -32,7 +32,7 @@ from comitia.protocols.byzantine.models import oral, three_generals
 from comitia.protocols.byzantine.oral import OralGeneral
 from comitia.protocols.byzantine.signed import SignedGeneral
 from comitia.protocols.byzantine.specification import SPECIFICATIONS
-from comitia.protocols.byzantine.view import LOOK, view
+from comitia.protocols.byzantine.status_view import LOOK, view
 
 
 def make(

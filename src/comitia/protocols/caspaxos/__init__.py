@@ -26,7 +26,7 @@ from comitia.protocols.caspaxos import messages, models
 from comitia.protocols.caspaxos.invariants import Chain, OneConfigurationAVersion, OneStateABallot
 from comitia.protocols.caspaxos.node import CasPaxos
 from comitia.protocols.caspaxos.specification import SPECIFICATION
-from comitia.protocols.caspaxos.view import LOOK, view
+from comitia.protocols.caspaxos.status_view import LOOK, view
 
 PROTOCOL = Protocol(
     name="caspaxos",

@@ -13,6 +13,7 @@ from zlib import crc32
 import msgspec
 
 from comitia.kernel import NodeId, Out, Reconfigure, Table, fired, received, replace
+from comitia.protocols.caspaxos.membership_steps import NOBODY, Walk, settled, walk
 from comitia.protocols.caspaxos.messages import (
     Configuration,
     Configure,
@@ -26,7 +27,6 @@ from comitia.protocols.caspaxos.messages import (
 from comitia.protocols.caspaxos.operation import Claim, Identity
 from comitia.protocols.caspaxos.section import Section
 from comitia.protocols.caspaxos.state import CONFIGURATION_KEY
-from comitia.protocols.caspaxos.walk import NOBODY, Walk, settled, walk
 from comitia.quorums import QuorumSystem
 
 STEP = "membership step"

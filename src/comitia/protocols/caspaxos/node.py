@@ -5,10 +5,10 @@ from __future__ import annotations
 from comitia.kernel import Out, Reconfigure, Request, Timer
 from comitia.kernel.ballot import FORGOTTEN
 from comitia.protocols.caspaxos.acceptor import Acceptor
-from comitia.protocols.caspaxos.collector import Collector
 from comitia.protocols.caspaxos.membership import Membership
 from comitia.protocols.caspaxos.messages import Change
 from comitia.protocols.caspaxos.proposer import Proposer, key_of
+from comitia.protocols.caspaxos.tombstone_gc import Collector
 
 
 class CasPaxos(Proposer, Acceptor, Collector, Membership):

@@ -5,6 +5,8 @@ from __future__ import annotations
 from typing import ClassVar, Final
 
 from comitia.kernel import Ballot, Log, NodeId, Record, Sections, Table
+from comitia.protocols.caspaxos.change_function import register
+from comitia.protocols.caspaxos.membership_steps import Walk, settled
 from comitia.protocols.caspaxos.messages import (
     Age,
     Configuration,
@@ -15,8 +17,6 @@ from comitia.protocols.caspaxos.messages import (
     Transition,
 )
 from comitia.protocols.caspaxos.operation import Operation
-from comitia.protocols.caspaxos.transition import register
-from comitia.protocols.caspaxos.walk import Walk, settled
 from comitia.quorums import Majority, QuorumSystem
 
 CONFIGURATION_KEY: Final = b""

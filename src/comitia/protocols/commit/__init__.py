@@ -19,9 +19,9 @@ from comitia.protocols.commit import messages, models
 from comitia.protocols.commit.consus import CONSUS
 from comitia.protocols.commit.invariants import Consistency
 from comitia.protocols.commit.specification import SPECIFICATIONS
+from comitia.protocols.commit.status_view import LOOK, transactions_view, view
 from comitia.protocols.commit.transactions import Transactions
 from comitia.protocols.commit.two_phase import ResourceManager, TransactionManager
-from comitia.protocols.commit.view import LOOK, transactions_view, view
 
 
 def make(id: NodeId, voters: tuple[NodeId, ...]) -> Node:

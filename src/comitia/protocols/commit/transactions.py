@@ -13,7 +13,6 @@ from __future__ import annotations
 from typing import ClassVar
 
 from comitia.kernel import Message, Node, NodeId, Out, Request, Timer, replace
-from comitia.protocols.commit.ending import TIDY, Ending
 from comitia.protocols.commit.messages import (
     ABORTED,
     COMMITTED,
@@ -42,7 +41,8 @@ from comitia.protocols.commit.messages import (
     Willing,
 )
 from comitia.protocols.commit.paxos_commit import Leader
-from comitia.protocols.commit.seats import (
+from comitia.protocols.commit.presumed_abort import TIDY, Ending
+from comitia.protocols.commit.role_instances import (
     ACCEPTOR,
     ENDS,
     LEADER,

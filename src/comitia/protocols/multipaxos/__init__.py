@@ -49,7 +49,7 @@ from comitia.protocols.multipaxos.models import (
 from comitia.protocols.multipaxos.multipaxos import MultiPaxos
 from comitia.protocols.multipaxos.options import Options
 from comitia.protocols.multipaxos.specification import SPECIFICATION
-from comitia.protocols.multipaxos.view import LOOK, view
+from comitia.protocols.multipaxos.status_view import LOOK, view
 
 
 def make(id: NodeId, voters: tuple[NodeId, ...], **options: Any) -> MultiPaxos:

@@ -8,12 +8,12 @@ from comitia.kernel import Message, Out
 from comitia.protocols.multipaxos.acceptor import Acceptor
 from comitia.protocols.multipaxos.compaction import Compaction
 from comitia.protocols.multipaxos.leader import Leader
+from comitia.protocols.multipaxos.leadership_transfer import LeadershipTransfer
 from comitia.protocols.multipaxos.membership import Membership
 from comitia.protocols.multipaxos.messages import Heard
 from comitia.protocols.multipaxos.reads import Reads
 from comitia.protocols.multipaxos.replica import Performer
 from comitia.protocols.multipaxos.scout import Scout
-from comitia.protocols.multipaxos.transfer import LeadershipTransfer
 
 
 class MultiPaxos(

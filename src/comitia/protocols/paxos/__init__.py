@@ -19,8 +19,8 @@ from comitia.protocols.paxos import messages, models
 from comitia.protocols.paxos.fast import FastPaxos
 from comitia.protocols.paxos.invariants import Agreement, Nontriviality
 from comitia.protocols.paxos.specification import FAST_SPECIFICATION, SPECIFICATION
+from comitia.protocols.paxos.status_view import LOOK, fast_view, view
 from comitia.protocols.paxos.synod import Synod
-from comitia.protocols.paxos.view import LOOK, fast_view, view
 
 PROTOCOL = Protocol(
     name="paxos",

@@ -45,7 +45,7 @@ from comitia.protocols.pbft.options import Options
 from comitia.protocols.pbft.pbft import PbftReplica
 from comitia.protocols.pbft.specification import SPECIFICATION
 from comitia.protocols.pbft.state import Permits, anything
-from comitia.protocols.pbft.view import LOOK, view
+from comitia.protocols.pbft.status_view import LOOK, view
 
 
 def make(

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from comitia.kernel import Clients, Message, NodeId, Out, Request
-from comitia.protocols.pbft.acknowledged import AcknowledgedViewChanges
 from comitia.protocols.pbft.authenticators import Authenticators
-from comitia.protocols.pbft.catching_up import CatchingUp
 from comitia.protocols.pbft.checkpoints import Checkpoints
+from comitia.protocols.pbft.configuration_proofs import Successions
+from comitia.protocols.pbft.lost_disk_recovery import Rejoining
 from comitia.protocols.pbft.membership import Membership
 from comitia.protocols.pbft.messages import (
     UNSIGNED,
@@ -16,14 +16,14 @@ from comitia.protocols.pbft.messages import (
     Status,
     Succession,
 )
-from comitia.protocols.pbft.normal import NormalCase
+from comitia.protocols.pbft.normal_case import NormalCase
 from comitia.protocols.pbft.read_only import ReadOnlyRequests
-from comitia.protocols.pbft.rejoining import Rejoining
 from comitia.protocols.pbft.requests import Requests
+from comitia.protocols.pbft.retransmission import CatchingUp
 from comitia.protocols.pbft.state_transfer import StateTransfer
-from comitia.protocols.pbft.succession import Successions
 from comitia.protocols.pbft.tentative import TentativeExecution
 from comitia.protocols.pbft.view_change import ViewChanges
+from comitia.protocols.pbft.view_change_macs import AcknowledgedViewChanges
 
 
 class PbftReplica(

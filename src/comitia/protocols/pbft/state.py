@@ -43,8 +43,8 @@ from comitia.protocols.pbft.messages import (
     digest,
     weight_of,
 )
-from comitia.protocols.pbft.moments import Moments
 from comitia.protocols.pbft.options import Options
+from comitia.protocols.pbft.snapshot_schedule import Moments
 from comitia.quorums.byzantine import quorum_size
 
 NEW_VIEW_BYTES = 30 << 20

@@ -41,7 +41,7 @@ from comitia.protocols.raft.models import (
 from comitia.protocols.raft.options import Options
 from comitia.protocols.raft.raft import Raft
 from comitia.protocols.raft.specification import SPECIFICATION
-from comitia.protocols.raft.view import LOOK, view
+from comitia.protocols.raft.status_view import LOOK, view
 
 
 def make(id: NodeId, voters: tuple[NodeId, ...], **options: Any) -> Raft:

@@ -5,12 +5,12 @@ from __future__ import annotations
 from comitia.kernel import Message, Out
 from comitia.protocols.raft.compaction import Compaction
 from comitia.protocols.raft.election import Election
+from comitia.protocols.raft.leadership_transfer import LeadershipTransfer
 from comitia.protocols.raft.membership import Membership
 from comitia.protocols.raft.messages import AppendEntriesResponse
 from comitia.protocols.raft.reads import Reads
 from comitia.protocols.raft.replication import Replication
 from comitia.protocols.raft.state import LEADER
-from comitia.protocols.raft.transfer import LeadershipTransfer
 
 
 class Raft(Election, Replication, Compaction, Membership, Reads, LeadershipTransfer):

@@ -26,7 +26,7 @@ from comitia.protocols.redlock.master import Master
 from comitia.protocols.redlock.messages import MESSAGES
 from comitia.protocols.redlock.resource import Resource
 from comitia.protocols.redlock.specification import SPECIFICATION
-from comitia.protocols.redlock.view import LOOK, view
+from comitia.protocols.redlock.status_view import LOOK, view
 
 
 def make(id: NodeId, voters: tuple[NodeId, ...]) -> Node:

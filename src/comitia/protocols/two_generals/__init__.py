@@ -25,7 +25,7 @@ from comitia.protocols.two_generals.invariants import PROMISES
 from comitia.protocols.two_generals.messages import MESSAGES
 from comitia.protocols.two_generals.models import cautious, hopeful, stubborn
 from comitia.protocols.two_generals.specification import SPECIFICATION
-from comitia.protocols.two_generals.view import LOOK, view
+from comitia.protocols.two_generals.status_view import LOOK, view
 
 
 def make(

@@ -37,7 +37,7 @@ from comitia.protocols.viewstamped.models import (
 )
 from comitia.protocols.viewstamped.options import Options
 from comitia.protocols.viewstamped.specification import SPECIFICATION
-from comitia.protocols.viewstamped.view import LOOK, view
+from comitia.protocols.viewstamped.status_view import LOOK, view
 from comitia.protocols.viewstamped.viewstamped import InMemoryReplica, ViewstampedReplica
 
 

@@ -7,13 +7,13 @@ from typing import Any, ClassVar
 from comitia.kernel import Message, NodeId, Out, Propose, fired
 from comitia.protocols.viewstamped import messages as m
 from comitia.protocols.viewstamped.compaction import Compaction
+from comitia.protocols.viewstamped.leadership_transfer import LeadershipTransfer
 from comitia.protocols.viewstamped.membership import Membership
-from comitia.protocols.viewstamped.normal import NormalOperation
+from comitia.protocols.viewstamped.normal_operation import NormalOperation
 from comitia.protocols.viewstamped.reads import Reads
 from comitia.protocols.viewstamped.recovery import RecoveryProtocol
 from comitia.protocols.viewstamped.state import NORMAL, RECOVERING, STATE_TRANSFER, VIEW_CHANGE
 from comitia.protocols.viewstamped.state_transfer import StateTransfer
-from comitia.protocols.viewstamped.transfer import LeadershipTransfer
 from comitia.protocols.viewstamped.view_change import ViewChange
 
 

@@ -48,7 +48,7 @@ from comitia.protocols.zab.models import (
 )
 from comitia.protocols.zab.options import Options
 from comitia.protocols.zab.specification import SPECIFICATION
-from comitia.protocols.zab.view import LOOK, view
+from comitia.protocols.zab.status_view import LOOK, view
 from comitia.protocols.zab.zab import ZabServer
 
 

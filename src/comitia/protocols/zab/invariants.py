@@ -24,7 +24,7 @@ from comitia.kernel import (
 )
 from comitia.protocols.zab.messages import Txn, Zxid, counter_of, epoch_of
 from comitia.protocols.zab.state import LEADING
-from comitia.protocols.zab.view import written
+from comitia.protocols.zab.status_view import written
 from comitia.protocols.zab.zab import ZabServer
 
 Nodes = Mapping[NodeId, ZabServer]

@@ -7,12 +7,12 @@ from comitia.protocols.zab.broadcast import Broadcast
 from comitia.protocols.zab.compaction import Compaction
 from comitia.protocols.zab.discovery import Discovery
 from comitia.protocols.zab.election import Election
+from comitia.protocols.zab.leadership_transfer import LeadershipTransfer
 from comitia.protocols.zab.membership import Membership
 from comitia.protocols.zab.messages import Ack
 from comitia.protocols.zab.reads import Reads
 from comitia.protocols.zab.state import LEADING
 from comitia.protocols.zab.synchronisation import Synchronisation
-from comitia.protocols.zab.transfer import LeadershipTransfer
 
 
 class ZabServer(

@@ -16,11 +16,11 @@ and never takes a lock away.  The home locks when the transaction commits, not w
 
 from comitia.kernel import Codec, Protocol, Request
 from comitia.protocols.commit.consus import models
-from comitia.protocols.commit.consus.centre import Consus
+from comitia.protocols.commit.consus.data_centre import Consus
 from comitia.protocols.commit.consus.invariants import INVARIANTS
 from comitia.protocols.commit.consus.messages import MESSAGES, Get, Transact
 from comitia.protocols.commit.consus.specification import SPECIFICATION
-from comitia.protocols.commit.consus.view import LOOK, view
+from comitia.protocols.commit.consus.status_view import LOOK, view
 
 
 def ask(token: int, verb: str, key: str, value: bytes) -> Request:

@@ -7,7 +7,7 @@ from typing import Any
 
 from comitia.kernel import Model, Network, NodeId, Out
 from comitia.kernel.model import Nodes, Script, ScriptedStep, anything
-from comitia.protocols.commit.consus.centre import Consus
+from comitia.protocols.commit.consus.data_centre import Consus
 from comitia.protocols.commit.consus.invariants import INVARIANTS
 from comitia.protocols.commit.consus.messages import Execution, Transact, Vote
 from comitia.protocols.commit.consus.state import TIDY, timer_of

@@ -21,7 +21,15 @@ from comitia.protocols.commit.messages import (
     Past,
     Transaction,
 )
-from comitia.protocols.commit.seats import ACCEPTOR, ENDS, LEADER, MANAGER, RESOURCE, Kept, Seats
+from comitia.protocols.commit.role_instances import (
+    ACCEPTOR,
+    ENDS,
+    LEADER,
+    MANAGER,
+    RESOURCE,
+    Kept,
+    Seats,
+)
 
 TIDY = "tidy"
 MOST_OPEN = 10_000

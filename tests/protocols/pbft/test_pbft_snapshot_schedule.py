@@ -8,7 +8,7 @@ import pytest
 from hand_world import HandWorld
 
 from comitia.protocols.pbft import PROTOCOL
-from comitia.protocols.pbft.moments import WAIT, Moments
+from comitia.protocols.pbft.snapshot_schedule import WAIT, Moments
 
 
 class Hosts:

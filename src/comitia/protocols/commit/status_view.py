@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from comitia.kernel import Appearance, View
-from comitia.protocols.commit.consus.centre import Consus
-from comitia.protocols.commit.consus.view import view as centre_view
+from comitia.protocols.commit.consus.data_centre import Consus
+from comitia.protocols.commit.consus.status_view import view as centre_view
 from comitia.protocols.commit.messages import ABORTED, COMMITTED, PRECOMMITTED, PREPARED, Begin
 from comitia.protocols.commit.paxos_commit import Acceptor, Leader
-from comitia.protocols.commit.seats import RESOURCE
+from comitia.protocols.commit.role_instances import RESOURCE
 from comitia.protocols.commit.transactions import Transactions
 from comitia.protocols.commit.two_phase import ResourceManager, TransactionManager
 

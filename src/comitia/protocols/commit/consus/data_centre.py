@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import Counter
 
 from comitia.kernel import ZERO, Ballot, NodeId, Out, Request, Timer, received, replace
-from comitia.protocols.commit.consus.catching_up import CatchingUp
+from comitia.protocols.commit.consus.anti_entropy import CatchingUp
 from comitia.protocols.commit.consus.messages import (
     Accepted,
     Execution,
@@ -26,7 +26,7 @@ from comitia.protocols.commit.consus.messages import (
     Writes,
 )
 from comitia.protocols.commit.consus.state import ABSENT, CONFLICT, TIDY, Kept, timer_of
-from comitia.protocols.commit.ending import MOST_OPEN
+from comitia.protocols.commit.presumed_abort import MOST_OPEN
 
 LESS_OFTEN = 3
 """How often the timeout may double while centres take a transaction over from each other."""

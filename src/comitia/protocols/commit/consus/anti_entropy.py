@@ -9,7 +9,7 @@ from __future__ import annotations
 from comitia.kernel import NodeId, Out, fired, received
 from comitia.protocols.commit.consus.messages import Ended, Knows, Name
 from comitia.protocols.commit.consus.state import TIDY, State
-from comitia.protocols.commit.ending import REMINDED
+from comitia.protocols.commit.presumed_abort import REMINDED
 
 
 class CatchingUp(State):
