@@ -49,7 +49,7 @@ class Acceptor(Section):
 
     @received(P2a)
     def on_p2a(self, src: NodeId, message: P2a, out: Out) -> None:
-        """Phase 2: accept the commands unless a higher ballot is promised; that implies a promise."""
+        """Phase 2: accept unless a higher ballot is promised; accepting implies a promise."""
         if not self.follow(src, message.ballot_num, out):
             return
         self.learn_decided(src, message.ballot_num, message.decided, out)

@@ -123,8 +123,7 @@ class State(Replica):
         self.round = 0
         self.vote = Vote(0, 0, True, id)
         self.vain: frozenset[NodeId] = frozenset()
-        """Servers that lost or never won a quorum since this server last had an established leader.
-        """
+        """Servers that lost or never won a quorum since this server had an established leader."""
         self.received: Map[NodeId, Vote] = Map()
         self.referred: frozenset[NodeId] = frozenset()
         """Servers that followers named as leader, and that were asked since the last vote."""
