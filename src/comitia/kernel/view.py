@@ -7,7 +7,7 @@ from comitia.kernel.request import Request
 
 
 class View(Record):
-    """A node at one moment, in words common to all protocols; made by a protocol's `status_view.py`."""
+    """A node's state in terms common to all protocols; made by their `status_view.py`."""
 
     role: str
     """The role in the paper's words: follower, candidate, leader; primary, backup; acceptor."""
