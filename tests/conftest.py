@@ -18,7 +18,7 @@ from zlib import crc32
 
 import pytest
 from hypothesis import settings
-from slowness import PATIENT, steady_variables
+from timeouts import PATIENT, steady_variables
 
 # A busy machine is no finding.  CI judges a change, so it tries the same examples each time.
 settings.register_profile("comitia", deadline=None, derandomize="CI" in os.environ)

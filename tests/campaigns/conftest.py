@@ -6,7 +6,7 @@ from importlib import import_module
 
 import pytest
 
-from .own import write_tokens
+from .user_project import write_tokens
 
 
 @pytest.fixture

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 import pytest
 import redis
 from served_member import Stage
-from slowness import wait_for_port
+from timeouts import wait_for_port
 
 import comitia
 from comitia.bench.launchers import RedisLauncher

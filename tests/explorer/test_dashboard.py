@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 import redis
 from browser import browser, tab
-from test_watch import said, told
+from test_cluster_monitor import said, told
 
 from comitia.clients.admin import credentials
 from comitia.explorer.cluster_contents import ClusterContents, contents

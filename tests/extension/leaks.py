@@ -11,8 +11,8 @@ from contextlib import suppress
 from itertools import count
 from random import Random
 
-from door_commands import inner, of_etcd, of_zookeeper
 from plain_commands import KNOWN, command
+from zookeeper_etcd_commands import inner, of_etcd, of_zookeeper
 
 from comitia.extension import native
 from comitia.frontends.redis.permissions import plain_commands

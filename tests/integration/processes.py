@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any
 
 import redis
-from slowness import wait
+from timeouts import wait
 
 from comitia.clients.admin import call
 from comitia.node.admin.status import NodeStatus

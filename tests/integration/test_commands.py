@@ -21,7 +21,7 @@ import pytest
 import redis
 from processes import ENVIRONMENT, comitia, first_port, running, status_shows, wait
 from replicated_logs import every_log
-from slowness import PATIENT
+from timeouts import PATIENT
 
 from comitia.ops import doctor, leadership
 from comitia.ops.cluster_status import ClusterUnreachable

@@ -95,7 +95,7 @@ def test_the_judges_find_a_mistake(
     monkeypatch.setattr("comitia.torture.campaign.MAX_VIOLATIONS", None)
     cluster = LocalCluster(tmp_path, Ports.free(1))
     cluster.doors = {door: free_ports(1)[0]}
-    cluster.programs[1] = (str(Path(__file__).with_name("mistaken.py")), mistake)
+    cluster.programs[1] = (str(Path(__file__).with_name("buggy_member.py")), mistake)
     plan = TorturePlan(
         protocol="raft", door=door, nodes=1, seconds=0, seed=1, faults=(), data=tmp_path
     )

@@ -27,9 +27,9 @@ from processes import (
     values_of,
     wait,
 )
-from slowness import PATIENT
 from test_linearizable import Clients
 from test_redis_py import differences
+from timeouts import PATIENT
 
 from comitia.bft.client import BftClient, CommandFailed
 from comitia.bft.replica_links import GatewaySettings
@@ -72,7 +72,10 @@ class Gated(Cluster):
         super().__init__(directory, size, protocol="pbft")
         self._local.settings["options"] = f"members_ask=false,authenticator={authenticator}"
         for id, attacks in (liars or {}).items():
-            self._local.programs[id] = (str(Path(__file__).parent / "liar.py"), attacks)
+            self._local.programs[id] = (
+                str(Path(__file__).parent / "byzantine_replica.py"),
+                attacks,
+            )
         self.gateway = LocalGateway(self._local, free_ports(1)[0])
 
     def client(self, id: int, timeout_s: float = 60) -> redis.Redis:

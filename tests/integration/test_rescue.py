@@ -12,7 +12,7 @@ import pytest
 import redis
 from processes import Cluster, Load, comitia, status_shows, wait
 from replicated_logs import LOGS
-from slowness import copy_in_use
+from timeouts import copy_in_use
 
 from comitia.frontends.registry import REGISTERS
 from comitia.ops.local_cluster import LocalCluster, Ports

@@ -44,7 +44,7 @@ def test_the_steps_of_nodes_that_are_killed_under_load_are_allowed(tmp_path, ste
 @pytest.mark.slow
 def test_a_leader_that_commits_without_a_majority_is_refused(tmp_path, steps):
     cluster = Cluster(tmp_path)
-    mistaken = (str(Path(__file__).with_name("mistaken.py")), "one-copy-commits")
+    mistaken = (str(Path(__file__).with_name("buggy_member.py")), "one-copy-commits")
     cluster._local.programs = dict.fromkeys(cluster.ids, mistaken)
     cluster._local.settings |= {"options": "election_timeout_ms=2000", "timeout_ms": "9000"}
     with serving(cluster):

@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from slowness import wait
+from timeouts import wait
 
 from comitia.ops.local_cluster import LocalCluster, Ports
 from comitia.system.ports import free_block, free_ports

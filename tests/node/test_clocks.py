@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from net_cluster import Cluster, eventually
+from node_cluster import Cluster, eventually
 
 from comitia.kernel.cluster_time import AGREE_MS
 from comitia.node import clocks

@@ -9,7 +9,7 @@ from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
-from net_cluster import bound
+from node_cluster import bound
 
 from comitia.node.storage.wal_segment import Identity
 from comitia.node.transport.address_book import AddressBook, AddressEntry

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from net_cluster import Cluster
+from node_cluster import Cluster
 
 from comitia.check import WrongModel, breadth_first, space_of
 from comitia.kernel import Codec, Message, Model, Node, Propose, Protocol, Read, View

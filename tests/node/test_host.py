@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from net_cluster import Cluster, Ledger, eventually
+from node_cluster import Cluster, Ledger, eventually
 from replicated_logs import every_log
 
 from comitia.kernel import Message, NodeId, Propose, Read, Request

@@ -9,7 +9,7 @@ from typing import Any
 from unittest.mock import AsyncMock
 
 import pytest
-from net_cluster import Cluster, eventually
+from node_cluster import Cluster, eventually
 from replicated_logs import every_log
 
 from comitia.kernel import Propose, View

@@ -10,7 +10,7 @@ from types import SimpleNamespace
 from typing import Any, cast
 
 import pytest
-from net_cluster import Cluster, eventually
+from node_cluster import Cluster, eventually
 from replicated_logs import every_log
 
 from comitia.kernel import Propose

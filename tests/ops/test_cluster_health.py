@@ -10,7 +10,7 @@ from typing import Any
 
 import google_crc32c
 import pytest
-from net_cluster import Cluster, eventually
+from node_cluster import Cluster, eventually
 
 from comitia.cli.commands.operate.status import _table
 from comitia.frontends.registry import servable_protocols

@@ -7,9 +7,9 @@ import contextlib
 from pathlib import Path
 
 import pytest
-from net_cluster import Cluster, eventually
+from node_cluster import Cluster, eventually
 from replicated_logs import LOGS
-from slowness import copy_in_use
+from timeouts import copy_in_use
 
 from comitia.kernel import Ballot
 from comitia.machines.sessions import Batch, encode_batch

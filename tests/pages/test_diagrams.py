@@ -14,8 +14,8 @@ from pathlib import Path
 import pytest
 
 from comitia import protocols
-from pages.plots import PAGES
-from pages.stage import Stage
+from pages.diagram_runs import PAGES
+from pages.trace_recorder import Stage
 
 DOCS = Path(__file__).parents[2] / "docs"
 PLOTS = [(page, plot) for page, plots in PAGES.items() for plot in plots]

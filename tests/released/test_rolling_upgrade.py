@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 import redis
-from slowness import wait
 from test_released import VERSIONS, extract
+from timeouts import wait
 
 from comitia.clients.admin import call
 from comitia.ops.local_cluster import LocalCluster, Ports

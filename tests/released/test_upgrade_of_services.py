@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 from kazoo.client import KazooClient
 from kazoo.exceptions import KazooException
-from slowness import wait
 from test_rolling_upgrade import program_of
+from timeouts import wait
 
 from comitia.clients.admin import call
 from comitia.ops.local_cluster import LocalCluster, Ports

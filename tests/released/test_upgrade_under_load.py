@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 import redis
-from slowness import wait
 from test_rolling_upgrade import older
+from timeouts import wait
 
 from comitia import __version__
 from comitia.clients.admin import call

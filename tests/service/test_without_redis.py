@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 import redis
 from click.testing import CliRunner
-from etcd_stage import Stage, until
+from etcd_cluster import Stage, until
 
 from comitia.cli import main
 from comitia.clients.admin import status_of

@@ -5,13 +5,13 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from careless import MUTANTS
+from disk_mutants import MUTANTS
 
 from comitia import protocols
 from comitia.sim.faults.lost_disks import DiskLossInjector
 from comitia.sim.mutants import Mutant, kill
 from comitia.sim.run import Settings
-from pages.deaths import known, tell
+from pages.mutant_tables import known, tell
 
 NAMES = ("raft", "multipaxos", "viewstamped", "zab", "caspaxos", "abd")
 SWARM = Settings()

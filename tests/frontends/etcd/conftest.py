@@ -1,7 +1,7 @@
 """Fixtures of this folder."""
 
 import pytest
-from etcd_stage import Stage
+from etcd_cluster import Stage
 
 
 @pytest.fixture

@@ -7,7 +7,7 @@ import json
 import socket
 
 import pytest
-from etcd_stage import PATIENCE_S, Stage, until
+from etcd_cluster import PATIENCE_S, Stage, until
 
 from comitia.node.host import Host
 from comitia.service.machine_backend import MachineBackend

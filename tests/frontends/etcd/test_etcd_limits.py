@@ -5,7 +5,7 @@ from __future__ import annotations
 from base64 import b64encode
 
 import pytest
-from etcd_stage import Failed, Stage, post
+from etcd_cluster import Failed, Stage, post
 
 from comitia.machines.etcd.machine import Etcd, encode
 from comitia.service.machine_backend import MachineBackend

@@ -17,7 +17,7 @@ import weakref
 import pytest
 import redis
 from click.testing import CliRunner
-from etcd_stage import PATIENCE_S, Failed, Stage, post, until
+from etcd_cluster import PATIENCE_S, Failed, Stage, post, until
 
 from comitia.cli.commands.run.tls import command as tls
 from comitia.frontends.etcd import grpc

@@ -7,8 +7,8 @@ from itertools import count
 
 import msgspec
 import pytest
+from etcd_cluster import post, until
 from etcd_requests import KEYS, Requests
-from etcd_stage import post, until
 
 from comitia.machines.etcd import long_reads as reads
 from comitia.machines.etcd import requests

@@ -8,7 +8,7 @@ import socket
 from base64 import b64encode
 
 import pytest
-from etcd_stage import Failed, Stage, post, until
+from etcd_cluster import Failed, Stage, post, until
 
 from comitia.machines.etcd.machine import Etcd, encode
 from comitia.node.admin import admin_requests

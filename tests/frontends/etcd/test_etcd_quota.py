@@ -4,7 +4,7 @@ import random
 import tracemalloc
 
 import pytest
-from etcd_stage import Failed, Stage, until
+from etcd_cluster import Failed, Stage, until
 
 from comitia.machines.etcd.machine import Etcd, encode
 from comitia.machines.redis import Redis

@@ -7,7 +7,7 @@ import socket
 from base64 import b64encode
 
 import pytest
-from etcd_stage import PATIENCE_S, Failed, post, until
+from etcd_cluster import PATIENCE_S, Failed, post, until
 from structlog.testing import capture_logs
 
 from comitia.frontends.etcd import call, connection

@@ -9,7 +9,7 @@ from base64 import b64decode
 from random import Random
 
 import pytest
-from etcd_stage import PATIENCE_S, until
+from etcd_cluster import PATIENCE_S, until
 
 from comitia.frontends.etcd import watch_events, watches
 from comitia.frontends.etcd.watch_events import Watch, WatchIndex, prefix_end

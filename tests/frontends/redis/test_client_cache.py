@@ -9,11 +9,11 @@ from typing import NamedTuple
 
 import pytest
 import redis
+from client_scripts import Scene
 from fake_cluster import Cluster
 from redis.cache import CacheConfig
 from redis.connection import DefaultParser
 from redis_peer import Peer
-from scenes import Scene
 from served_member import Stage
 
 from comitia.frontends.redis import client_cache

@@ -368,5 +368,5 @@ def test_every_call_returns_the_same_on_a_cluster_of_every_log(
 
 def test_every_command_is_called() -> None:
     theirs = {command.name for command in TABLE if "." not in command.name}
-    # What redis-server 7.0 lacks, or has only as a sentinel: see test_finding_the_leader.py.
+    # What redis-server 7.0 lacks, or has only as a sentinel: see test_leader_discovery.py.
     assert theirs - {"SENTINEL", "WAITAOF"} == {name for name, _ in CALLS}

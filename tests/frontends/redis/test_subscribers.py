@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable
 
 import pytest
+from client_scripts import Scene
 from fake_cluster import Cluster
 from redis_peer import Peer
-from scenes import Scene
 from served_member import Stage
 
 from comitia.frontends.redis import subscriptions

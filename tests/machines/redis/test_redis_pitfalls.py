@@ -31,7 +31,7 @@ PITFALLS = {
         machines/redis/test_redis_pitfalls.py::test_a_pick_leaves_all_members_equal
     """,
     "SPOP takes the oldest": """
-        machines/redis/test_redis_rows.py::test_every_element_is_picked_about_as_often_as_any_other
+        machines/redis/test_redis_chunked_dict.py::test_every_element_is_picked_about_as_often_as_any_other
     """,
     "COPY shares the value": """
         machines/redis/test_redis_containers.py::test_a_copy_and_a_renamed_key_live_lives_of_their_own
@@ -88,7 +88,7 @@ PITFALLS = {
     """,
     "messages that were published before are told": """
         frontends/redis/test_subscribers.py::test_messages_of_other_members_come_in_the_order_of_the_log
-        integration/test_messages.py::test_all_hear_the_same_and_a_gap_is_never_silent
+        integration/test_pubsub.py::test_all_hear_the_same_and_a_gap_is_never_silent
     """,
     "messages pile up for who does not read": """
         frontends/redis/test_subscribers.py::test_who_does_not_read_is_disconnected_and_hinders_nobody
@@ -125,8 +125,8 @@ USES = {
     "APScheduler": "integration/test_frameworks.py::test_jobs_of_apscheduler_run_once",
     "arq": "integration/test_frameworks.py::test_jobs_of_arq_are_done",
     "Huey, Celery, Dramatiq, taskiq": "integration/test_frameworks.py::test_workers_do_their_jobs",
-    "RQ": "integration/test_queues_of_others.py::test_jobs_of_rq_are_done",
-    "BullMQ": "integration/test_queues_of_others.py::test_jobs_of_bullmq_are_done",
+    "RQ": "integration/test_job_queues.py::test_jobs_of_rq_are_done",
+    "BullMQ": "integration/test_job_queues.py::test_jobs_of_bullmq_are_done",
     "Bull": "integration/test_frameworks.py::test_jobs_of_bull_are_done",
     "bee-queue": "integration/test_frameworks.py::test_jobs_of_bee_queue_are_done",
     "python-socketio": """

@@ -6,7 +6,7 @@ import asyncio
 from pathlib import Path
 
 import pytest
-from net_cluster import Cluster, eventually
+from node_cluster import Cluster, eventually
 
 from comitia.node.admin.event_log import MAX_EVENTS, EventLog, NodeEvent, read
 from comitia.ops.events import merge_duplicates

@@ -11,7 +11,7 @@ from http.client import HTTPConnection
 from pathlib import Path
 
 import pytest
-from net_cluster import Cluster, bound, eventually
+from node_cluster import Cluster, bound, eventually
 
 from comitia.clients.admin import call
 from comitia.node.admin.http_server import AdminApi, HttpServer

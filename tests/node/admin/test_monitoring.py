@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 import yaml
-from net_cluster import Cluster
+from node_cluster import Cluster
 
 from comitia.frontends.registry import server_factory
 from comitia.node.admin.metrics import Metrics

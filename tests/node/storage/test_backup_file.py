@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 from click.testing import CliRunner
-from net_cluster import Cluster, Ledger, eventually
+from node_cluster import Cluster, Ledger, eventually
 
 from comitia.cli import main
 from comitia.kernel import Compact, View

@@ -8,9 +8,9 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 
 import pytest
-from net_cluster import Cluster, eventually
+from node_cluster import Cluster, eventually
 from replicated_logs import every_log
-from slowness import copy_in_use
+from timeouts import copy_in_use
 
 from comitia.kernel import Request
 from comitia.node.storage.identity import OutdatedDisk

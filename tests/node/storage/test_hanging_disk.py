@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from net_cluster import Cluster, eventually
+from node_cluster import Cluster, eventually
 from replicated_logs import every_log
 
 from comitia.frontends.registry import REGISTERS

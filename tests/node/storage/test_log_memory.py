@@ -10,7 +10,7 @@ from functools import reduce
 from pathlib import Path
 
 import pytest
-from net_cluster import Cluster, eventually
+from node_cluster import Cluster, eventually
 
 from comitia.kernel import Log, Node, Table
 from comitia.kernel.stable_state import StableCodec

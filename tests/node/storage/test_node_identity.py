@@ -8,8 +8,8 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 
 import pytest
-from net_cluster import Cluster, eventually
-from slowness import copy_in_use
+from node_cluster import Cluster, eventually
+from timeouts import copy_in_use
 
 from comitia.kernel.admission import Disk, Introduction
 from comitia.node.storage import datadir

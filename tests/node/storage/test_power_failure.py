@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 
 import pytest
-from net_cluster import Ledger, eventually
+from node_cluster import Ledger, eventually
 from power_loss import BROKEN, Disk, lay_out
 
 from comitia.campaigns.directory import write_json

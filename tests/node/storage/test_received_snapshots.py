@@ -9,7 +9,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from net_cluster import eventually
+from node_cluster import eventually
 
 from comitia.node.storage.snapshots import SnapshotWriter, identify, snapshot_path
 from comitia.node.transport import frames

@@ -7,7 +7,7 @@ import threading
 from pathlib import Path
 
 import pytest
-from net_cluster import Cluster, eventually
+from node_cluster import Cluster, eventually
 
 from comitia.node.transport import frames
 from comitia.protocols.raft.messages import AppendEntries

@@ -12,7 +12,7 @@ from itertools import chain
 from pathlib import Path
 
 import pytest
-from net_cluster import Cluster, bound, eventually
+from node_cluster import Cluster, bound, eventually
 from test_certificates import Deaf, certified, links
 
 from comitia.node.admin.http_server import AdminApi, HttpServer

@@ -11,7 +11,7 @@ import msgspec
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from net_cluster import Cluster, eventually
+from node_cluster import Cluster, eventually
 
 from comitia.kernel import NodeId, replace
 from comitia.node.config import Config

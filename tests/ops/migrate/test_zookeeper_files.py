@@ -14,7 +14,7 @@ from kazoo.client import KazooClient
 from kazoo.protocol.serialization import Create
 from kazoo.security import OPEN_ACL_UNSAFE, make_digest_acl
 from lock_servers import ZooKeeper
-from slowness import wait
+from timeouts import wait
 from zookeeper_clients import connected
 
 from comitia.machines.zookeeper.tree import CONTAINER

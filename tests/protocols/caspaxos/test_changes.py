@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 from caspaxos_mutants import AppliesAChangeTwice, ReusesItsBallot
-from caspaxos_story import Story
+from caspaxos_world import Story
 
 from comitia.protocols.caspaxos.messages import Accept, Accepted, Prepare, Promised
 from comitia.protocols.caspaxos.node import CasPaxos

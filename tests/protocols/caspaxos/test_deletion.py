@@ -9,7 +9,7 @@ from caspaxos_mutants import (
     GoesOnWithPromisesFromBeforeTheDeletion,
     HeedsNoAges,
 )
-from caspaxos_story import Story
+from caspaxos_world import Story
 
 from comitia.kernel import Ballot, Table
 from comitia.protocols.caspaxos import tombstone_gc

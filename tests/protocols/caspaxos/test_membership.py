@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from caspaxos_story import Story
+from caspaxos_world import Story
 
 from comitia.kernel import Ballot, Reconfigure
 from comitia.protocols.caspaxos import membership

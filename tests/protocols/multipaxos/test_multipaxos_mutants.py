@@ -21,7 +21,7 @@ from comitia.protocols.multipaxos.models import (
 from comitia.sim.faults.kinds import parse_faults
 from comitia.sim.mutants import Mutant, edited, kill, replaced
 from comitia.sim.run import Settings, simulate
-from pages.deaths import known, tell
+from pages.mutant_tables import known, tell
 
 
 def without(*names: str) -> tuple[str, ...]:

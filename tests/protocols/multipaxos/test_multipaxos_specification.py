@@ -6,7 +6,7 @@ from test_multipaxos_mutants import BY_SIMULATION
 
 from comitia.protocols.multipaxos import PROTOCOL
 from comitia.protocols.multipaxos.models import window_not_kept
-from pages.deaths import known
+from pages.mutant_tables import known
 
 ALLOWED = {
     "a decision is taken to speak of any ballot's pvalue": "a wrong delivery is found first",

@@ -23,7 +23,7 @@ from comitia.sim.faults.kinds import parse_faults
 from comitia.sim.host import Host
 from comitia.sim.mutants import Mutant, edited, kill, replaced
 from comitia.sim.run import Settings
-from pages.deaths import known, tell
+from pages.mutant_tables import known, tell
 
 R = PbftReplica
 

@@ -6,7 +6,7 @@ from test_pbft_mutants import CASES
 
 from comitia.protocols.pbft import PROTOCOL
 from comitia.protocols.pbft.models import Remaining, succession
-from pages.deaths import known
+from pages.mutant_tables import known
 
 ALLOWED = {
     "the batch is not held against its digest": TOO_LITTLE,

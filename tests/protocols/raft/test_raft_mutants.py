@@ -21,7 +21,7 @@ from mutants_by_rule import dies_by
 from comitia.protocols.raft import PROTOCOL, Raft
 from comitia.sim.mutants import Mutant, kill
 from comitia.sim.run import Settings, simulate
-from pages.deaths import known, tell
+from pages.mutant_tables import known, tell
 
 BY_RULE: list[tuple[Mutant, Callable[[], None]]] = [
     (m.VOTES_TWICE, elections.test_a_vote_is_never_given_twice_in_one_term),

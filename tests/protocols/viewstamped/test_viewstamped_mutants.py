@@ -38,7 +38,7 @@ from comitia.protocols.viewstamped.view_change import ViewChange
 from comitia.sim.faults.kinds import parse_faults
 from comitia.sim.mutants import Mutant, edited, kill, replaced
 from comitia.sim.run import Settings, simulate
-from pages.deaths import known, tell
+from pages.mutant_tables import known, tell
 
 VR = ViewstampedReplica
 

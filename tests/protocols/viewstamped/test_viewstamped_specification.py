@@ -5,7 +5,7 @@ from refinements import CLIENTS, MEMBERS, READS, TOO_LITTLE, breaking, refused
 from test_viewstamped_mutants import CASES
 
 from comitia.protocols.viewstamped import PROTOCOL
-from pages.deaths import known
+from pages.mutant_tables import known
 
 ALLOWED = {
     "what is in the log of a view that ends is refused": CLIENTS,

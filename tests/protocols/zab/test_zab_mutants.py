@@ -19,7 +19,7 @@ from comitia.protocols.zab import PROTOCOL, ZabServer
 from comitia.sim.faults.kinds import parse_faults
 from comitia.sim.mutants import Mutant, edited, kill, replaced
 from comitia.sim.run import Settings
-from pages.deaths import known, tell
+from pages.mutant_tables import known, tell
 
 Z = ZabServer
 OFTEN = Settings(options={"ping_ms": 60})

@@ -9,7 +9,7 @@ from test_zab_mutants import BY_SIMULATION
 
 from comitia.protocols.zab import PROTOCOL
 from comitia.protocols.zab.models import OPTIONS, OracleServer, recovery
-from pages.deaths import known
+from pages.mutant_tables import known
 
 ALLOWED = {
     "a leader that gives up refuses what others may still commit": CLIENTS,

@@ -27,7 +27,7 @@ from comitia.protocols.zab.messages import (
 from comitia.sim.faults.kinds import parse_faults
 from comitia.sim.mutants import Mutant, kill
 from comitia.sim.run import Settings, simulate
-from pages.deaths import known, tell
+from pages.mutant_tables import known, tell
 
 
 def behind(values: tuple[str, ...], committed: bool, size: int = 3) -> World:

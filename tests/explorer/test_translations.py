@@ -1,0 +1,88 @@
+"""The page says the same in both languages."""
+
+from __future__ import annotations
+
+import re
+from typing import Any
+
+import msgspec
+import pytest
+from test_cluster_monitor import said, told
+
+from comitia import protocols
+from comitia.explorer.lessons import LESSONS
+from comitia.explorer.page import WEB_DIRECTORY
+from comitia.explorer.session import Scenario, Session
+from comitia.frontends.etcd.status_report import ADVICE
+from comitia.ops.cluster_health import assess_health
+from comitia.system.service_reports import Summary, Usage
+
+
+def words(name: str) -> dict[str, str]:
+    found: dict[str, str] = msgspec.json.decode((WEB_DIRECTORY / f"{name}.json").read_bytes())
+    return found
+
+
+@pytest.mark.parametrize("page", ["", "cluster.", "specification."])
+def test_what_is_said_in_english_is_said_in_chinese_of_the_same_things(page: str) -> None:
+    def named(text: str) -> list[str]:
+        return sorted(re.findall(r"\{\w+\}", text))
+
+    english, chinese = words(f"{page}en"), words(f"{page}zh")
+    assert english.keys() <= chinese.keys()
+    # A Chinese text may leave out what follows from the rest, but speaks of nothing else.
+    assert [
+        key for key in english if not set(named(chinese[key])) <= set(named(english[key]))
+    ] == []
+
+
+def test_every_invariant_and_every_field_that_is_shown_first_has_a_chinese_name() -> None:
+    known = words("zh")
+    for name in protocols.names():
+        protocol = protocols.load(name)
+        names = [f"promise.{type(promise()).__name__}" for promise in protocol.invariants]
+        names += [f"field.{field}" for field in protocol.look.fields]
+        names += [f"state.{state}" for state in protocol.look.states]
+        assert [each for each in (*names, f"about.{name}") if each not in known] == []
+
+
+def test_what_is_wrong_with_a_cluster_is_said_in_chinese() -> None:
+    patterns = {
+        key.removeprefix("trouble."): re.sub(r"\$(\d)", r"\\\1", text)
+        for key, text in words("cluster.zh").items()
+        if key.startswith("trouble.")
+    }
+    late = {f"n{id}": 0 for id in (1, 2)} | {"n3": 7100}
+    services = {
+        "redis": Summary(stored={"size_bytes": 9, "quota_bytes": 10}),
+        "etcd": Summary(alarms=ADVICE),
+    }
+    budget = {"connections": Usage(used=9, limit=10, refused=0)}
+    more: dict[str, Any] = {"clocks": late, "services": services, "budget": budget}
+    found = [said(id, syncs={"n2": 900.0}, version=f"{id}", level=id, **more) for id in (1, 2)]
+    notes = assess_health(told(*found).found, {3: "refused"}).notes
+    assert len(notes) >= 3
+    for note in notes:
+        text = note
+        for pattern, chinese in patterns.items():
+            text = re.sub(pattern, chinese, text)
+        assert re.search(r"[\u4e00-\u9fff]", text), note
+
+
+@pytest.mark.slow
+def test_every_role_and_timer_has_a_chinese_name() -> None:
+    timers = set[str]()
+
+    def roles(told: list[Any]) -> set[str]:
+        return {event.view["role"] for event in told if event.view and event.view.get("role")}
+
+    met = set[str]()
+    for lesson in LESSONS:
+        actions, moments = lesson.solution()
+        events = Session(lesson.scenario).at(moments[-1], actions).told
+        met |= roles(events)
+        timers |= {event.what for event in events if event.kind == "timer"}
+    for name in protocols.names():
+        met |= roles(Session(Scenario(protocol=name)).at(100).told)
+    assert {role for role in met if f"role.{role}" not in words("zh")} == set()
+    assert {timer for timer in timers if f"timer.{timer}" not in words("zh")} == set()

@@ -1,0 +1,65 @@
+"""HTTP of a node that stops: who waits is answered, who does not read is cut off."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from pathlib import Path
+
+import pytest
+from node_cluster import Cluster, bound, eventually
+
+from comitia.node.admin.http_server import AdminApi, HttpServer
+
+BACKUP = (
+    b"POST /backup HTTP/1.1\r\nHost: localhost\r\n"
+    b"Content-Type: application/json\r\nContent-Length: 2\r\n\r\n{}"
+)
+
+
+@pytest.fixture(autouse=True)
+def soon(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("comitia.node.admin.http_server.CLOSING_S", 0.3)
+
+
+async def asked(cluster: Cluster) -> tuple[HttpServer, socket.socket]:
+    """Ask node 1 for a backup and read nothing yet."""
+    listen = bound()
+    server = HttpServer(AdminApi(cluster.hosts[1], {}), listen)
+    await eventually(lambda: server._server.started)
+    client = socket.socket()
+    client.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
+    client.connect(listen.getsockname())
+    client.sendall(BACKUP)
+    await eventually(lambda: bool(server._server.server_state.tasks))
+    return server, client
+
+
+def test_who_waits_for_a_quorum_is_told_so_when_the_node_stops(tmp_path: Path) -> None:
+    async def life() -> None:
+        cluster = Cluster(tmp_path)
+        await cluster.start(1)
+        server, client = await asked(cluster)
+        await server.close()
+        assert client.recv(1000).startswith(b"HTTP/1.1 504 ")
+        await cluster.stop_all()
+
+    asyncio.run(life())
+
+
+@pytest.mark.slow
+def test_a_client_that_reads_no_backup_holds_up_no_stop(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    async def life() -> None:
+        cluster = Cluster(tmp_path, size=1)
+        await cluster.start(1)
+        await cluster.propose([b"%d" % number + bytes(900_000) for number in range(20)])
+        server, client = await asked(cluster)
+        await server.close()
+        assert server._task.done() and not server._task.cancelled()
+        await cluster.stop_all()
+        client.close()
+
+    asyncio.run(life())
+    assert "Exception" not in caplog.text

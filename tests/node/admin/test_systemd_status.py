@@ -1,0 +1,47 @@
+"""Under systemd a node counts as started as soon as it listens, and says how it is."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from pathlib import Path
+
+import pytest
+from node_cluster import Cluster, eventually
+
+from comitia.node.admin.systemd_status import StatusNotifier
+
+
+def test_a_node_that_waits_for_others_has_started_and_names_them(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    systemd = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
+    systemd.bind(str(tmp_path / "notify"))
+    systemd.setblocking(False)
+    monkeypatch.setenv("NOTIFY_SOCKET", str(tmp_path / "notify"))
+
+    async def life() -> None:
+        cluster = Cluster(tmp_path)
+        cluster.gated = True
+        starting = [asyncio.create_task(cluster.start(1))]
+        await eventually(lambda: 1 in cluster.hosts)
+        telling = StatusNotifier(cluster.hosts[1])
+        telling.check()
+        assert b"READY=1" not in systemd.recv(4096)
+        await eventually(lambda: cluster.hosts[1].listens)
+        telling.check()
+        told = systemd.recv(4096).decode()
+        assert "READY=1" in told
+        assert "n2, n3" in told
+        starting += [asyncio.create_task(cluster.start(id)) for id in (2, 3)]
+        await asyncio.gather(*starting)
+        await cluster.leader()
+        telling.check()
+        assert systemd.recv(4096) == b"STATUS=serving clients\nREADY=1"
+        telling.check()
+        with pytest.raises(BlockingIOError):  # nothing has changed
+            systemd.recv(4096)
+        await cluster.stop_all()
+
+    with systemd:
+        asyncio.run(life())
