@@ -168,9 +168,9 @@ class Waking:
 def test_who_asks_while_a_cluster_wakes_up_gets_the_lock() -> None:
     async def main() -> tuple[bool, int, bool]:
         cluster, claim = ClusterBackend(lambda _: [Waking()], 0.5, ""), Claim("lock", "x", 1, "")
-        held = await cluster.hold(claim, now=False)
+        held = await cluster.acquire(claim, no_wait=False)
         assert claim.lease is not None
-        return held, claim.token, claim.lease.over
+        return held, claim.token, claim.lease.ended
 
     assert asyncio.run(main()) == (True, 7, False)
 
@@ -210,16 +210,16 @@ def in_the_hands_of(kept: LockMachine) -> Reply:
     return kept.read([[b"AT", b"lock:x"]])[0]
 
 
-@pytest.mark.parametrize("now", [False, True])
-def test_a_request_that_a_slow_member_makes_again_later_takes_no_lock(now: bool) -> None:
+@pytest.mark.parametrize("no_wait", [False, True])
+def test_a_request_that_a_slow_member_makes_again_later_takes_no_lock(no_wait: bool) -> None:
     async def main() -> None:
         kept = LockMachine()
         slow, quick = Slow(kept), Quick(kept)
         cluster, claim = ClusterBackend(lambda _: [slow, quick], 60, ""), Claim("lock", "x", 1, "")
         await cluster._session()
-        cluster._at = 0
-        assert await cluster.hold(claim, now)
-        await cluster.drop(claim)
+        cluster._preferred = 0
+        assert await cluster.acquire(claim, no_wait)
+        await cluster.release(claim)
         slow.catch_up()
         assert in_the_hands_of(kept) == []
 
@@ -231,13 +231,13 @@ def test_a_lock_that_was_not_free_is_not_taken_later_by_a_slow_member() -> None:
         kept = LockMachine()
         slow, quick = Slow(kept), Quick(kept)
         other, first = ClusterBackend(lambda _: [quick], 60, ""), Claim("lock", "x", 1, "")
-        assert await other.hold(first, now=True)
+        assert await other.acquire(first, no_wait=True)
         cluster, claim = ClusterBackend(lambda _: [slow, quick], 60, ""), Claim("lock", "x", 1, "")
         await cluster._session()
-        cluster._at = 0
-        assert not await cluster.hold(claim, now=True)
-        await cluster.drop(claim)
-        await other.drop(first)
+        cluster._preferred = 0
+        assert not await cluster.acquire(claim, no_wait=True)
+        await cluster.release(claim)
+        await other.release(first)
         slow.catch_up()
         assert in_the_hands_of(kept) == []
 
@@ -248,12 +248,12 @@ def test_a_cluster_that_does_not_know_the_session_gets_another_at_once() -> None
     async def main() -> None:
         kept = LockMachine()
         cluster, claim = ClusterBackend(lambda _: [Quick(kept)], 60, ""), Claim("lock", "x", 1, "")
-        assert await cluster.hold(claim, now=True)
+        assert await cluster.acquire(claim, no_wait=True)
         kept.restore(LockMachine().snapshot())  # of a backup from before
         with pytest.raises(comitia.Lost):
-            await cluster.hold(Claim("lock", "y", 1, ""), now=True)
-        assert claim.lease is not None and claim.lease.over
-        assert await cluster.hold(Claim("lock", "x", 1, ""), now=True)
+            await cluster.acquire(Claim("lock", "y", 1, ""), no_wait=True)
+        assert claim.lease is not None and claim.lease.ended
+        assert await cluster.acquire(Claim("lock", "x", 1, ""), no_wait=True)
 
     asyncio.run(main())
 
@@ -262,14 +262,14 @@ def test_what_was_refused_leaves_nothing_to_be_remembered() -> None:
     async def main() -> None:
         kept = LockMachine()
         cluster = ClusterBackend(lambda _: [Quick(kept)], 60, "")
-        assert await cluster.hold(Claim("lock", "x", 1, ""), now=True)
+        assert await cluster.acquire(Claim("lock", "x", 1, ""), no_wait=True)
         before = list(kept.snapshot())
         busy, wrong = Claim("lock", "x", 1, ""), Claim("lock", "x", 2, "")
-        assert not await cluster.hold(busy, now=True)
+        assert not await cluster.acquire(busy, no_wait=True)
         with pytest.raises(CoordinationError, match="for 1, not 2"):
-            await cluster.hold(wrong, now=False)
+            await cluster.acquire(wrong, no_wait=False)
         for claim in (busy, wrong):
-            await cluster.drop(claim)
+            await cluster.release(claim)
         assert list(kept.snapshot()) == before
 
     asyncio.run(main())
@@ -295,14 +295,14 @@ def test_a_cluster_that_was_taken_back_to_a_backup_ends_the_sessions_it_had_then
         cluster, claim = ClusterBackend(lambda _: [Quick(kept)], 0.5, ""), Claim("lock", "x", 1, "")
         opened = await cluster._session()
         backup = list(kept.snapshot())
-        assert await cluster.hold(claim, now=True)
+        assert await cluster.acquire(claim, no_wait=True)
         while opened.renewal < 3:
             await asyncio.sleep(0.01)
         kept.restore(backup)
         assert claim.lease is not None
-        while not claim.lease.why:
+        while not claim.lease.end_reason:
             await asyncio.sleep(0.01)
-        assert "taken back to an earlier state" in claim.lease.why
+        assert "taken back to an earlier state" in claim.lease.end_reason
 
     asyncio.run(main())
 
@@ -318,8 +318,8 @@ def test_a_watcher_that_is_woken_for_nothing_just_as_its_session_ends_hears_of_t
                     opened.lease.end("it was not renewed")
                 return [(1, 7)]
 
-        cluster = ClusterBackend(lambda patience_s: [Member()], 3600, "")
+        cluster = ClusterBackend(lambda timeout_s: [Member()], 3600, "")
         with pytest.raises(comitia.Lost, match="it was not renewed"):
-            await asyncio.wait_for(cluster._number(opened, 1, above=7), 20)
+            await asyncio.wait_for(cluster._await_number(opened, 1, above=7), 20)
 
     asyncio.run(scene())

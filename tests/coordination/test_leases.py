@@ -36,8 +36,8 @@ def test_who_renews_in_vain_is_told_when_its_time_is_over() -> None:
         told = []
         for renew in (stubborn, refused):
             lease = Lease(0.1, elapsed_s())
-            lease.on_end("me", lambda lease=lease: told.append(lease.over))  # type: ignore[misc]
-            await lease.keep(renew)
+            lease.on_end("me", lambda lease=lease: told.append(lease.ended))  # type: ignore[misc]
+            await lease.keep_alive(renew)
         return told
 
     assert asyncio.run(main()) == [True, True]
@@ -58,8 +58,8 @@ def test_who_renews_and_is_refused_is_told_when_its_time_is_over(
     async def main() -> list[str]:
         told: list[str] = []
         lease = Lease(0.6, 0)
-        lease.on_end("me", lambda: told.append(lease.why))
-        await lease.keep(refused)
+        lease.on_end("me", lambda: told.append(lease.end_reason))
+        await lease.keep_alive(refused)
         return told
 
     monkeypatch.setattr("comitia.coordination.lease.elapsed_s", lambda: now_s[0])
@@ -80,8 +80,8 @@ def test_a_program_whose_machine_was_suspended_is_told_soon(
 
     async def main() -> str:
         lease = Lease(30, 0)
-        await lease.keep(stubborn)
-        return lease.why
+        await lease.keep_alive(stubborn)
+        return lease.end_reason
 
     monkeypatch.setattr("comitia.coordination.lease.elapsed_s", lambda: now_s[0])
     monkeypatch.setattr("comitia.coordination.lease.asyncio.sleep", sleep)
@@ -100,12 +100,12 @@ def test_servers_are_asked_at_once_when_the_clock_was_set_right(
 
     async def main() -> None:
         lease = Lease(3600, elapsed_s())
-        keeping = asyncio.create_task(lease.keep(renew))
+        keeping = asyncio.create_task(lease.keep_alive(renew))
         await asyncio.sleep(0)
-        assert not lease.over
+        assert not lease.ended
         shown_s[0] += 60
         await keeping
-        assert lease.over
+        assert lease.ended
 
     monkeypatch.setattr("comitia.coordination.lease.wall_clock_offset_s", lambda: shown_s[0])
     monkeypatch.setattr("comitia.coordination.lease.MAX_SLEEP_S", 0.01)
@@ -123,11 +123,11 @@ def test_a_renewal_that_fails_is_tried_again_until_the_time_is_over() -> None:
 
     async def main() -> None:
         lease = Lease(3, elapsed_s())
-        keeping = asyncio.create_task(lease.keep(renew))
-        while len(tries) < 4 and not lease.over:
+        keeping = asyncio.create_task(lease.keep_alive(renew))
+        while len(tries) < 4 and not lease.ended:
             await asyncio.sleep(0.01)
         await asyncio.sleep(0)
-        assert not lease.over and lease.deadline_s > tries[2] + 3
+        assert not lease.ended and lease.deadline_s > tries[2] + 3
         keeping.cancel()
 
     asyncio.run(main())
@@ -136,11 +136,11 @@ def test_a_renewal_that_fails_is_tried_again_until_the_time_is_over() -> None:
 class Late(LockBackend):
     """Its servers give a lock whose time was over when the answer came."""
 
-    async def hold(self, claim: Claim, now: bool) -> bool:
+    async def acquire(self, claim: Claim, no_wait: bool) -> bool:
         claim.lease, claim.token = Lease(1, elapsed_s() - 2), 7
         return True
 
-    async def drop(self, claim: Claim) -> None:
+    async def release(self, claim: Claim) -> None:
         pass
 
 
@@ -155,7 +155,7 @@ class Ending(LockBackend):
     def __init__(self) -> None:
         self.sessions: list[Lease] = []
 
-    async def hold(self, claim: Claim, now: bool) -> bool:
+    async def acquire(self, claim: Claim, no_wait: bool) -> bool:
         claim.lease = Lease(60, elapsed_s())
         self.sessions.append(claim.lease)
         if len(self.sessions) < 3:
@@ -164,7 +164,7 @@ class Ending(LockBackend):
         claim.token = 7
         return True
 
-    async def drop(self, claim: Claim) -> None:
+    async def release(self, claim: Claim) -> None:
         pass
 
 
@@ -178,11 +178,11 @@ def test_a_program_whose_session_ends_while_it_waits_waits_in_another(wait: floa
 class Silent(LockBackend):
     """Its servers do not answer, and have ended the session when the program gives up."""
 
-    async def hold(self, claim: Claim, now: bool) -> bool:
+    async def acquire(self, claim: Claim, no_wait: bool) -> bool:
         claim.lease = Lease(60, elapsed_s())
         return await asyncio.Event().wait()
 
-    async def drop(self, claim: Claim) -> None:
+    async def release(self, claim: Claim) -> None:
         raise Lost("the servers have ended this session")
 
 
@@ -193,7 +193,7 @@ def test_a_program_that_gives_up_in_an_ended_session_has_not_lost_anything() -> 
 
 def test_a_lease_counts_from_before_the_renewal_was_sent_and_never_stands_again() -> None:
     lease = Lease(10, elapsed_s() - 10)
-    assert lease.over
+    assert lease.ended
     lease.deadline_s = elapsed_s() + 10
     with pytest.raises(Lost, match="the lock is lost: it was not renewed for 10 s"):
         lease.check("the lock")
@@ -219,7 +219,7 @@ class Slow:
     def add(self, place: str, name: str, value: str) -> None:
         self.names.append(name)
 
-    def turn(self, place: str, name: str, size: int, tell: Callable[..., object]) -> int:
+    def poll(self, place: str, name: str, size: int, tell: Callable[..., object]) -> int:
         return 7
 
     def entries(self, place: str) -> list[QueueEntry]:

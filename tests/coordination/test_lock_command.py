@@ -60,7 +60,7 @@ def test_a_command_is_not_run_without_the_lock(
 
 def take_away(session: LockSession) -> None:
     """End all other sessions."""
-    ask = session._runtime.backend._ask  # type: ignore[attr-defined]
+    ask = session._runtime.backend._request  # type: ignore[attr-defined]
     ended = 0
     while not ended:  # it may be renewed just now
         for name, renewal, _ in session._run(ask("ASK", "SESSIONS")).result():

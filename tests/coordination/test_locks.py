@@ -413,14 +413,16 @@ def test_a_child_process_does_not_wait_for_a_thread_of_its_parent() -> None:
         return made()
 
     session = LockSession(make)
-    first = threading.Thread(target=lambda: session._runtime.home)  # the first use, in whatever way
+    first = threading.Thread(
+        target=lambda: session._runtime.loop_thread
+    )  # the first use, in whatever way
     first.start()
     making.wait()
     child = os.fork()
     if not child:
         signal.signal(signal.SIGALRM, signal.SIG_DFL)
         signal.alarm(10)
-        assert session._runtime.home
+        assert session._runtime.loop_thread
         os._exit(0)
     forked.set()
     first.join()

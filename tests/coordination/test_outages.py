@@ -135,8 +135,8 @@ def test_a_holder_is_told_at_the_deadline_and_not_after_the_pause_between_renewa
 
     async def scene():
         kept, told = lease.Lease(0.05, lease.elapsed_s(), resumable), []
-        kept.on_end("holder", lambda: told.append(kept.why), urgent=resumable)
-        await asyncio.wait_for(kept.keep(lambda: asyncio.sleep(TTL_S)), LONG_S)
+        kept.on_end("holder", lambda: told.append(kept.end_reason), urgent=resumable)
+        await asyncio.wait_for(kept.keep_alive(lambda: asyncio.sleep(TTL_S)), LONG_S)
         return told
 
     assert asyncio.run(scene()) == ["it was not renewed for 0.05 s"]

@@ -85,7 +85,7 @@ def hanging_disk(process: int, file: Path) -> Iterator[None]:
 
 
 def term_of(line: etcd.EtcdSession) -> str:
-    return str(line._ask("/kv/range", {"key": "AA=="})["header"]["raft_term"])
+    return str(line._request("/kv/range", {"key": "AA=="})["header"]["raft_term"])
 
 
 @pytest.mark.slow
@@ -99,7 +99,7 @@ def test_an_etcd_leader_whose_disk_hangs_renews_nothing(tmp_path: Path) -> None:
         at = [Endpoint("127.0.0.1", port) for port in servers.ports[:3]]
         line = etcd.EtcdSession([at[leader]], ttl_s=60)  # the lease must outlast a slow election
         line.renew()
-        term, version = term_of(line), line._ask("/maintenance/status", {})["version"]
+        term, version = term_of(line), line._request("/maintenance/status", {})["version"]
         (log,) = (tmp_path / f"etcd{leader}" / "member" / "wal").glob("0*.wal")
         with hanging_disk(servers.processes[leader].pid, log):
             others = [each for each in at if each != at[leader]]
@@ -108,11 +108,11 @@ def test_an_etcd_leader_whose_disk_hangs_renews_nothing(tmp_path: Path) -> None:
                 with suppress(Unreachable):  # until they have elected another
                     other = etcd.EtcdSession(others, ttl_s=3)
                     replaced = (
-                        other._ask("/kv/range", {"key": "AA=="})["header"]["raft_term"] != term
+                        other._request("/kv/range", {"key": "AA=="})["header"]["raft_term"] != term
                     )
                     other.end()
             if version.startswith("3.4."):  # it answers as ever; later versions notice the hang
-                answer = line._ask("/lease/keepalive", {"ID": line._lease})
+                answer = line._request("/lease/keepalive", {"ID": line._lease})
                 assert int(answer["result"]["TTL"]) > 0
             with pytest.raises(Unreachable):
                 line.renew()

@@ -137,7 +137,7 @@ def queue(made: Any, count: int, first: int = 0) -> None:
     """Let so many entries stand in a place, numbered from `first` on, and the last be ours."""
     numbers = [(first + n + (1 << 31)) % (1 << 32) - (1 << 31) for n in range(count)]
     made._client.nodes = [f"{n}_{number:010d}" for n, number in enumerate(numbers)]
-    made._made[str(count - 1)] = made._client.nodes[-1]
+    made._nodes[str(count - 1)] = made._client.nodes[-1]
 
 
 def test_a_look_costs_the_same_however_many_wait(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -145,7 +145,7 @@ def test_a_look_costs_the_same_however_many_wait(monkeypatch: pytest.MonkeyPatch
     for count in (2, 500):
         queue(made, count)
         made._client.asked = 0
-        assert made.turn("lock:x", str(count - 1), 1, print) == 0
+        assert made.poll("lock:x", str(count - 1), 1, print) == 0
         assert made._client.asked == 2
         assert made._client.watched[-1].endswith(f"/{made._client.nodes[-2]}")
 

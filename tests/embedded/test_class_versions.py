@@ -133,7 +133,7 @@ def test_new_methods_are_there_once_all_members_run_them(tmp_path):
                 time.sleep(0.05)
     assert stocks[3].take("chair", note="now") == "1 now"
     assert [stock.of("chair") for stock in stocks.values()] == [1, 1, 1]  # so each has it all
-    states = {access_to(stock).member.machine.begin_with() for stock in stocks.values()}
+    states = {access_to(stock).member.machine.pack_object() for stock in stocks.values()}
     assert len(states) == 1
     for stock in stocks.values():
         comitia.close(stock)

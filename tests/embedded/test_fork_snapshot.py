@@ -75,7 +75,7 @@ def test_a_clean_end_waits_until_a_large_object_is_written_down(tmp_path, monkey
         stock.put("table")
         monkeypatch.setattr(machines, "MAX_INLINE_ENTRIES", 1)
         monkeypatch.setattr(machines, "run_in_fork", slowly)
-    assert "the end waits until the object is written down" in caplog.text
+    assert "the shutdown waits for a snapshot" in caplog.text
     monkeypatch.undo()
     with comitia.open(Stock, tmp_path) as stock:
         host = access_to(stock).member._host

@@ -63,11 +63,11 @@ def test_members_that_differ_by_a_query_nobody_looked_at_become_equal(members, m
     with monkeypatch.context() as blind:
         blind.setattr(mutation_check, "ALWAYS_CHECKED", 0)
         for each in members:
-            access_to(each).member.machine.guard._rest_s = float("inf")
+            access_to(each).member.machine.mutation_check._next_check_s = float("inf")
         assert members[0].of("a") == 0
     assert members[0].kinds.local() == 2
     for each in members:
-        access_to(each).member._agreement.comparing._due_s = 0.0
+        access_to(each).member._schema.divergence._due_s = 0.0
     while "differs from that of" not in caplog.text or NAMED not in caplog.text:
         members[1].see("b")  # work goes on
         time.sleep(0.01)

@@ -197,7 +197,7 @@ def test_nobody_waits_for_ever_for_a_member_that_stands_still(tmp_path, monkeypa
         told = asyncio.run(ask_all())
         unknown, never = comitia.OutcomeUnknown, comitia.NotExecuted
         assert [type(each) for each in told] == [unknown, unknown, never, NoAnswer]
-        with comitia.within(0.1), pytest.raises(unknown, match="stands still"):
+        with comitia.within(0.1), pytest.raises(unknown, match="is paused"):
             stock.put("chair")
         owner.send_signal(signal.SIGCONT)
         # Who looks may rely on it: what nobody waits for any more is not done later.
@@ -283,7 +283,7 @@ def test_only_what_was_sent_whole_is_in_doubt_when_the_other_process_dies(tmp_pa
             for _ in range(3)
         ]
         for ask in asks:
-            attached.take(ask)
+            attached.submit(ask)
         with member.accept()[0] as visitor:
             (length,) = server.LENGTH.unpack(visitor.recv(4, socket.MSG_WAITALL))
             assert len(visitor.recv(length, socket.MSG_WAITALL)) == length
@@ -307,8 +307,8 @@ class Clerk:
         """Return the numbers of the questions that arrive, at least `count`."""
         visitor, arriving, found = visitor or self.visitor, server.FrameBuffer(), []
         while len(found) < count:
-            size = visitor.recv_into(arriving.room())
-            found += [server._decode(data)[0] for data in arriving.came(size)]
+            size = visitor.recv_into(arriving.free_space())
+            found += [server._decode(data)[0] for data in arriving.take_frames(size)]
         return found
 
     def answer(self, numbers):
@@ -317,7 +317,7 @@ class Clerk:
 
     def call(self):
         ask = PendingCall("query", [b".of"], 60)
-        self.attached.take_here(ask)
+        self.attached.submit_blocking(ask)
         return ask.wait()
 
     def close(self):
@@ -359,7 +359,7 @@ def test_threads_that_call_in_a_loop_wake_each_other(clerk, looping, monkeypatch
     with ThreadPoolExecutor(3) as pool:
         calls = [pool.submit(clerk.call) for _ in range(3)]
         numbers = clerk.questions(3)
-        held, woken = clerk.attached._turns.held, as_completed(calls)
+        held, woken = clerk.attached._chain.held, as_completed(calls)
         clerk.answer(numbers)
         assert next(woken).result() == b"1"
         if end == "another call":
@@ -381,18 +381,18 @@ def test_a_thread_that_leaves_its_loop_keeps_no_answer_from_the_others(clerk, lo
 def test_only_a_thread_that_has_called_promptly_for_a_while_waits_for_its_turn(monkeypatch):
     now_s, taken, ask = 0.0, reply_order.ReplyChain(), PendingCall("query", [b".of"], 60)
     monkeypatch.setattr(reply_order, "monotonic", lambda: now_s)
-    ask.end(b"1")
+    ask.complete(b"1")
     loops = []
     for pause_s in [0.0] * (reply_order.STREAK + 1) + [0.01, 0.0]:
         now_s += pause_s
-        loops.append(taken.loops())
+        loops.append(taken.is_looping())
         taken.wait(ask)
     assert loops == [False] * reply_order.STREAK + [True, False, False]
 
 
 def test_threads_that_call_one_after_the_other_use_one_connection(tmp_path):
     with owner_of(tmp_path), comitia.open(Stock, tmp_path) as stock:
-        behind, used = access_to(stock)._behind, set()
+        behind, used = access_to(stock)._target, set()
         for count in range(2, 6):
             with ThreadPoolExecutor(1) as pool:
                 assert pool.submit(stock.put, "chair").result() == count
@@ -407,12 +407,12 @@ def test_messages_are_found_wherever_their_bytes_are_cut(piece):
     data = b"".join(server.LENGTH.pack(len(each)) + each for each in messages)
     arriving, found = server.FrameBuffer(), []
     while data:
-        room = arriving.room()
+        room = arriving.free_space()
         size = min(piece, len(room), len(data))
         room[:size], data = data[:size], data[size:]
-        found += map(bytes, arriving.came(size))
+        found += map(bytes, arriving.take_frames(size))
     assert found == messages
-    assert len(arriving.room()) == server.BUFFER_BYTES
+    assert len(arriving.free_space()) == server.BUFFER_BYTES
 
 
 def test_a_thread_that_calls_just_as_no_others_are_expected_any_more_is_not_forgotten(
@@ -432,9 +432,9 @@ def test_a_thread_that_calls_just_as_no_others_are_expected_any_more_is_not_forg
 
         def __len__(self):
             counted = super().__len__()
-            if threading.current_thread() is clerk.attached._reader and not first.over:
+            if threading.current_thread() is clerk.attached._reader and not first.done:
                 clerk.attached._expected = 2  # as after two answers that came together
-                caller = threading.Thread(target=clerk.attached.take_here, args=(late,))
+                caller = threading.Thread(target=clerk.attached.submit_blocking, args=(late,))
                 caller.start()
                 caller.join()
             return counted
@@ -442,8 +442,8 @@ def test_a_thread_that_calls_just_as_no_others_are_expected_any_more_is_not_forg
         def __bool__(self):
             return super().__len__() > 0
 
-    clerk.attached._gathered = Gathered()
-    clerk.attached.take(first)
+    clerk.attached._batch = Gathered()
+    clerk.attached.submit(first)
     clerk.answer(clerk.questions(1))
     clerk.answer(clerk.questions(1))
     assert late.wait() == b"1"
@@ -495,7 +495,7 @@ def test_a_call_whose_process_is_killed_is_in_doubt_and_a_question_is_asked_agai
         assert stock.of("chair") == 1
         owner.send_signal(signal.SIGSTOP)
         threading.Timer(0.3, owner.kill).start()
-        with pytest.raises(comitia.OutcomeUnknown, match="ended meanwhile"):
+        with pytest.raises(comitia.OutcomeUnknown, match="ended during the call"):
             stock.put("chair")
         assert stock.of("chair") in (1, 2)
         assert access_to(stock).member is not None, "this process has it now"

@@ -85,12 +85,12 @@ def test_members_that_lack_a_field_are_told_none_that_has_its_default(version):
     look, data = SchemaUsage(), values.pack(plain)
     old = version("item: str")
     values.unpack(data, look)
-    assert look.strange == {("orders:Order", "note")}
+    assert look.unknown_fields == {("orders:Order", "note")}
     new = version("item: str", "note: str = ''")
     plain, noted = new(item="table"), new(item="table", note="fragile")
     with pytest.raises(SerializationError, match=r"Order\.note"):
-        values.pack([noted], without=look.strange)
-    data = values.pack([plain], without=look.strange)
+        values.pack([noted], without=look.unknown_fields)
+    data = values.pack([plain], without=look.unknown_fields)
     assert values.unpack(data) == [plain]
     old = version("item: str")
     assert values.unpack(data) == [old(item="table")]

@@ -102,11 +102,11 @@ def test_a_command_that_asks_for_too_much_memory_does_not_end_the_object(tmp_pat
 
 def test_among_several_members_who_finds_no_memory_stops_and_says_what_to_do():
     machine = ObjectMachine(Stock())
-    values = machine.values
-    machine.apply([[b"LEVEL", b"1", b"1", machine.begin_with()]])
+    values = machine.serializer
+    machine.apply([[b"LEVEL", b"1", b"1", machine.pack_object()]])
     crash = [b".crash", values.pack((MemoryError(),)), values.pack(None)]
     with pytest.raises(MemoryError, match="let it refuse that, and start all members"):
-        machine.apply([machine.written(crash, 0, 1)])
+        machine.apply([machine.to_log_command(crash, 0, 1)])
 
 
 def test_an_answer_is_a_copy(stock):
@@ -391,6 +391,6 @@ def test_an_error_in_the_care_of_a_member_is_not_taken_for_a_clean_end(
 
     with comitia.open(Stock, tmp_path) as stock:
         member = access_to(stock).member
-        monkeypatch.setattr(type(member._agreement.comparing), "look", look)
+        monkeypatch.setattr(type(member._schema.divergence), "tick", look)
         member._thread.join()
     assert "out of order" in caplog.text and "the member stops" in caplog.text

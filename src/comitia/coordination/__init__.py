@@ -1,15 +1,8 @@
-"""`comitia.connect(url)`: locks with fencing tokens, leadership and related tools, for programs.
+"""`comitia.connect(url)`: distributed locks with fencing tokens, elections and related tools.
 
-A program has a `Session` (`session.py`) and holds locks by its `Block`s (`locks.py`).  Both serve
-threads and asyncio alike (`sync_async.py`), since a separate loop sends all requests to the servers
-(`runtime.py`, `loop_thread.py`).  `lease.py` knows when a lock is lost, `shutdown.py` when the
-process ends.  `urls.py` and `endpoints.py` read URLs.  Behind the session stands a `Backend`
-(`backends/interface.py`):
-
-| file | where locks are kept |
-|---|---|
-| `backends/cluster.py` | a Comitia cluster; or, by `backends/embedded.py`, the one of an object of
-this program |
-| `backends/redlock.py` | independent Redis masters, as Redis' page on distributed locks says |
-| `backends/queue_locks.py` | ZooKeeper (`backends/zookeeper.py`) and etcd (`backends/etcd.py`) |
+A program opens a `LockSession` (`session.py`), which returns `DistributedLock` objects
+(`locks.py`).  Threads and asyncio can use both (`sync_async.py`), because an event loop in a
+background thread sends all requests (`runtime.py`, `loop_thread.py`).  `lease.py` decides when a
+lock is lost, and `shutdown.py` releases locks when the process exits.  `urls.py` and `endpoints.py`
+parse URLs.  `backends/` has a client for each kind of server that can store locks.
 """

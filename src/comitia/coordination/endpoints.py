@@ -1,4 +1,4 @@
-"""The servers that keep locks, and the program's identity there, as a URL gives them."""
+"""Parses the addresses, credentials and TLS options in the URL of a lock service."""
 
 from __future__ import annotations
 
@@ -9,27 +9,27 @@ from typing import NamedTuple
 from urllib.parse import parse_qsl, unquote, urlsplit
 
 SYSTEM = "system"
-"""In place of a file: the authorities that this machine trusts by default."""
+"""The value of `ca=` that selects the system's certificate authorities."""
 TLS_OPTIONS = ("ca", "cert", "key")
-"""Options of a URL that ask for encryption."""
+"""The URL options that turn on TLS."""
 
 
 class Endpoint(NamedTuple):
-    """The address of one server, and our identity there."""
+    """The address of one server, with the client's credentials and TLS files for it."""
 
     host: str
     port: int
     user: str | None = None
     password: str | None = None
     authority: str | None = None
-    """With encryption: the authority that vouches for it, as the path of ca.crt, or SYSTEM."""
+    """The path of the CA certificate that verifies the server, or SYSTEM; None without TLS."""
     certificate: str | None = None
-    """The path of our certificate, if the server asks for one; its key is in `key`."""
+    """The path of the client certificate, if any; `key` is the path of its private key."""
     key: str | None = None
 
     @property
     def authority_file(self) -> str | None:
-        """Return the path of `authority`, or None for the system's authorities."""
+        """The path of `authority`, or None for the system's authorities."""
         return None if self.authority == SYSTEM else self.authority
 
     def __str__(self) -> str:
@@ -37,14 +37,14 @@ class Endpoint(NamedTuple):
 
 
 class ParsedURL(NamedTuple):
-    """A parsed URL."""
+    """The servers and the time to live that a URL specifies."""
 
     servers: Sequence[Endpoint]
     ttl_s: float
 
 
-def parse_url(url: str, port: int, nowhere: str, ttl_s: float) -> ParsedURL:
-    """Parse `url`.  Servers without a port get `port`; a URL without any server means `nowhere`.
+def parse_url(url: str, port: int, default_hosts: str, ttl_s: float) -> ParsedURL:
+    """Parse `url`, with `port` as the default port and `default_hosts` if it names no server.
 
     Raises ValueError, whose text contains no password.
     """
@@ -63,14 +63,16 @@ def parse_url(url: str, port: int, nowhere: str, ttl_s: float) -> ParsedURL:
             given = options["ttl"]
             raise ValueError(f"{shown!r}: ttl is a number of seconds, not {given!r}") from error
     files = _tls_files(options, shown)
-    found = [_parse_endpoint(each, port, shown) for each in (parts.netloc or nowhere).split(",")]
+    found = [
+        _parse_endpoint(each, port, shown) for each in (parts.netloc or default_hosts).split(",")
+    ]
     if len({(each.host, each.port) for each in found}) < len(found):
         raise ValueError(f"{shown!r} names a server twice")
     return ParsedURL([Endpoint(*each[:4], *files) for each in found], ttl_s)
 
 
 def share_credentials(servers: Sequence[Endpoint]) -> Sequence[Endpoint]:
-    """Return `servers`, all with the user and password that the URL gives only for the first."""
+    """Give all `servers` the first one's user and password, unless another has its own."""
     first, *others = servers
     if any(each.user or each.password for each in others):
         return servers

@@ -1,4 +1,4 @@
-"""The exceptions of calls and blocks."""
+"""The exceptions of sessions and locks."""
 
 from __future__ import annotations
 
@@ -6,22 +6,24 @@ from comitia.errors import Error
 
 
 class CoordinationError(Error):
-    """The base class of the errors below."""
+    """The base class of all errors of sessions and locks."""
 
 
 class Lost(CoordinationError):
-    """Another program may hold the lock: stop, and touch nothing that it guards."""
+    """The lock was lost, and another program may hold it: stop using what it protects."""
 
 
 class NotAcquired(CoordinationError, TimeoutError):
-    """Others held the lock, or no server answered, for as long as this program was ready to wait;
-    the block did not run.  The text names the reason.
+    """The lock was not acquired within `wait` seconds, so the block did not run.
+
+    The message says whether others held the lock or the servers did not answer.  A barrier that
+    does not open in time raises this, too.
     """
 
 
 class Unreachable(CoordinationError, ConnectionError):
-    """Too few servers answer; the text gives the result for each of them."""
+    """Too few servers answer; the message gives the error for each of them."""
 
 
 class Unsupported(CoordinationError):
-    """This backend cannot guarantee the requested feature, so it refuses it."""
+    """These servers cannot provide the requested feature safely."""

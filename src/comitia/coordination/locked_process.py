@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 TOKEN = "COMITIA_FENCING_TOKEN"
 """The environment variable in which the program finds its fencing token."""
 LOST = 75
-"""The exit code that stands for a lost lock."""
+"""The exit code that reports a lost lock."""
 GRACE_S = 0.5
 """The time between SIGTERM and SIGKILL; it is short because another holder may start soon."""
 POLL_S = 0.02
@@ -35,7 +35,7 @@ class LockedProcess:
     def __init__(self, command: Sequence[str]) -> None:
         self._command = command
         self._process: subprocess.Popen[bytes] | None = None
-        self._guard = threading.Lock()
+        self._mutex = threading.Lock()
         self._lost = False
         self._stopping: Sequence[int] = ()  # process IDs; a negative one is a process group
         self._early: list[int] = []  # signals that arrived while the command was being started
@@ -66,7 +66,7 @@ class LockedProcess:
         with _watchdog() as begin:
             before = {number: signal.signal(number, self._forward) for number in _FORWARDED_SIGNALS}
             try:
-                with self._guard:
+                with self._mutex:
                     if self._lost:
                         return LOST
                     process = self._process = begin(
@@ -115,7 +115,7 @@ class LockedProcess:
 
     def end(self) -> None:
         """Terminate the command and its descendants; the `on_lost` callback, in another thread."""
-        with self._guard:
+        with self._mutex:
             self._lost = True
         if self._process is None:
             return

@@ -1,7 +1,7 @@
-"""Locks that a program holds: `with session.lock("x") as held:`, or from `acquire()` to
-`release()`.
+"""Distributed locks: `with session.lock("x") as held:`, or `acquire()` and `release()`.
 
-Threads and tasks hold locks here; the session's loop asks the servers for them, see `runtime.py`.
+These objects are used by the program's threads and tasks.  The session's event loop sends their
+requests to the servers: see `runtime.py`.
 """
 
 from __future__ import annotations
@@ -26,17 +26,17 @@ from comitia.coordination.sync_async import DualMethod, forbid_in_event_loop
 R = TypeVar("R")
 
 OnLost = Callable[[], object] | Literal["exit"] | None
-"""The reaction to a loss inside the block: see `Session.lock`."""
+"""What to do when a held lock is lost: see `LockSession.lock`."""
 EXIT = 75
-"""The exit code of a process that was to end when it lost a lock."""
+"""The exit code with which `on_lost="exit"` ends the process."""
 RETRY_S = 0.1
-"""The pause before a failed attempt is repeated."""
+"""The delay before a failed attempt is retried."""
 CLEANUP_TIMEOUT_S = 1.0
-"""How much longer than requested a program waits, so that its old claim blocks no new one."""
+"""How long a failed acquisition waits for its withdrawal, so that a retry finds no old claim."""
 
 
 class LockOptions(NamedTuple):
-    """The place that a program wants to hold, and the conditions."""
+    """The arguments of a lock, an election, a semaphore or a group membership."""
 
     kind: PlaceKind
     name: str
@@ -47,13 +47,13 @@ class LockOptions(NamedTuple):
     on_lost: OnLost
 
     @property
-    def comes_back(self) -> bool:
-        """Return whether it is taken again after a loss: a registry's entry guards nothing."""
+    def rejoins(self) -> bool:
+        """Whether to rejoin after a loss: only memberships do, since they protect nothing."""
         return self.kind == "member" and self.on_lost is None
 
 
 def validate_wait(wait: float | None) -> float | None:
-    """Return how long to wait.  Raises ValueError for an invalid time."""
+    """Return `wait` as a timeout, None for no limit.  Raises ValueError if it is invalid."""
     if wait is not None and not wait >= 0:
         raise ValueError(
             f"wait={wait:g}: want a number of seconds, 0 for not at all, or None for as long as it "
@@ -63,43 +63,50 @@ def validate_wait(wait: float | None) -> float | None:
 
 
 class HeldLock:
-    """The value that a block receives: it shows whether the lock is still held."""
+    """An acquired lock: its fencing token, and whether it is still held.
 
-    def __init__(self, block: DistributedLock, claim: Claim, task: object) -> None:
-        """The running `task` begins to wait for the lock, or this thread if `task` is None."""
-        self._block, self._claim = block, claim
-        self._who = threading.get_ident(), task
+    `with session.lock(name) as held` and `acquire()` return it.  It is also a context manager that
+    releases the lock.  It cannot be pickled: pass `token` to other processes instead.
+    """
+
+    def __init__(self, lock: DistributedLock, claim: Claim, task: object) -> None:
+        """The holder is the asyncio task `task`, or the current thread if `task` is None."""
+        self._lock, self._claim = lock, claim
+        self._holder = threading.get_ident(), task
         self._process = os.getpid()
         self._lease: Lease | None = None
-        self._inside = self._cancelled = False
+        self._active = self._cancelled = False
         self.token = 0
-        """Higher than the token of every earlier holder: see docs/locks.md."""
-        self._returning: asyncio.Future[None] | None = None
+        """The fencing token, which is greater than that of every earlier holder of this lock.
+
+        Send it with each write, so that the protected resource can reject a stale holder.
+        """
+        self._rejoining: asyncio.Future[None] | None = None
 
     @property
     def forked(self) -> bool:
-        """Return whether this is the copy in a child process, while the parent holds the lock."""
+        """Whether this process is a forked child of the holder, which does not inherit the lock."""
         return self._process != os.getpid()
 
     @property
     def lost(self) -> bool:
-        """Return whether another program may already hold the lock."""
-        return self.forked or not self._inside or self._lease is None or self._lease.over
+        """Whether the lock was lost or released, so that another program may hold it."""
+        return self.forked or not self._active or self._lease is None or self._lease.ended
 
     def check(self) -> None:
-        """Raise Lost if another program may hold the lock by now; this asks no server."""
+        """Raise `Lost` if the lock was lost or released.  This check sends no request."""
         if self.forked:
             raise Lost(f"{self._claim} is held by the process that this one was forked from")
-        if not self._inside or self._lease is None:
+        if not self._active or self._lease is None:
             raise Lost(f"{self._claim} was given back")
         self._lease.check(str(self._claim))
 
     def _release(self) -> None:
-        """Give the lock back.  Raises Lost if it was lost before."""
+        """Release the lock.  Raises `Lost` if it was lost while it was held."""
         self.__exit__(None, None, None)
 
     async def _release_aio(self) -> None:
-        await self._block._leave_aio(self, None)
+        await self._lock._leave_aio(self, None)
 
     release = DualMethod(_release, _release_aio)
 
@@ -113,9 +120,9 @@ class HeldLock:
         trace: TracebackType | None,
     ) -> None:
         try:
-            self._block._leave(self, error)
+            self._lock._leave(self, error)
         except BaseException:
-            self._block._abandon(self)
+            self._lock._abandon(self)
             raise
 
     async def __aenter__(self) -> HeldLock:
@@ -127,7 +134,7 @@ class HeldLock:
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> None:
-        await self._block._leave_aio(self, error)
+        await self._lock._leave_aio(self, error)
 
     def __reduce__(self) -> NoReturn:
         raise TypeError(
@@ -136,38 +143,45 @@ class HeldLock:
         )
 
     def __repr__(self) -> str:
-        doubt = self._inside and self._lease is not None and self._lease.in_doubt
+        doubt = self._active and self._lease is not None and self._lease.in_doubt
         state = ", in doubt" if doubt else ", lost" if self.lost else ""
         return f"<{self._claim}, token {self.token}{state}>"
 
-    def _take(self, claim: Claim) -> None:
+    def _granted(self, claim: Claim) -> None:
         self._claim, self._lease, self.token = claim, claim.lease, claim.token
-        self._inside = True
+        self._active = True
 
     def _cancel(self, task: asyncio.Task[Any] | None) -> None:
-        """The lock is lost: end the block, in the loop of the `task` that runs it."""
-        if self._inside and task is not None:
+        """Cancel the `task` that runs the block, because the lock is lost; call it in its loop."""
+        if self._active and task is not None:
             self._cancelled = True
             task.cancel()
 
-    def _stands_still(self, thread: int, task: object) -> bool:
-        """Return whether the waiting `task`, or else the waiting `thread`, is its holder."""
-        mine, own = self._who
+    def _is_blocked_by(self, thread: int, task: object) -> bool:
+        """Return whether the holder cannot release the lock while `task` (or `thread`) waits."""
+        mine, own = self._holder
         return mine == thread and not self.forked and (task is None or own in (None, task))
 
 
 class DistributedLock:
-    """Holds a lock while it is entered.  Threads and tasks may share a block, and wait in turn."""
+    """A lock, leadership, semaphore slot or group membership that a program can acquire.
 
-    def __init__(self, runtime: SessionRuntime, wish: LockOptions, again: tuple[Any, ...]) -> None:
-        """`again` makes an equal block in another process."""
-        self._runtime, self._wish, self._again = runtime, wish, again
+    Use it in `with` or `async with`, which yield a `HeldLock`, or call `acquire` and `release`.
+    Threads and tasks may share one object; each acquires the lock separately.  It is not reentrant:
+    a holder that would wait for itself gets a RuntimeError.
+    """
 
-    # -- blocks --
+    def __init__(
+        self, runtime: SessionRuntime, options: LockOptions, reduced: tuple[Any, ...]
+    ) -> None:
+        """`reduced` is the result of `__reduce__`, which recreates the lock in another process."""
+        self._runtime, self._options, self._reduced = runtime, options, reduced
+
+    # -- context managers --
 
     def __enter__(self) -> HeldLock:
         forbid_in_event_loop("`async with`")
-        return self._enter(self._wish.wait_s)
+        return self._enter(self._options.wait_s)
 
     def __exit__(
         self,
@@ -177,14 +191,14 @@ class DistributedLock:
     ) -> None:
         held = None
         try:
-            held = self._mine(None)
+            held = self._find_held(None)
             self._leave(held, error)
         except BaseException:
-            self._abandon(held or self._mine(None))
+            self._abandon(held or self._find_held(None))
             raise
 
     async def __aenter__(self) -> HeldLock:
-        return await self._enter_aio(self._wish.wait_s, cancels=True)
+        return await self._enter_aio(self._options.wait_s, cancels=True)
 
     async def __aexit__(
         self,
@@ -192,44 +206,49 @@ class DistributedLock:
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> None:
-        await self._leave_aio(self._mine(asyncio.current_task()), error)
+        await self._leave_aio(self._find_held(asyncio.current_task()), error)
 
-    # -- without a block --
+    # -- acquire and release --
 
     def _acquire(self, wait: float | None = None) -> HeldLock:
-        """Hold the lock until `release`, which may be called elsewhere.
+        """Acquire the lock and hold it until `release`, which any thread or task may call.
 
-        The call waits for `wait` seconds, or as long as the block would, and raises NotAcquired
-        rather than return without the lock.  A loss cancels no task: see `held.check`, `on_lost`.
+        Waits for at most `wait` seconds, by default the `wait` that the lock was created with, and
+        then raises `NotAcquired`.  Losing a lock that was acquired this way cancels no task: use
+        `held.check()` or `on_lost`.  In asyncio, write `await lock.acquire.aio()`.
         """
         forbid_in_event_loop("`await ....acquire.aio()`")
-        return self._enter(self._wish.wait_s if wait is None else validate_wait(wait))
+        return self._enter(self._options.wait_s if wait is None else validate_wait(wait))
 
     async def _acquire_aio(self, wait: float | None = None) -> HeldLock:
-        wait_s = self._wish.wait_s if wait is None else validate_wait(wait)
+        wait_s = self._options.wait_s if wait is None else validate_wait(wait)
         return await self._enter_aio(wait_s, cancels=False)
 
     acquire = DualMethod(_acquire, _acquire_aio)
 
     def _release(self) -> None:
-        """Give back the lock that this object has acquired, here or elsewhere in this process.
+        """Release the lock that this object has acquired, in any thread or task of this process.
 
-        Raises Lost if the lock was lost before, RuntimeError if it is not held.
+        Raises `Lost` if the lock was lost while it was held, and RuntimeError if it is not held.
+        In asyncio, write `await lock.release.aio()`.
         """
-        self._mine(None).__exit__(None, None, None)
+        self._find_held(None).__exit__(None, None, None)
 
     async def _release_aio(self) -> None:
-        await self._leave_aio(self._mine(asyncio.current_task()), None)
+        await self._leave_aio(self._find_held(asyncio.current_task()), None)
 
     release = DualMethod(_release, _release_aio)
 
     @property
     def run(self) -> LockRunner:
-        """Do some work while the lock is held, again after each loss; `run.aio` for asyncio."""
+        """`run(work)` calls `work(held)` under the lock, and again each time the lock is lost.
+
+        In asyncio, write `await lock.run.aio(work)`.  See `LockRunner`.
+        """
         return LockRunner(self)
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return self._again
+        return self._reduced
 
     def __repr__(self) -> str:
         return f"<{self._claim()}>"
@@ -240,17 +259,17 @@ class DistributedLock:
         held = self._begin(None)
         try:  # a signal handler may raise at any point of this block
             self._runtime.wait(self._hold(held._claim, wait_s))
-            return self._entered(held, lambda: self._lost(held))
+            return self._entered(held, lambda: self._handle_loss(held))
         except BaseException:
             self._abandon(held)
             raise
 
     def _leave(self, held: HeldLock, error: BaseException | None) -> None:
-        lost = self._left(held)
+        lost = self._mark_released(held)
         if held.forked:
             return  # the parent is still in its block
-        if not self._runtime.closed:  # else it was given back, as by a signal handler
-            self._runtime.wait(self._let_go_of(held))
+        if not self._runtime.closed:  # a closed session has released all its locks
+            self._runtime.wait(self._release_held(held))
         if lost is not None and error is None:
             raise lost
 
@@ -264,13 +283,13 @@ class DistributedLock:
         except BaseException:
             self._abandon(held)
             raise
-        if self._wish.on_lost is not None or self._wish.comes_back or not cancels:
-            return self._entered(held, lambda: self._lost(held))
+        if self._options.on_lost is not None or self._options.rejoins or not cancels:
+            return self._entered(held, lambda: self._handle_loss(held))
         loop, task = asyncio.get_running_loop(), asyncio.current_task()
         return self._entered(held, lambda: loop.call_soon_threadsafe(held._cancel, task), True)
 
     async def _leave_aio(self, held: HeldLock, error: BaseException | None) -> None:
-        lost, task = self._left(held), asyncio.current_task()
+        lost, task = self._mark_released(held), asyncio.current_task()
         if held.forked:
             return
         if held._cancelled and task is not None:
@@ -278,23 +297,25 @@ class DistributedLock:
             if isinstance(error, asyncio.CancelledError) and not others:
                 error = None  # it was cancelled only because of the loss
         if not self._runtime.closed:
-            released = self._runtime.run(self._let_go_of(held))
+            released = self._runtime.run(self._release_held(held))
             await asyncio.shield(asyncio.wrap_future(released))  # released even if nobody waits
         if lost is not None and error is None:
             raise lost
 
-    # -- both --
+    # -- threads and asyncio --
 
     def _claim(self) -> Claim:
-        return Claim(self._wish.kind, self._wish.name, self._wish.size, self._wish.value)
+        return Claim(
+            self._options.kind, self._options.name, self._options.size, self._options.value
+        )
 
     def _begin(self, task: object) -> HeldLock:
-        """Raise RuntimeError if this thread or task would wait for itself."""
+        """Prepare an acquisition.  Raises RuntimeError if the caller would wait for itself."""
         install_signal_handlers()
         held = HeldLock(self, self._claim(), task)
         place, size = held._claim.place, held._claim.size
         all_held = [each for each in list(self._runtime.held) if each._claim.place == place]
-        if size and sum(each._stands_still(*held._who) for each in all_held) >= size:
+        if size and sum(each._is_blocked_by(*held._holder) for each in all_held) >= size:
             raise RuntimeError(
                 f"{held._claim} is not reentrant: this caller holds it already, and "
                 "would wait for itself"
@@ -302,48 +323,50 @@ class DistributedLock:
         return held
 
     def _entered(
-        self, held: HeldLock, tell: Callable[[], object], cancels: bool = False
+        self, held: HeldLock, callback: Callable[[], object], cancels: bool = False
     ) -> HeldLock:
-        """From this moment, call `tell` if the lock is lost."""
-        held._take(held._claim)
-        self._runtime.held[held] = held._who[0]
-        urgent = cancels or self._wish.on_lost is not None
-        self._runtime.home.loop.call_soon_threadsafe(self._tell, held, tell, urgent)
+        """Record that `held` was acquired, and arrange for `callback` to run if it is lost."""
+        held._granted(held._claim)
+        self._runtime.held[held] = held._holder[0]
+        urgent = cancels or self._options.on_lost is not None
+        self._runtime.loop_thread.loop.call_soon_threadsafe(self._on_loss, held, callback, urgent)
         return held
 
-    def _tell(self, held: HeldLock, tell: Callable[[], object], urgent: bool = False) -> None:
+    def _on_loss(
+        self, held: HeldLock, callback: Callable[[], object], urgent: bool = False
+    ) -> None:
         assert held._lease is not None
-        held._lease.on_end(held._claim, lambda: _notify(tell), urgent)
+        held._lease.on_end(held._claim, lambda: _notify(callback), urgent)
 
-    def _mine(self, task: object) -> HeldLock:
-        """Return the lock that `task`, or this thread, has acquired, or else another caller's."""
-        here: list[HeldLock] = [each for each in list(self._runtime.held) if each._block is self]
+    def _find_held(self, task: object) -> HeldLock:
+        """Return this object's latest acquisition by `task` or this thread, or else by anyone."""
+        here: list[HeldLock] = [each for each in list(self._runtime.held) if each._lock is self]
         if not here:
             raise RuntimeError(
-                f"{self._claim()} is not held by this object: keep what session.{self._wish.kind}"
-                "(...) returned, and call release() of that"
+                f"{self._claim()} is not held by this object: keep what "
+                f"session.{self._options.kind}(...) returned, and call release() of that"
             )
         who = threading.get_ident(), task
-        return ([each for each in here if each._who == who] or here)[-1]
+        return ([each for each in here if each._holder == who] or here)[-1]
 
-    def _left(self, held: HeldLock) -> Lost | None:
-        """Return the exception to raise if the lock was lost, and not given back before."""
+    def _mark_released(self, held: HeldLock) -> Lost | None:
+        """Mark `held` as released, and return the exception to raise if it had been lost."""
         lost = None
-        if held._inside and not self._wish.comes_back:
+        if held._active and not self._options.rejoins:
             try:
                 held.check()
             except Lost as error:
                 lost = error
-        held._inside = False
+        held._active = False
         self._runtime.held.pop(held, None)
         return lost
 
     def _abandon(self, held: HeldLock) -> None:
-        """Leave the block, whatever the state of `held`, without waiting."""
-        held._inside = False
+        """Release `held` in the background, whatever its state."""
+        held._active = False
         self._runtime.held.pop(held, None)
         with contextlib.suppress(RuntimeError):  # a closed session holds nothing
-            self._runtime.run(self._let_go_of(held))
+            self._runtime.run(self._release_held(held))
 
     # -- in the session's loop --
 
@@ -354,15 +377,15 @@ class DistributedLock:
             if not claim.wanted:
                 raise asyncio.CancelledError
             backend = self._runtime.backend
-            holding = claim.holding = asyncio.ensure_future(backend.hold(claim, wait_s == 0))
+            holding = claim.acquiring = asyncio.ensure_future(backend.acquire(claim, wait_s == 0))
             left_s = None if until_s is None else max(0.0, until_s - elapsed_s())
             await asyncio.wait([holding], timeout=left_s)
             if not holding.done():
-                silent = "others hold it" if claim.taken else "the servers did not answer"
-                why = backend.problem or silent
+                silent = "others hold it" if claim.contended else "the servers did not answer"
+                why = backend.last_error or silent
                 # A slow release continues in the background, and an ended session needs none.
                 with contextlib.suppress(Lost, TimeoutError):
-                    await with_timeout(self._let_go(claim), CLEANUP_TIMEOUT_S)
+                    await with_timeout(self._withdraw(claim), CLEANUP_TIMEOUT_S)
                 raise NotAcquired(f"{claim} was not acquired within {wait_s:g} s: {why}")
             try:
                 held = holding.result()
@@ -372,7 +395,7 @@ class DistributedLock:
                 if self._runtime.closed:
                     raise
                 with contextlib.suppress(Lost, TimeoutError):
-                    await with_timeout(self._give_back(claim), CLEANUP_TIMEOUT_S)
+                    await with_timeout(self._release_claim(claim), CLEANUP_TIMEOUT_S)
                 await asyncio.sleep(RETRY_S)
             else:
                 break
@@ -381,34 +404,34 @@ class DistributedLock:
         assert claim.lease is not None and claim.token
         claim.lease.check(str(claim))  # the answer may have taken longer than the lease lasts
 
-    async def _let_go_of(self, held: HeldLock) -> None:
-        if held._returning is not None:
-            await cancel_and_wait(held._returning)
-        await self._let_go(held._claim)
+    async def _release_held(self, held: HeldLock) -> None:
+        if held._rejoining is not None:
+            await cancel_and_wait(held._rejoining)
+        await self._withdraw(held._claim)
 
-    async def _let_go(self, claim: Claim) -> None:
-        """Make sure that `claim` is not held, and never will be, whatever its state."""
+    async def _withdraw(self, claim: Claim) -> None:
+        """Stop acquiring `claim`, and release it if it was granted."""
         claim.wanted = False
-        if claim.holding is not None:
-            await cancel_and_wait(claim.holding)
-        await self._give_back(claim)
+        if claim.acquiring is not None:
+            await cancel_and_wait(claim.acquiring)
+        await self._release_claim(claim)
 
-    async def _give_back(self, claim: Claim) -> None:
-        """Drop `claim` from the session in which it was made, if that has not ended."""
+    async def _release_claim(self, claim: Claim) -> None:
+        """Release `claim` on the servers, retrying until that succeeds or its session has ended."""
         if claim.lease is not None:
-            claim.lease.forget(claim)
-        while claim.lease is not None and not claim.lease.over:
+            claim.lease.remove_callback(claim)
+        while claim.lease is not None and not claim.lease.ended:
             try:
-                await self._runtime.backend.drop(claim)
+                await self._runtime.backend.release(claim)
             except Unreachable:
                 await asyncio.sleep(RETRY_S)
             else:
                 # A claim may be dropped twice, and servers remember drops of unknown claims.
                 claim.lease = None
 
-    def _lost(self, held: HeldLock) -> None:
-        """The lock is lost; this method must not wait."""
-        on_lost = self._wish.on_lost
+    def _handle_loss(self, held: HeldLock) -> None:
+        """React to the loss of `held` as `on_lost` says.  This method must not block."""
+        on_lost = self._options.on_lost
         if on_lost == "exit":
             if self._runtime.ending:
                 return
@@ -417,66 +440,65 @@ class DistributedLock:
             os._exit(EXIT)
         elif on_lost is not None:
             threading.Thread(target=on_lost, name="comitia lost", daemon=True).start()
-        elif self._wish.comes_back and held._inside:
-            held._returning = asyncio.ensure_future(self._come_back(held))
+        elif self._options.rejoins and held._active:
+            held._rejoining = asyncio.ensure_future(self._rejoin(held))
 
-    async def _come_back(self, held: HeldLock) -> None:
-        """Take a lost lock again, with a new token, unless the block or the session ends."""
+    async def _rejoin(self, held: HeldLock) -> None:
+        """Acquire a lost membership again, with a new token, unless its block or session ends."""
         while not self._runtime.closed:
             claim = held._claim = self._claim()
             try:
                 await self._hold(claim, None)
             except CoordinationError:
-                await self._let_go(claim)
+                await self._withdraw(claim)
                 await asyncio.sleep(RETRY_S)
             else:
-                held._take(claim)
-                self._tell(held, lambda: self._lost(held))
+                held._granted(claim)
+                self._on_loss(held, lambda: self._handle_loss(held))
                 break
 
 
-def _notify(tell: Callable[[], object]) -> None:
-    with contextlib.suppress(RuntimeError):  # the loop to be notified was closed
-        tell()
+def _notify(callback: Callable[[], object]) -> None:
+    with contextlib.suppress(RuntimeError):  # the holder's event loop is closed
+        callback()
 
 
 class LockRunner:
-    """Work that starts anew in each term of office: see `DistributedLock.run`."""
+    """Runs a function under a lock, and restarts it after each loss: the type of `lock.run`."""
 
-    def __init__(self, block: DistributedLock) -> None:
-        self._block = block
+    def __init__(self, lock: DistributedLock) -> None:
+        self._lock = lock
 
     def __call__(self, work: Callable[[HeldLock], R]) -> R:
-        """Return the result of `work(held)`; after a loss, take the lock again and call `work`
-        again.
+        """Return `work(held)`; if it ends with a lost lock, reacquire the lock and call it again.
 
-        So leadership returns automatically, with a new token, and never before the work of the last
-        term has ended.  A thread cannot be stopped: `work` must return when it finds `held.lost`,
-        or let `held.check()` raise Lost.  A block with `wait` gives up after that time in each
-        attempt.
+        A leader thus becomes a candidate again automatically.  Each call gets a new token, and
+        starts only after the previous one has ended.  A thread cannot be cancelled, so `work` must
+        return when `held.lost` is true, or let `held.check()` raise `Lost`.  The lock's `wait`
+        applies to each acquisition separately.
         """
         begun = False
         while True:
             try:
-                with self._block as held:
+                with self._lock as held:
                     begun = True
                     return work(held)
             except (Lost, Unreachable) as error:
-                self._go_on(error, begun)
+                self._raise_unless_retryable(error, begun)
             time.sleep(RETRY_S)
 
     async def aio(self, work: Callable[[HeldLock], Awaitable[R]]) -> R:
-        """Do the same for a coroutine function, which a loss cancels."""
+        """The form for asyncio: `work` is a coroutine function, and a lost lock cancels it."""
         begun = False
         while True:
             try:
-                async with self._block as held:
+                async with self._lock as held:
                     begun = True
                     return await work(held)
             except (Lost, Unreachable) as error:
-                self._go_on(error, begun)
+                self._raise_unless_retryable(error, begun)
             await asyncio.sleep(RETRY_S)
 
-    def _go_on(self, error: CoordinationError, begun: bool) -> None:
-        if self._block._runtime.closed or not (begun or isinstance(error, Lost)):
+    def _raise_unless_retryable(self, error: CoordinationError, begun: bool) -> None:
+        if self._lock._runtime.closed or not (begun or isinstance(error, Lost)):
             raise error

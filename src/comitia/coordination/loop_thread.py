@@ -1,7 +1,7 @@
-"""Where a session lives: a thread with a loop of its own, for callers of both kinds.
+"""The background thread whose event loop runs a session's requests.
 
-So a lock is renewed while its holder computes or blocks its own loop, and one implementation serves
-threads, asyncio and notebooks.
+Locks are thus renewed even while their holder computes or blocks its own loop, and one
+implementation serves threads, asyncio and notebooks.
 """
 
 from __future__ import annotations
@@ -23,14 +23,15 @@ R = TypeVar("R")
 
 
 class DialerLoop(asyncio.SelectorEventLoop):
-    """Connects to hosts by name as members do: see `comitia.node.transport.dialer`.
+    """An event loop that opens connections with `comitia.node.transport.dialer`.
 
-    Third-party clients run here, which would otherwise stay with the first address of a name.
+    Third-party clients run in this loop.  They would otherwise stay with a host name's first
+    address.
     """
 
     def __init__(self) -> None:
         super().__init__()
-        self._dialler = Dialer()
+        self._dialer = Dialer()
 
     async def create_connection(  # type: ignore[override]
         self,
@@ -45,52 +46,52 @@ class DialerLoop(asyncio.SelectorEventLoop):
         if host is None or port is None or rest:
             rest |= {"host": host, "port": port}
             return await super().create_connection(protocol_factory, ssl=ssl, **rest)
-        return await self._dialler.open(protocol_factory, host, port, ssl)
+        return await self._dialer.open(protocol_factory, host, port, ssl)
 
 
 class LoopThread:
-    """A loop that runs in a thread until `close`."""
+    """An event loop that runs in a daemon thread until `close` is called."""
 
     def __init__(self) -> None:
         self.process = os.getpid()
-        """The process that runs the thread; a forked child has a copy of this object without it."""
+        """The ID of the process that has the thread; a forked child inherits only this object."""
         self.loop = DialerLoop()
-        self._closing = False  # callers look at this last: `close` ends the calls that came before
+        self._closing = False  # checked after scheduling: `close` cancels all earlier calls
         self._thread = threading.Thread(
             target=self.loop.run_forever, name="comitia session", daemon=True
         )
         self._thread.start()
 
     def run(self, coroutine: Coroutine[Any, Any, R]) -> Future[R]:
-        """Run `coroutine` here."""
+        """Schedule `coroutine` in this loop, and return a future for its result."""
         running = asyncio.run_coroutine_threadsafe(coroutine, self.loop)
         if self._closing:
             running.cancel()
         return running
 
     def wait(self, coroutine: Coroutine[Any, Any, R]) -> R:
-        """Run `coroutine` here, and return its result.
+        """Run `coroutine` in this loop, and block until it returns its result.
 
-        A signal handler may raise during the wait.  In `Future.result` this could leave a lock
-        locked, for which this loop would then wait, and renew nothing any more.
+        This avoids `Future.result`: a signal handler that raises in there can leave the future's
+        mutex locked.  The loop would then block on that mutex and stop renewing leases.
         """
         begun: list[asyncio.Task[R]] = []
-        told: SimpleQueue[asyncio.Task[R]] = SimpleQueue()
+        finished: SimpleQueue[asyncio.Task[R]] = SimpleQueue()
 
-        def over(task: asyncio.Task[R]) -> None:
+        def on_done(task: asyncio.Task[R]) -> None:
             if not task.cancelled():
                 task.exception()  # a caller that has left does not collect the result
-            told.put(task)
+            finished.put(task)
 
         def begin() -> None:
             begun.append(self.loop.create_task(coroutine))
-            begun[0].add_done_callback(over)
+            begun[0].add_done_callback(on_done)
 
         try:
             self.loop.call_soon_threadsafe(begin)
             if self._closing:
                 raise CancelledError
-            task = told.get()
+            task = finished.get()
         except BaseException:
             with contextlib.suppress(RuntimeError):  # a signal handler has closed the session
                 self.loop.call_soon_threadsafe(lambda: [task.cancel() for task in begun])
@@ -99,14 +100,14 @@ class LoopThread:
             raise CancelledError
         return task.result()
 
-    async def _settle(self) -> None:
-        while tasks := asyncio.all_tasks() - {asyncio.current_task()}:  # some tasks begin others
+    async def _cancel_all(self) -> None:
+        while tasks := asyncio.all_tasks() - {asyncio.current_task()}:  # tasks may start others
             await asyncio.gather(*map(cancel_and_wait, tasks))
 
     def close(self) -> None:
-        """End everything that runs here."""
+        """Cancel all tasks, then stop the loop and its thread."""
         self._closing = True
-        asyncio.run_coroutine_threadsafe(self._settle(), self.loop).result(5)
+        asyncio.run_coroutine_threadsafe(self._cancel_all(), self.loop).result(5)
         self.loop.call_soon_threadsafe(self.loop.stop)
         self._thread.join(5)
         self.loop.close()

@@ -1,7 +1,7 @@
-"""The place where a session runs: its backend, and the loop that calls it.
+"""The per-process part of a session: its backend, and the event loop that calls it.
 
-Both are made when they are first needed, and made anew in a child process, which has a copy of its
-parent's memory but none of its threads.
+Both are created on first use, and again in a forked child, which inherits its parent's memory but
+none of its threads.
 """
 
 from __future__ import annotations
@@ -22,99 +22,98 @@ from comitia.coordination.shutdown import SHUTDOWN_TIMEOUT_S, register_owner, un
 
 R = TypeVar("R")
 
-_inherited: list[object] = []  # of parent processes: freeing their sockets would disturb them
+_inherited: list[object] = []  # kept alive: closing a parent's sockets would disturb it
 
 
 class SessionRuntime:
-    """Runs the calls of a session until it is closed."""
+    """Owns a session's backend and loop thread, and tracks the locks that the session holds."""
 
     def __init__(self, make: Callable[[], LockBackend]) -> None:
         """`make` returns a backend that has not connected yet."""
         self.make = make
-        self._guards: dict[int, threading.RLock] = {}
-        self._here: tuple[LoopThread, LockBackend] | None = None
+        self._mutexes: dict[int, threading.RLock] = {}
+        self._started: tuple[LoopThread, LockBackend] | None = None
         self.closed = False
-        """Whether everything was given back for good."""
+        """Whether the session was closed."""
         self.ending = False
-        """Whether this process is ending.  Then a loss need not end it."""
+        """Whether the process is already exiting, so that `on_lost="exit"` need not end it."""
         self.held: dict[Any, int] = {}
-        """The locks that this process holds, and the thread of each."""
+        """Each `HeldLock` of the session, with the ID of the thread that acquired it."""
 
     @property
-    def _guard(self) -> threading.RLock:
-        """Return the guard of this process: in the parent, a thread may have held the parent's
-        guard at the fork.
+    def _mutex(self) -> threading.RLock:
+        """This process's own mutex: an inherited one may have been locked at the time of the fork.
 
-        A signal handler may interrupt this, and close the session.
+        It is reentrant, because a signal handler may interrupt its holder and close the session.
         """
-        return self._guards.setdefault(os.getpid(), threading.RLock())
+        return self._mutexes.setdefault(os.getpid(), threading.RLock())
 
-    def _both(self) -> tuple[LoopThread, LockBackend]:
-        here = self._here
-        if here is not None and here[0].process == os.getpid():
-            return here
-        with self._guard:
+    def _start(self) -> tuple[LoopThread, LockBackend]:
+        started = self._started
+        if started is not None and started[0].process == os.getpid():
+            return started
+        with self._mutex:
             if self.closed:
                 raise RuntimeError("this session was closed")
-            if self._here is not None and self._here[0].process != os.getpid():
-                _inherited.append(self._here)
-                self._here = None
-            if self._here is None:
-                self._here = LoopThread(), self.make()
+            if self._started is not None and self._started[0].process != os.getpid():
+                _inherited.append(self._started)
+                self._started = None
+            if self._started is None:
+                self._started = LoopThread(), self.make()
                 register_owner(self)
-            return self._here
+            return self._started
 
     @property
-    def home(self) -> LoopThread:
-        """Return the loop of this process."""
-        return self._both()[0]
+    def loop_thread(self) -> LoopThread:
+        """The session's loop thread in this process, which is started on first use."""
+        return self._start()[0]
 
     @property
     def backend(self) -> LockBackend:
-        """Return the backend that keeps the locks; call it only in the loop."""
-        return self._both()[1]
+        """The session's backend in this process; use it only in the session's loop."""
+        return self._start()[1]
 
     def run(self, coroutine: Coroutine[Any, Any, R]) -> Future[R]:
-        """Run `coroutine` in the loop."""
-        return self._home_of(coroutine).run(coroutine)
+        """Schedule `coroutine` in the session's loop, and return a future for its result."""
+        return self._loop_thread_for(coroutine).run(coroutine)
 
     def wait(self, coroutine: Coroutine[Any, Any, R]) -> R:
-        """Run `coroutine` in the loop, and return its result."""
-        return self._home_of(coroutine).wait(coroutine)
+        """Run `coroutine` in the session's loop, and block until it returns its result."""
+        return self._loop_thread_for(coroutine).wait(coroutine)
 
-    def _home_of(self, coroutine: Coroutine[Any, Any, Any]) -> LoopThread:
+    def _loop_thread_for(self, coroutine: Coroutine[Any, Any, Any]) -> LoopThread:
         try:
-            return self.home
+            return self.loop_thread
         except BaseException:
             coroutine.close()
             raise
 
     def close(self) -> None:
-        """Give everything back."""
-        with self._guard:
-            here, self._here, self.closed = self._here, None, True
+        """Release all locks, disconnect, and stop the loop thread."""
+        with self._mutex:
+            started, self._started, self.closed = self._started, None, True
         unregister_owner(self)
-        if here is None:
+        if started is None:
             return
-        home, backend = here
-        if home.process != os.getpid():
-            _inherited.append(here)
+        loop_thread, backend = started
+        if loop_thread.process != os.getpid():
+            _inherited.append(started)
             return
-        with contextlib.suppress(Unreachable, TimeoutError):  # their time to live ends the locks
-            home.run(with_timeout(backend.close(), SHUTDOWN_TIMEOUT_S)).result()
-        home.close()
+        with contextlib.suppress(Unreachable, TimeoutError):  # the locks will expire
+            loop_thread.run(with_timeout(backend.close(), SHUTDOWN_TIMEOUT_S)).result()
+        loop_thread.close()
 
     def end(self) -> None:
-        """Give everything back, because this process ends."""
+        """Close the session because the process is exiting."""
         self.ending = True
         self.close()
 
     @property
-    def is_at_work(self) -> bool:
-        """Return whether a thread other than this one works under a lock."""
+    def held_by_other_thread(self) -> bool:
+        """Whether a live thread other than the current one holds a lock."""
         others = sys._current_frames().keys() - {threading.get_ident()}
         return any(thread in others for thread in list(self.held.values()))
 
-    def will(self) -> Callable[[], object] | None:
-        """Return an object that gives everything back after this process, if another one can."""
-        return None if self._here is None else self._here[1].will()
+    def exit_cleanup(self) -> Callable[[], object] | None:
+        """Return the backend's `exit_cleanup`, or None if the session is not in use."""
+        return None if self._started is None else self._started[1].exit_cleanup()

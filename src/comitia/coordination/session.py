@@ -1,4 +1,4 @@
-"""The object that `comitia.connect` returns."""
+"""The session that `comitia.connect` returns, with its counters and watches."""
 
 from __future__ import annotations
 
@@ -19,24 +19,27 @@ R = TypeVar("R")
 
 
 class LockSession:
-    """A program's locks, and everything else that it shares with other programs.
+    """A program's session with a lock service: locks, elections, semaphores, groups and counters.
 
-    A session connects when it is first used, continues with new servers and after a fork, and gives
-    everything back when it is closed or the program ends.  It can be sent to another process, which
-    then has a session of its own.
+    `comitia.connect` returns it.  The session connects on first use, fails over to other servers,
+    and reconnects in a forked child.  It releases all its locks when it is closed or the program
+    exits.  It can be pickled: the receiving process then gets a session of its own.
+
+    Methods that wait for the servers have a form for asyncio: `await session.leader.aio(name)`.  A
+    feature that the servers cannot provide raises `Unsupported`.
     """
 
     def __init__(
-        self, make: Callable[[], LockBackend], again: Callable[[], LockSession] | None = None
+        self, make: Callable[[], LockBackend], reconnect: Callable[[], LockSession] | None = None
     ) -> None:
-        """`make` returns a backend that has not connected yet, `again` an equal session."""
+        """`make` creates an unconnected backend; `reconnect` recreates a pickled session."""
         self._runtime = SessionRuntime(make)
-        self._again = again
+        self._reconnect = reconnect
         install_signal_handlers()
 
     @property
     def closed(self) -> bool:
-        """Whether everything was given back for good."""
+        """Whether the session was closed.  A closed session cannot be used again."""
         return self._runtime.closed
 
     # -- locks and related tools --
@@ -44,28 +47,33 @@ class LockSession:
     def lock(
         self, name: str, *, wait: float | None = None, value: str = "", on_lost: OnLost = None
     ) -> DistributedLock:
-        """Hold lock `name` in a `with` or `async with` block, or between acquire and release.
+        """Return the lock `name`, for use in `with` or `async with`, or with `acquire`.
 
-        The block waits for `wait` seconds, 0 for not at all, None for as long as necessary, and
-        raises NotAcquired instead of running without the lock.  If the lock is lost meanwhile,
-        `async with` cancels the block and raises Lost.  Threads cannot be cancelled: `on_lost` is
-        called from another thread, or with "exit" the process ends; `held.check()` and the end of
-        the block raise Lost.
+        Acquiring it waits for at most `wait` seconds (0: do not wait; None: no limit), and then
+        raises `NotAcquired`, so a block never runs without the lock.  `value` is a text that other
+        programs can see, such as an address.
+
+        A held lock is lost if the session is not renewed within its time to live.  `held.check()`
+        and the end of the block then raise `Lost`, and `async with` also cancels the block.  A
+        thread cannot be cancelled, so pass `on_lost`: a function to call in a new thread, or
+        `"exit"` to end the process with exit code 75.  With `on_lost`, an `async with` block is not
+        cancelled.
         """
         return self._block("lock", name, 1, value, wait, on_lost)
 
     def lead(
         self, name: str, value: str = "", *, wait: float | None = None, on_lost: OnLost = None
     ) -> DistributedLock:
-        """Be the only leader of `name` in a block; `value` tells others who leads.
+        """Return a lock whose holder is the leader of the election `name`.
 
-        `session.lead(name).run(work)` leads again automatically after a loss.
+        Other programs read `value`, such as the leader's address, with `leader`.  `wait` and
+        `on_lost` are as in `lock`.  `session.lead(name).run(work)` campaigns again after each loss.
         """
         return self._block("leader", name, 1, value, wait, on_lost)
 
     @dual_method
     async def leader(self, name: str) -> Holder | None:
-        """Return the leader of `name`, or None."""
+        """Return the token and value of the leader of `name`, or None if it has no leader."""
         found = await self._runtime.backend.holders(f"leader:{name}")
         return found[0] if found else None
 
@@ -78,13 +86,19 @@ class LockSession:
         value: str = "",
         on_lost: OnLost = None,
     ) -> DistributedLock:
-        """Be one of at most `places` holders in a block; `places` must be equal in all programs."""
+        """Return a semaphore: a lock that up to `places` holders can hold at the same time.
+
+        All programs must pass the same `places`.  The other arguments are as in `lock`.
+        """
         if places < 1:
             raise ValueError(f"a semaphore has 1 place or more, not {places}")
         return self._block("semaphore", name, places, value, wait, on_lost)
 
     def _barrier(self, name: str, parties: int, wait: float | None = None) -> None:
-        """Wait until `parties` have come to barrier `name`; raises NotAcquired after `wait` s."""
+        """Wait until `parties` callers, including this one, have arrived at the barrier `name`.
+
+        Raises `NotAcquired` after `wait` seconds; None means no limit.
+        """
         forbid_in_event_loop("`await session.barrier.aio(...)`")
         self._wait(self._meet(name, parties, wait))
 
@@ -98,7 +112,7 @@ class LockSession:
             raise ValueError(f"a barrier is for 1 party or more, not {parties}")
         wait = validate_wait(wait)
         try:
-            await with_timeout(self._runtime.backend.meet(name, parties), wait)
+            await with_timeout(self._runtime.backend.wait_at_barrier(name, parties), wait)
         except TimeoutError as error:
             raise NotAcquired(f"barrier {name!r} did not open within {wait:g} s") from error
 
@@ -107,10 +121,10 @@ class LockSession:
         return SharedCounter(self, name)
 
     def join(self, group: str, value: str = "", *, on_lost: OnLost = None) -> DistributedLock:
-        """Be a member of `group` in a block; `value` tells others how to reach it.
+        """Return a membership in `group`, which is acquired and released like a lock.
 
-        After a loss the entry returns automatically; with `on_lost`, that function is called
-        instead.
+        Other programs read `value`, such as this one's address, with `members` and `watch`.  A lost
+        membership is restored automatically, unless `on_lost` is given: see `lock`.
         """
         return self._block("member", group, 0, value, None, on_lost)
 
@@ -120,20 +134,19 @@ class LockSession:
         return [holder.value for holder in await self._runtime.backend.holders(f"member:{group}")]
 
     def watch(self, group: str) -> GroupWatch:
-        """Iterate, also with `async for`, over the members of `group`: at once, and at every
-        change.
+        """Iterate over the member list of `group`: the current list, then one after each change.
 
-        A slow reader gets the latest state, and not every state in between.
+        Use `for` or `async for`.  A slow reader gets the latest list and skips those in between.
         """
         return GroupWatch(self, group)
 
     @dual_method
     async def places(self) -> list[Place]:
-        """Return all places that any program holds or waits for."""
+        """List the locks, elections, semaphores, groups and barriers that are in use."""
         return await self._runtime.backend.places()
 
     def close(self) -> None:
-        """Give everything back."""
+        """Release all locks and memberships of this session, and disconnect."""
         self._runtime.close()
 
     def __enter__(self) -> LockSession:
@@ -149,9 +162,9 @@ class LockSession:
         await asyncio.to_thread(self.close)
 
     def __reduce__(self) -> tuple[Any, ...]:
-        if self._again is None:
+        if self._reconnect is None:
             raise TypeError("only what comitia.connect returned can be sent to another process")
-        return self._again, ()
+        return self._reconnect, ()
 
     def __getattr__(self, name: str) -> NoReturn:
         known = ", ".join(each for each in dir(type(self)) if not each.startswith("_"))
@@ -164,9 +177,9 @@ class LockSession:
     ) -> DistributedLock:
         if not name:
             raise ValueError(f"a {kind} needs a name")
-        wish = LockOptions(kind, name, size, value, validate_wait(wait), on_lost)
-        again = LockSession._block, (self, kind, name, size, value, wait, on_lost)
-        return DistributedLock(self._runtime, wish, again)
+        options = LockOptions(kind, name, size, value, validate_wait(wait), on_lost)
+        reduced = LockSession._block, (self, kind, name, size, value, wait, on_lost)
+        return DistributedLock(self._runtime, options, reduced)
 
     def _run(self, coroutine: Coroutine[Any, Any, R]) -> Future[R]:
         return self._runtime.run(coroutine)
@@ -176,7 +189,7 @@ class LockSession:
 
 
 class SharedCounter:
-    """A counter whose numbers are never given twice, in any program."""
+    """A counter that all programs share, and that never returns the same number twice."""
 
     def __init__(self, session: LockSession, name: str) -> None:
         self._session, self._name = session, name
@@ -189,10 +202,10 @@ class SharedCounter:
 
     @dual_method
     async def next(self, by: int = 1) -> int:
-        """Return the next number; failures of servers may leave gaps."""
+        """Add `by` to the counter and return its new value.  Retries may leave gaps."""
         if by < 1:
             raise ValueError(f"a counter only grows: by 1 or more, not {by}")
-        return await self._session._runtime.backend.count(self._name, by)
+        return await self._session._runtime.backend.increment(self._name, by)
 
 
 class GroupWatch:
@@ -203,7 +216,7 @@ class GroupWatch:
         self._seen: list[Holder] | None = None
 
     async def _next(self) -> list[str]:
-        self._seen = await self._session._runtime.backend.changed(self._place, self._seen)
+        self._seen = await self._session._runtime.backend.wait_for_change(self._place, self._seen)
         return [holder.value for holder in self._seen]
 
     def __iter__(self) -> Iterator[list[str]]:

@@ -1,14 +1,14 @@
-"""When a process ends, its locks are released, even if a signal ends it.
+"""Releases a process's locks when it exits, even if a signal terminates it.
 
-A signal without a handler ends a program without any notice to Python, and others would have to
-wait until the leases of its locks expire.  So such a signal is handled here: everything is given
-back, and then the signal has its default effect.  Other handlers, of Python or not, are left alone,
-whether they are installed earlier or later: the end of a program that ends by itself is noticed
-anyway.
+A signal without a handler terminates a program without notifying Python, and other programs would
+have to wait for its leases to expire.  This module therefore handles SIGTERM and SIGHUP: it
+releases all locks and then lets the signal take its default effect.  It leaves other handlers
+alone, whether they are installed earlier or later, in Python or in C: `atexit` covers a program
+that exits by itself.
 
-No program may get a lock under which another thread still works.  While the handler runs, the main
-thread does nothing else, but other threads continue.  If one of them holds a lock, this process
-becomes another program: this ends all threads at once, and the new program gives back their locks.
+A lock must not be released while a thread still works under it.  The handler interrupts only the
+main thread.  So if another thread holds a lock, the process calls `exec`, which ends all threads at
+once, and the new program releases their locks.
 """
 
 from __future__ import annotations
@@ -28,9 +28,9 @@ from typing import NoReturn, Protocol
 
 SIGNALS = (signal.SIGTERM, signal.SIGHUP)
 SHUTDOWN_TIMEOUT_S = 2.0
-"""How long a signal may take to end a process whose servers do not answer."""
+"""How long to try to release locks at shutdown, in case the servers do not answer."""
 PIPE_BYTES = 1 << 16
-"""A pipe accepts this many bytes before anybody reads."""
+"""The capacity of a pipe: a write of up to this size does not block."""
 
 _CLEANUP_PROGRAM = (
     "import sys; sys.path[:] = {path!r}; "
@@ -39,41 +39,41 @@ _CLEANUP_PROGRAM = (
 
 
 class LockOwner(Protocol):
-    """Holds locks for this process."""
+    """An object whose locks must be released when the process exits."""
 
     def end(self) -> None:
-        """Give everything back."""
+        """Release all locks."""
 
     @property
-    def is_at_work(self) -> bool:
-        """Return whether a thread other than this one works under a lock."""
+    def held_by_other_thread(self) -> bool:
+        """Whether a live thread other than the current one holds a lock."""
 
-    def will(self) -> Callable[[], object] | None:
-        """Return an object that gives everything back after this process, if another one can."""
+    def exit_cleanup(self) -> Callable[[], object] | None:
+        """Return a picklable function that releases the locks after `exec`, if there is one."""
 
 
 _owners: dict[LockOwner, None] = {}
 
 
-def register_owner(holder: LockOwner) -> None:
-    """Call `holder.end` when this process ends."""
-    _owners[holder] = None
-    atexit.register(holder.end)
+def register_owner(owner: LockOwner) -> None:
+    """Arrange for `owner.end` to be called when this process exits."""
+    _owners[owner] = None
+    atexit.register(owner.end)
     if (process := sys.modules.get("multiprocessing.process")) and process.parent_process():
         # Children of multiprocessing do not run the functions registered above.
         from multiprocessing.util import Finalize
 
-        Finalize(None, holder.end, exitpriority=1)
+        Finalize(None, owner.end, exitpriority=1)
 
 
-def unregister_owner(holder: LockOwner) -> None:
-    """`holder` has ended."""
-    _owners.pop(holder, None)
-    atexit.unregister(holder.end)
+def unregister_owner(owner: LockOwner) -> None:
+    """Undo `register_owner`."""
+    _owners.pop(owner, None)
+    atexit.unregister(owner.end)
 
 
 def install_signal_handlers() -> None:
-    """Let unhandled signals end this process only after it has given back its locks.
+    """Make those `SIGNALS` that have no handler release all locks before they end the process.
 
     Python lets only the main thread install handlers; in other threads nothing changes.
     """
@@ -95,15 +95,15 @@ def _is_caught(number: int) -> bool:
 
 def _on_signal(number: int, frame: FrameType | None) -> None:
     until_s = time.monotonic() + SHUTDOWN_TIMEOUT_S
-    wills = []
-    for holder in list(_owners):
-        if holder.is_at_work:
-            wills.append(holder.will())
+    cleanups = []
+    for owner in list(_owners):
+        if owner.held_by_other_thread:
+            cleanups.append(owner.exit_cleanup())
         elif time.monotonic() < until_s:
-            holder.end()
+            owner.end()
     signal.signal(number, signal.SIG_DFL)
-    if any(wills):
-        _exec_cleanup([will for will in wills if will], number)
+    if any(cleanups):
+        _exec_cleanup([cleanup for cleanup in cleanups if cleanup], number)
     _die(number)
 
 
@@ -112,9 +112,12 @@ def _die(number: int) -> NoReturn:
     os._exit(128 + number)  # the first process of a container survives the signal
 
 
-def _exec_cleanup(wills: list[Callable[[], object]], number: int) -> None:
-    """Carry out `wills` in place of this program, if possible; they may contain passwords."""
-    data = pickle.dumps(wills)
+def _exec_cleanup(cleanups: list[Callable[[], object]], number: int) -> None:
+    """Replace this program with one that runs `cleanups`; return if that is impossible.
+
+    They are passed through a pipe, because they may contain passwords.
+    """
+    data = pickle.dumps(cleanups)
     if not sys.executable or len(data) > PIPE_BYTES:
         return
     reading, writing = os.pipe()
@@ -127,10 +130,10 @@ def _exec_cleanup(wills: list[Callable[[], object]], number: int) -> None:
 
 
 def run_cleanups(pipe: int, number: int) -> None:
-    """Carry out the wills of the previous program in this process, and end as it would have."""
+    """After `exec`: run the cleanup functions read from `pipe`, then die of signal `number`."""
     with os.fdopen(pipe, "rb") as file:
-        wills = pickle.load(file)  # noqa: S301 - from this very process
-    working = [threading.Thread(target=will, daemon=True) for will in wills]
+        cleanups = pickle.load(file)  # noqa: S301 - from this very process
+    working = [threading.Thread(target=cleanup, daemon=True) for cleanup in cleanups]
     for thread in working:
         thread.start()
     until_s = time.monotonic() + SHUTDOWN_TIMEOUT_S
@@ -140,7 +143,7 @@ def run_cleanups(pipe: int, number: int) -> None:
 
 
 def _after_fork() -> None:
-    """The child holds nothing: signals end it at once, until it does."""
+    """In a forked child, which holds no locks, restore the default signal handlers."""
     _owners.clear()
     for number in SIGNALS:
         if signal.getsignal(number) is _on_signal:

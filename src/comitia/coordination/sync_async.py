@@ -1,4 +1,4 @@
-"""Methods for both kinds of callers: `session.leader("x")` and `await session.leader.aio("x")`."""
+"""Methods with a blocking and an async form: `session.leader(x)` and `session.leader.aio(x)`."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ P = ParamSpec("P")
 R = TypeVar("R")
 
 _ASYNC = 0x80 | 0x200
-"""Flags of the code of coroutines and of async generators."""
+"""The `co_flags` bits of coroutines and async generators."""
 
 
 class BoundDualMethod(Generic[P, R]):
@@ -40,14 +40,14 @@ S = TypeVar("S")
 
 
 class DualMethod(Generic[S, P, R]):
-    """Two methods that do the same, combined into one for both kinds of callers."""
+    """A descriptor that combines a blocking method and its async twin into a `BoundDualMethod`."""
 
     def __init__(
         self,
         wait: Callable[Concatenate[S, P], R],
         aio: Callable[Concatenate[S, P], Coroutine[Any, Any, R]],
     ) -> None:
-        """`wait` is for threads; its signature and docstring are the ones shown."""
+        """`wait` is the blocking form, which provides the signature and the docstring."""
         self._wait, self._aio = wait, aio
         self.__doc__ = wait.__doc__
 
@@ -60,7 +60,7 @@ class DualMethod(Generic[S, P, R]):
 
 
 class LoopOwner(Protocol):
-    """Runs the coroutines that its methods return in the session's loop."""
+    """An object that can run coroutines in a session's event loop."""
 
     def _run(self, coroutine: Coroutine[Any, Any, R]) -> Future[R]: ...
 
@@ -73,7 +73,7 @@ Owner = TypeVar("Owner", bound=LoopOwner)
 def dual_method(
     function: Callable[Concatenate[Owner, P], Coroutine[Any, Any, R]],
 ) -> DualMethod[Owner, P, R]:
-    """Turn a coroutine of the session's loop into a method for both kinds of callers."""
+    """Decorate an async method that must run in the session's loop, to give it both forms."""
 
     @wraps(function)
     def wait(owner: Owner, /, *args: P.args, **kwargs: P.kwargs) -> R:
@@ -86,10 +86,10 @@ def dual_method(
 
 
 def forbid_in_event_loop(instead: str) -> None:
-    """Raise RuntimeError if the caller, who is about to wait, would block an event loop.
+    """Raise RuntimeError, which suggests `instead`, if blocking here would stall an event loop.
 
-    The awaited result may depend on that very loop, which would then stand still for ever.
-    Notebooks run their cells in a loop, and may wait there: nothing else runs in it.
+    The awaited result may depend on that loop, which would be a deadlock.  Notebook cells may
+    block: they run in a loop, but nothing else does.
     """
     try:
         asyncio.get_running_loop()

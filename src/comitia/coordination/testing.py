@@ -1,4 +1,4 @@
-"""Locks and related tools in the fixture `replicas`: sessions of programs, without a server."""
+"""Adds lock sessions to the pytest fixture `replicas`; they need no server."""
 
 from __future__ import annotations
 
@@ -11,28 +11,31 @@ from comitia.embedded import testing
 
 
 class Replicas(testing.Replicas):
-    """The type of the fixture `replicas`."""
+    """The pytest fixture `replicas`: in-memory replicas of an object, and lock sessions on them."""
 
     def __init__(self) -> None:
         super().__init__()
         self._sessions: list[tuple[object, LockSession]] = []
 
     def connect(self, one: object, ttl: float = TTL_S) -> LockSession:
-        """Return a session of the program with replica `one`, as `comitia.connect(one)` does."""
+        """Return a lock session on the replica `one`, as `comitia.connect(one)` does."""
         session = connect(one, ttl=ttl)
         self._sessions.append((one, session))
         return session
 
     def pause(self, one: object, seconds: float) -> None:
-        """Pause the program with replica `one` for this long: others may then hold its locks."""
+        """Simulate a pause of the program that owns the replica `one`, and advance the clock.
+
+        Its sessions lose their locks if `seconds` exceeds their time to live.
+        """
         self.clock.advance(seconds)
         for owner, session in self._sessions:
             if owner is one:
                 cluster = cast(ClusterBackend, session._runtime.backend)
-                session._wait(cluster.stand_still(seconds))
+                session._wait(cluster.simulate_pause(seconds))
 
     def finish(self) -> None:
-        """End all sessions, and repeat all commands where strings have other hashes."""
+        """Close all sessions, then replay all commands under another hash seed."""
         for _, session in self._sessions:
             session.close()
         super().finish()

@@ -1,4 +1,4 @@
-"""From a URL to a session."""
+"""`comitia.connect`: chooses the backend for a URL and returns a session."""
 
 from __future__ import annotations
 
@@ -15,13 +15,15 @@ from comitia.coordination.endpoints import Endpoint, parse_url, redact_url, shar
 from comitia.coordination.session import LockSession
 
 TTL_S = 10.0
-"""How long a program may be silent before its locks go to others."""
+"""The default time to live: a session that is not renewed for this long loses its locks."""
 MIN_TTL_S = 0.5
 
 
 BackendFactory = Callable[[], LockBackend]
-"""Returns a backend that has not connected yet.  All its modules are imported beforehand: if
-another thread is importing a module while a process is forked, the child can never import it.
+"""Creates a backend that has not connected yet.
+
+Its modules are imported in advance, because a forked child can never import a module that another
+thread was importing at the time of the fork.
 """
 
 
@@ -31,8 +33,8 @@ def _cluster(servers: Sequence[Endpoint], ttl_s: float, title: str) -> BackendFa
     from comitia.node.config import password_in
     from comitia.node.tls.certificates import authority_in
 
-    def let_in(server: Endpoint) -> Endpoint:
-        """Add the settings of COMITIA_TLS and COMITIA_PASSWORD_FILE, or _PASSWORD, to `server`."""
+    def with_defaults(server: Endpoint) -> Endpoint:
+        """Fill in a missing password and certificate authority from environment variables."""
         authority = os.environ.get("COMITIA_TLS")
         if server.password is None:
             secret = password_in(os.environ.get("COMITIA_PASSWORD_FILE", ""), os.environ)
@@ -42,9 +44,9 @@ def _cluster(servers: Sequence[Endpoint], ttl_s: float, title: str) -> BackendFa
         return server
 
     def make() -> LockBackend:
-        found = [let_in(each) for each in share_credentials(servers)]
+        found = [with_defaults(each) for each in share_credentials(servers)]
         return ClusterBackend(
-            lambda patience_s: [RedisConnectionPool(at, patience_s) for at in found], ttl_s, title
+            lambda timeout_s: [RedisConnectionPool(at, timeout_s) for at in found], ttl_s, title
         )
 
     return make
@@ -55,7 +57,7 @@ def _object(handle: object, ttl_s: float, title: str) -> BackendFactory:
     from comitia.coordination.backends.embedded import EmbeddedClient
 
     return lambda: ClusterBackend(
-        lambda patience_s: [EmbeddedClient(handle, patience_s)], ttl_s, title
+        lambda timeout_s: [EmbeddedClient(handle, timeout_s)], ttl_s, title
     )
 
 
@@ -82,43 +84,43 @@ _SCHEMES: dict[str, tuple[Callable[[Sequence[Endpoint], float, str], BackendFact
     "zookeeper": (_queues("zookeeper"), 2181, "127.0.0.1"),
     "etcd": (_queues("etcd"), 2379, "127.0.0.1"),
 }
-"""By scheme: the function that makes the backend, the port, and the default address."""
+"""For each URL scheme: the builder of its backend factory, its default port and default hosts."""
 
 
 def connect(url: object = "", *, ttl: float = TTL_S, title: str = "") -> LockSession:
-    """Return a session on the servers that `url` names; it connects when it is first used.
+    """Return a lock session on the servers that `url` names; it connects on first use.
 
-    - `comitia://host:port,host:port,...`: the Redis ports of a Comitia cluster; without any host
+    - `comitia://host:port,host:port,...`: the Redis ports of a Comitia cluster; without any host,
       the one that `comitia up` runs on this machine.
-    - `redis://host:port,host:port,...`: independent Redis masters, five of them say (Redlock).
-    - `zookeeper://host:port,...`, `etcd://host:port,...`: one cluster of those.
+    - `redis://host:port,host:port,...`: three or more independent Redis masters (Redlock).
+    - `zookeeper://host:port,...`, `etcd://host:port,...`: a ZooKeeper or etcd cluster.
     - an object from `comitia.open`: its members keep the locks; no server is needed.
     - nothing: the URL in the variable COMITIA_URL, or `comitia://`.
 
-    After the servers may follow `?ttl=SECONDS`; and for encrypted connections `ca=FILE`, the
-    authority that vouches for the servers (`ca=system`: any that this machine trusts), with
-    `cert=FILE&key=FILE` if they ask for a certificate.  `USER:PASSWORD@` goes before the first
-    server.
+    Options follow the servers.  `?ttl=SECONDS` overrides `ttl`.  `ca=FILE` turns on TLS and names
+    the certificate authority (`ca=system`: those that this host trusts).  `cert=FILE&key=FILE` give
+    a client certificate.  `USER:PASSWORD@` goes before the first server.
 
-    The locks of this program go to others if it is cut off, stopped or dead for `ttl` seconds.
-    `title` tells people who holds a lock: host, process and program unless you say otherwise.
+    The session loses its locks if this program is disconnected, paused or dead for `ttl` seconds.
+    `title` identifies the program in lists of holders; it defaults to the host name, the process ID
+    and the program's name.
     """
-    again = partial(connect, url, ttl=ttl, title=title)
+    reconnect = partial(connect, url, ttl=ttl, title=title)
     if not isinstance(url, str):
         from comitia.embedded.proxy import access_to
 
         access_to(url)  # raises TypeError
         _check(ttl)
-        return LockSession(_object(url, ttl, title or _title()), again)
+        return LockSession(_object(url, ttl, title or _title()), reconnect)
     url = url or os.environ.get("COMITIA_URL") or "comitia://"
     scheme, _, _ = url.partition("://")
     if scheme not in _SCHEMES:
         known = ", ".join(f"{name}://" for name in _SCHEMES)
         raise ValueError(f"{redact_url(url)!r} begins with none of {known}")
-    make, port, nowhere = _SCHEMES[scheme]
-    servers, ttl = parse_url(url, port, nowhere, ttl)
+    make, port, default_hosts = _SCHEMES[scheme]
+    servers, ttl = parse_url(url, port, default_hosts, ttl)
     _check(ttl)
-    return LockSession(make(servers, ttl, title or _title()), again)
+    return LockSession(make(servers, ttl, title or _title()), reconnect)
 
 
 def _check(ttl_s: float) -> None:

@@ -1,13 +1,14 @@
-"""How far this member had executed its log when its process ended, however that happened.
+"""Remembers the last log entry that this member applied, even if its process crashes.
 
     data/executed    slot and term of the last entry that was executed
 
-A member alone cannot know which entries of its log are decided, and the others may be unreachable
-when it starts again.  So it notes how far it has come, in a file that is mapped into memory: this
-costs no system call and outlives the process.  After a power failure the note may be older, or
-missing; then the member learns the rest from the others.
+A member cannot tell by itself which of its log entries are committed, and the others may be
+unreachable when it restarts.  It therefore records its progress in a memory-mapped file, which
+costs no system call and survives the process.  After a power failure the record may be stale or
+missing; the member then learns the rest from the others.
 
-An entry with this slot and this term vouches for all earlier ones (Ongaro 2014, section 3.5).
+If the log has an entry with this slot and term, all earlier entries match as well (the Log Matching
+Property; Ongaro 2014, section 3.5).
 """
 
 from __future__ import annotations
@@ -25,24 +26,24 @@ _RECORD = struct.Struct("<QQ")
 
 
 class AppliedIndex:
-    """The note of one member."""
+    """The memory-mapped file with the slot and term of the last applied entry."""
 
     def __init__(self, directory: Path) -> None:
-        """Raises OSError."""
+        """Open or create the file in `directory`.  Raises OSError."""
         with open(directory / datadir.EXECUTED, "a+b") as file:
             file.truncate(_RECORD.size)
             self._map = mmap.mmap(file.fileno(), _RECORD.size)
 
-    def note(self, node: Raft, slot: Slot) -> None:
-        """Note that the entry of `slot`, which is decided, is about to be executed."""
+    def record(self, node: Raft, slot: Slot) -> None:
+        """Record that the committed entry at `slot` is about to be applied."""
         log = node.log
         if log.first < slot <= log.last:
             _RECORD.pack_into(self._map, 0, slot, log[slot].term)
 
-    def repeat(self, host: Host, alone: bool) -> None:
-        """Execute again what `host` had executed; it has loaded its state and not begun.
+    def replay(self, host: Host, alone: bool) -> None:
+        """Reapply the entries up to the recorded one, after `host` has loaded its snapshot.
 
-        A member that is `alone` has decided every entry of its log.
+        If the member is `alone` in its cluster, its whole log is committed and is applied.
         """
         node = host.node
         assert isinstance(node, Raft)

@@ -1,4 +1,4 @@
-"""One call on its way from a thread or task of the program to the member, wherever that runs."""
+"""A call in flight from a thread or task to the member, and the delivery of its reply."""
 
 from __future__ import annotations
 
@@ -16,138 +16,137 @@ from comitia.machines.state_machine import Command
 
 CallKind = Literal["command", "query", "local"]
 OnReply = Callable[["PendingCall"], None]
-"""Called, in any thread, when a call was answered."""
+"""A callback that runs, in any thread, when a call has completed."""
 
 GRACE_S = 1.0
-"""How much longer than requested a caller waits, so that the member can report the outcome."""
+"""How long a caller waits beyond its deadline, so that the member can report the outcome."""
 
 
 class CallTimeout(TimeoutError):
-    """The member did not even report that it was late."""
+    """The member reported no outcome for a call, not even a timeout, within the grace period."""
 
-    def __init__(self, ask: PendingCall) -> None:
+    def __init__(self, call: PendingCall) -> None:
         super().__init__()
-        self.ask = ask
+        self.call = call
 
 
 class PendingCall:
-    """A call, its deadline, and its answer.
+    """A call in flight: its command, its deadline and, eventually, its reply.
 
-    This is no `Future`: a signal handler may raise in the middle of `Future.result`, which then
-    keeps its lock.  Then the member would wait for that lock when it delivers the answer, and with
-    it all other callers.
+    This is not a `Future`, because a signal handler that raises inside `Future.result` can leave
+    the future's mutex locked.  The member would block on it, and so would all other callers.
     """
 
     __slots__ = (
         "_answered",
-        "_tell",
+        "_on_reply",
+        "chained",
         "command",
-        "handed_in",
-        "in_turn",
-        "late",
-        "over",
+        "deadline_s",
+        "done",
+        "kind",
         "reply",
-        "until_s",
-        "way",
+        "submitted",
+        "timed_out",
     )
 
     def __init__(
-        self, way: CallKind, command: Command, within_s: float, tell: OnReply | None = None
+        self, kind: CallKind, command: Command, within_s: float, on_reply: OnReply | None = None
     ) -> None:
-        self.way, self.command = way, command
-        self.until_s = time.monotonic() + within_s
-        """The moment after which the caller no longer waits."""
-        self.handed_in = False
-        """Whether a cluster may execute the call: then nobody may repeat it."""
-        self.in_turn = False
-        """Whether the answer may wait for the turn of the caller's thread: see `reply_order.py`."""
-        self.over = False
-        """Whether the call was answered."""
-        self.late = False
-        """Whether the caller has waited for the answer in vain."""
+        self.kind, self.command = kind, command
+        self.deadline_s = time.monotonic() + within_s
+        """The caller's deadline, in `time.monotonic` seconds."""
+        self.submitted = False
+        """Whether the call may have reached the cluster; a command must not be retried then."""
+        self.chained = False
+        """Whether the reply may be delayed to wake threads one by one: see `reply_order.py`."""
+        self.done = False
+        """Whether the call has its outcome."""
+        self.timed_out = False
+        """Whether the caller's wait has timed out."""
         self.reply: Reply | Exception = None
-        self._tell = tell
+        self._on_reply = on_reply
         self._answered: threading.Lock | None = None  # locked until the answer arrives
-        if tell is None:
+        if on_reply is None:
             self._answered = threading.Lock()
             self._answered.acquire()
 
-    def end(self, reply: Reply | Exception) -> None:
-        """Deliver the outcome to the caller, unless it already has one."""
-        if self.over:
+    def complete(self, reply: Reply | Exception) -> None:
+        """Deliver the outcome to the caller, unless the call is already done."""
+        if self.done:
             return
-        self.reply, self.over = reply, True
+        self.reply, self.done = reply, True
         if self._answered is not None:
             self._answered.release()
-        if self._tell is not None:
-            self._tell(self)
+        if self._on_reply is not None:
+            self._on_reply(self)
 
-    def hear(self) -> None:
-        """Wait until the call is `over`, or `late`."""
+    def block(self) -> None:
+        """Block until the call is `done` or has `timed_out`."""
         assert self._answered is not None, "the caller is called back"
-        if not (self.over or self.late):
-            self.late = not self._answered.acquire(timeout=self.left_s + GRACE_S)
+        if not (self.done or self.timed_out):
+            self.timed_out = not self._answered.acquire(timeout=self.left_s + GRACE_S)
 
     def wait(self) -> Reply:
-        """Return the reply, or raise the exception given instead; once.  Raises Unanswered."""
-        if not self.over:
-            self.hear()
-            if self.late:
+        """Block for the outcome, and return or raise it; call this once.  Raises CallTimeout."""
+        if not self.done:
+            self.block()
+            if self.timed_out:
                 raise CallTimeout(self)
         if isinstance(self.reply, Exception):
             raise self.reply
         return self.reply
 
     @property
-    def awaited(self) -> bool:
-        """Return whether the caller does other things meanwhile, and is called back."""
-        return self._tell is not None
+    def has_callback(self) -> bool:
+        """Whether the caller gets a callback instead of blocking."""
+        return self._on_reply is not None
 
     @property
     def left_s(self) -> float:
-        """Return how long the caller still waits."""
-        return max(0.0, self.until_s - time.monotonic())
+        """The seconds left until the deadline."""
+        return max(0.0, self.deadline_s - time.monotonic())
 
     @property
-    def repeatable(self) -> bool:
-        """Return whether the call may safely be repeated."""
-        return self.way != "command" or not self.handed_in
+    def retryable(self) -> bool:
+        """Whether a retry is safe: the call only reads, or has not been submitted."""
+        return self.kind != "command" or not self.submitted
 
 
-async def await_reply(ask: Callable[[OnReply], PendingCall]) -> Reply:
-    """Send a call for a coroutine, and return the reply.  Raises as `PendingCall.wait` does."""
+async def await_reply(submit: Callable[[OnReply], PendingCall]) -> Reply:
+    """Start a call with `submit` and await its reply.  Raises like `PendingCall.wait`."""
     loop = asyncio.get_running_loop()
-    post: ReplyInbox | None = getattr(_thread, "post", None)
-    if post is None or post.loop is not loop:
-        post = _thread.post = ReplyInbox(loop)
+    inbox: ReplyInbox | None = getattr(_thread, "inbox", None)
+    if inbox is None or inbox.loop is not loop:
+        inbox = _thread.inbox = ReplyInbox(loop)
     waiting: asyncio.Future[Reply] = loop.create_future()
-    asked = ask(partial(post.put, waiting))
-    late = loop.call_later(asked.left_s + GRACE_S, _time_out, waiting, asked)
+    call = submit(partial(inbox.put, waiting))
+    late = loop.call_later(call.left_s + GRACE_S, _time_out, waiting, call)
     try:
         return await waiting
     finally:
         late.cancel()
 
 
-def _time_out(waiting: asyncio.Future[Reply], asked: PendingCall) -> None:
+def _time_out(waiting: asyncio.Future[Reply], call: PendingCall) -> None:
     if not waiting.done():
-        waiting.set_exception(CallTimeout(asked))
+        waiting.set_exception(CallTimeout(call))
 
 
 class ReplyInbox:
-    """Delivers answers to an event loop, many at a time: waking the loop costs most."""
+    """Passes replies to an event loop in batches, because waking the loop is the main cost."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self.loop = loop
         self._answers: deque[tuple[asyncio.Future[Reply], PendingCall]] = deque()
         self._waking = False
 
-    def put(self, waiting: asyncio.Future[Reply], ask: PendingCall) -> None:
-        """`ask`, for which `waiting` waits, was answered; callable from any thread."""
+    def put(self, waiting: asyncio.Future[Reply], call: PendingCall) -> None:
+        """Resolve the future `waiting` with the outcome of `call`; any thread may call this."""
         if asyncio._get_running_loop() is self.loop:
-            _settle(waiting, ask)
+            _settle(waiting, call)
             return
-        self._answers.append((waiting, ask))
+        self._answers.append((waiting, call))
         if not self._waking:
             self._waking = True
             with suppress(RuntimeError):  # the loop was closed, and nobody waits any more
@@ -159,13 +158,13 @@ class ReplyInbox:
             _settle(*self._answers.popleft())
 
 
-def _settle(waiting: asyncio.Future[Reply], ask: PendingCall) -> None:
+def _settle(waiting: asyncio.Future[Reply], call: PendingCall) -> None:
     if waiting.done():
         return  # cancelled
-    if isinstance(ask.reply, Exception):
-        waiting.set_exception(ask.reply)
+    if isinstance(call.reply, Exception):
+        waiting.set_exception(call.reply)
     else:
-        waiting.set_result(ask.reply)
+        waiting.set_result(call.reply)
 
 
 _thread = cast(Any, threading.local())

@@ -1,4 +1,4 @@
-"""Compares the code of a method on two members, as far as that is possible from the outside."""
+"""Digests of bytecode, which reveal that two members run different code for a method."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from typing import Any
 from comitia.embedded.decorators import ReplicatedMethod
 
 PYTHON = f"{sys.version_info.major}.{sys.version_info.minor}"
-"""Other versions of Python compile the same text to other code."""
+"""Digests are comparable only within one Python version, since bytecode differs between them."""
 
 
 @cache
@@ -33,13 +33,13 @@ def _digest(function: Callable[..., Any]) -> str:
 
 
 @cache
-def code_signature(mark: ReplicatedMethod[..., Any], level: int) -> bytes:
-    """Return a signature that equal code of a method shares, at `level` of its class."""
-    since, body = next((s, b) for s, b in mark.bodies if s <= max(1, level))
+def code_signature(method: ReplicatedMethod[..., Any], level: int) -> bytes:
+    """Return the signature of the code that implements `method` in version `level` of its class."""
+    since, body = next((s, b) for s, b in method.bodies if s <= max(1, level))
     return f"{PYTHON} {since} {_digest(body)}".encode()
 
 
 def signatures_differ(one: bytes, other: bytes) -> bool:
-    """Return whether these signatures show different code; incomparable ones do not."""
+    """Return whether two signatures have the same Python and method version, but other code."""
     (*like, mine), (*alike, theirs) = one.split(), other.split()
     return like == alike and mine != theirs

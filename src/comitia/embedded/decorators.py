@@ -1,6 +1,6 @@
-"""`command` and `query`: the marks for methods of a class that is to be replicated.
+"""The decorators `command` and `query`, which mark the methods of a class for replication.
 
-On a plain object they change nothing: its methods work as usual, and can be tested that way.
+On an ordinary instance the methods work as usual, so the class can be tested without a cluster.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ S = TypeVar("S")
 
 
 class BoundMethod(Generic[P, R_co]):
-    """A callable method of one object."""
+    """A decorated method that is bound to an object."""
 
     def __init__(self, method: Callable[P, R_co]) -> None:
         self._method = self.__wrapped__ = method
@@ -25,15 +25,15 @@ class BoundMethod(Generic[P, R_co]):
         return self._method(*args, **kwargs)
 
     async def aio(self, *args: P.args, **kwargs: P.kwargs) -> R_co:
-        """Do the same for a coroutine, which waits without blocking its event loop."""
+        """Call the method from a coroutine, without blocking its event loop."""
         return self._method(*args, **kwargs)
 
 
 class BoundQuery(BoundMethod[P, R_co]):
-    """A method that changes nothing."""
+    """A query that is bound to an object."""
 
     def local(self, *args: P.args, **kwargs: P.kwargs) -> R_co:
-        """Return this process's result, at once: perhaps an old one, but never half a command's."""
+        """Run the query on the local replica, which may be stale but is never mid-command."""
         return self._method(*args, **kwargs)
 
 
@@ -41,7 +41,7 @@ OlderVersions = Mapping[int, Callable[..., Any]]
 
 
 class ReplicatedMethod(Generic[P, R_co]):
-    """A marked method of a class."""
+    """A method decorated with `command` or `query`, with its implementation for each version."""
 
     def __init__(
         self,
@@ -49,7 +49,7 @@ class ReplicatedMethod(Generic[P, R_co]):
         since: int = 1,
         older: OlderVersions | None = None,
     ) -> None:
-        """The method exists from version `since` of its class on, and was one of `older` before."""
+        """`function` applies from class version `since`; `older` has earlier implementations."""
         bodies = {**(older or {}), since: function}
         for body in bodies.values():
             _check(body)
@@ -81,7 +81,7 @@ def _check(function: Callable[..., Any]) -> None:
 
 
 class CommandMethod(ReplicatedMethod[P, R_co]):
-    """Changes the object: all members execute it, in the same order."""
+    """A method that changes the object; all members execute it, in the same order."""
 
     @overload
     def __get__(self, instance: None, owner: type) -> CommandMethod[P, R_co]: ...
@@ -94,7 +94,7 @@ class CommandMethod(ReplicatedMethod[P, R_co]):
 
 
 class QueryMethod(ReplicatedMethod[P, R_co]):
-    """Reads the object and changes nothing."""
+    """A method that only reads the object."""
 
     @overload
     def __get__(self, instance: None, owner: type) -> QueryMethod[P, R_co]: ...
@@ -113,14 +113,15 @@ def command(
     *, since: int, older: OlderVersions | None = None
 ) -> Callable[[Callable[Concatenate[S, P], R]], CommandMethod[P, R]]: ...
 def command(method: Any = None, *, since: int = 1, older: OlderVersions | None = None) -> Any:
-    """Mark a method that changes its object; on a replicated object it returns when the change is
-    safe.
+    """Mark a method that changes its object; a replicated call returns once it is durable.
 
-    Every member executes it, so it must do the same everywhere: no clock, no random numbers, no
-    files, no network (use `comitia.now`, `comitia.random`).  Its exceptions reach the caller.
+    Every member executes the method, so it must be deterministic: no files, no network, and
+    `comitia.now` and `comitia.random` instead of the clock and `random`.  Its exceptions reach the
+    caller.
 
-    A new or changed method exists `since` a version of its class: members use it as soon as all of
-    them run that version.  Until then they call the `older` function of each version.
+    For a new or changed method, `since` is the version of the class that introduces it.  Members
+    use it once all of them run that version.  Until then they use `older`, which maps earlier
+    versions to their implementations.
     """
     if method is None:
         return lambda method: CommandMethod(method, since, older)
@@ -144,6 +145,6 @@ def query(method: Any = None, *, since: int = 1, older: OlderVersions | None = N
 
 
 def replicated_methods(kind: type) -> dict[str, ReplicatedMethod[..., Any]]:
-    """Return the marked methods of `kind`, by name."""
+    """Return the commands and queries of the class `kind`, by name."""
     found = {name: inspect.getattr_static(kind, name, None) for name in dir(kind)}
     return {name: mark for name, mark in found.items() if isinstance(mark, ReplicatedMethod)}

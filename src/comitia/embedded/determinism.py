@@ -12,13 +12,13 @@ from random import Random
 
 
 class ExecutionContext:
-    """Methods that run in this block belong to command `number`, at `time_ms`."""
+    """A context manager that sets the time and the random seed for a replicated method."""
 
-    __slots__ = ("_token", "dice", "number", "time_ms")
+    __slots__ = ("_token", "number", "rng", "time_ms")
 
     def __init__(self, time_ms: int, number: int) -> None:
         self.time_ms, self.number = time_ms, number
-        self.dice: Random | None = None
+        self.rng: Random | None = None
 
     def __enter__(self) -> None:
         self._token = _context.set(self)
@@ -31,25 +31,24 @@ _context: ContextVar[ExecutionContext | None] = ContextVar("comitia_moment", def
 
 
 def in_replicated_method() -> bool:
-    """Return whether a method of a replicated object is running here."""
+    """Return whether the caller runs inside a method of a replicated object."""
     return _context.get() is not None
 
 
 def now() -> float:
     """Return the time as `time.time()` does, but equal on all members within a command."""
-    moment = _context.get()
-    return time.time() if moment is None else moment.time_ms / 1000
+    context = _context.get()
+    return time.time() if context is None else context.time_ms / 1000
 
 
 def random() -> Random:
-    """Return a random generator that gives all members the same numbers while they execute a
-    command.
+    """Return a random generator that yields the same numbers on all members within a command.
 
     Not for secrets: anyone who knows the log can predict the numbers.
     """
-    moment = _context.get()
-    if moment is None:
+    context = _context.get()
+    if context is None:
         return Random()
-    if moment.dice is None:
-        moment.dice = Random(f"{moment.time_ms} {moment.number}")
-    return moment.dice
+    if context.rng is None:
+        context.rng = Random(f"{context.time_ms} {context.number}")
+    return context.rng

@@ -1,14 +1,14 @@
-"""Members regularly compare their objects, and agree on one when these differ.
+"""Detects members whose objects have diverged, and repairs them.
 
-The leader writes COMPARE into the log.  At this entry each member saves its object as bytes, and
-notes the commands that follow.  A moment later the leader asks the others for digests.  If they
-differ, a member with the most common object writes that object into the log, in parts.  With the
-last part every member takes it over, and executes the later commands once more.
+A member regularly writes COMPARE into the log.  At that entry each member serializes its object,
+and starts recording the commands that follow.  The leader then collects the digests.  If they
+differ, a member with the most common digest writes its serialized object into the log, in parts.
+At the last part every member adopts that object and replays the recorded commands on it.
 
     COMPARE
     OBJECT number index count part   `number` is that of the COMPARE
 
-Released versions ignore these commands; where a member runs one, nothing is compared.
+Older versions ignore these commands; nothing is compared while a member runs such a version.
 """
 
 from __future__ import annotations
@@ -36,16 +36,16 @@ if TYPE_CHECKING:
 COMPARE, OBJECT = b"COMPARE", b"OBJECT"
 INTERVAL_S = 60.0
 PAUSE_FACTOR = 200
-"""After an object that took some time to save, comparisons pause for this many times as long."""
+"""The next comparison is postponed by this multiple of the time spent on the object's digest."""
 SETTLE_S = 0.5
-"""How long the others may take to reach the same place in the log, before each question."""
+"""The delay before each request for digests, so that the others can reach the COMPARE entry."""
 TRIES = 10
 PART_BYTES = 1 << 20
 MAX_REPAIR_BYTES = 64 << 20
 """A larger object is compared, but not written into the log."""
 MAX_REPLAY_COMMANDS = 10_000
 MAX_REPLAY_BYTES = 16 << 20
-"""With more commands since then, the comparison is abandoned."""
+"""A comparison is abandoned if more commands, or more bytes of them, follow its COMPARE."""
 
 log = Logger("comitia.embedded")
 
@@ -54,24 +54,24 @@ _decode = msgspec.msgpack.Decoder(tuple[int, int, bytes]).decode
 
 
 class Checkpoint:
-    """An object as it was at a COMPARE."""
+    """The serialized object at a COMPARE entry, its digest, and the commands applied since."""
 
     def __init__(self, number: int, pieces: Iterator[bytes]) -> None:
-        """`pieces` are the parts of the saved object; an empty one means: not ready yet."""
+        """`pieces` yields the serialized object; an empty piece means that more is to come."""
         self.number, self._pieces = number, pieces
         self._digest = blake2b(digest_size=16)
         self.kept: list[bytes] = []
-        """The saved object, unless it is too large."""
+        """The pieces of the serialized object; none if it exceeds `MAX_REPAIR_BYTES`."""
         self.digest = b""
-        """A digest that equal objects share, once it is known."""
+        """The digest of the serialized object; empty until all pieces have been read."""
         self.since: list[tuple[CommandMethod[..., Any], Command, int, int]] = []
-        """The commands executed since then: the method, the call, the time, and the number."""
+        """Each command applied since the checkpoint: its method, words, time and number."""
         self._size = self._length = 0
         self.parts: dict[int, bytes] = {}
-        """The parts received of the object to continue with."""
+        """The parts of the replacement object that have arrived, by index."""
 
-    def look(self) -> None:
-        """Read the finished pieces of the object.  Raises OSError."""
+    def read_pieces(self) -> None:
+        """Read the available pieces, and set `digest` after the last one.  Raises OSError."""
         while not self.digest:
             if (piece := next(self._pieces, None)) is None:
                 if self._length:
@@ -85,78 +85,79 @@ class Checkpoint:
             if self._length > MAX_REPAIR_BYTES:
                 self.kept.clear()
 
-    def noted(
-        self, mark: CommandMethod[..., Any], command: Command, time_ms: int, number: int
+    def record(
+        self, method: CommandMethod[..., Any], command: Command, time_ms: int, number: int
     ) -> Checkpoint | None:
-        """Note an executed command; return None if there are too many."""
-        self.since.append((mark, command, time_ms, number))
+        """Record a command for replay; return this checkpoint, or None if there are too many."""
+        self.since.append((method, command, time_ms, number))
         self._size += sum(map(len, command))
-        return (
-            self
-            if len(self.since) <= MAX_REPLAY_COMMANDS and self._size <= MAX_REPLAY_BYTES
-            else None
-        )
+        fits = len(self.since) <= MAX_REPLAY_COMMANDS and self._size <= MAX_REPLAY_BYTES
+        return self if fits else None
 
 
 class DivergenceCheck:
-    """A member's part in comparisons."""
+    """Starts comparisons, answers requests for digests and, on the leader, evaluates them."""
 
     def __init__(self, machine: ObjectMachine, service: ReplicatedService) -> None:
         self._machine, self._service = machine, service
         self._due_s = time.monotonic() + INTERVAL_S
         self._last: Checkpoint | None = None
         self._applied = 0  # at the last comparison
-        self._over = True  # whether it was dealt with
+        self._finished = True  # whether that comparison is finished
         self._ask_s, self._tries = 0.0, 0
 
-    def look(self, host: HostAPI) -> None:
-        """Do the work that is due; called about twice a second."""
-        machine, moment, now_s = self._machine, self._machine.moment, time.monotonic()
-        guard = machine.guard
-        assert guard is not None
+    def tick(self, host: HostAPI) -> None:
+        """Start or advance a comparison if that is due; called about twice a second."""
+        machine, checkpoint, now_s = self._machine, self._machine.checkpoint, time.monotonic()
+        queries = machine.mutation_check
+        assert queries is not None
         if len(host.view.voters) < 2:
             return
-        if moment is not None and moment is not self._last:
-            self._last, self._over, self._applied = moment, False, host.applied
+        if checkpoint is not None and checkpoint is not self._last:
+            self._last, self._finished, self._applied = checkpoint, False, host.applied
             self._ask_s, self._tries = now_s + SETTLE_S, TRIES
             self._due_s = now_s + INTERVAL_S
-            guard.used = False
-        if moment is not None and not moment.digest:
+            queries.used = False
+        if checkpoint is not None and not checkpoint.digest:
             try:
-                moment.look()
-            except OSError as error:  # the process copy that saved the object was killed
+                checkpoint.read_pieces()
+            except OSError as error:  # the child that serialized the object was killed
                 log.debug("the object is not compared", reason=str(error))
             self._due_s += PAUSE_FACTOR * (time.monotonic() - now_s)
-        if (now_s > self._due_s and (guard.used or host.applied > self._applied)) or guard.found:
-            guard.found, self._due_s = False, now_s + INTERVAL_S
+        if (
+            now_s > self._due_s and (queries.used or host.applied > self._applied)
+        ) or queries.found:
+            queries.found, self._due_s = False, now_s + INTERVAL_S
             self._service.write([[COMPARE]], 1, ignore_replies)
-        elif moment and moment.digest and not self._over and now_s > self._ask_s:
+        elif checkpoint and checkpoint.digest and not self._finished and now_s > self._ask_s:
             self._ask_s = now_s + SETTLE_S
             self._tries -= 1
-            self._over = self._tries == 0
+            self._finished = self._tries == 0
             if host.view.leader == host.id:
-                question = _encode([COMPARE, b"%d" % moment.number])
-                self._service.peer_queries.ask(question, partial(self._told, host, moment))
+                question = _encode([COMPARE, b"%d" % checkpoint.number])
+                self._service.peer_queries.ask(
+                    question, partial(self._on_digests, host, checkpoint)
+                )
 
     def answer(self, host: HostAPI, question: list[bytes]) -> bytes:
-        """Answer another member: send the digest, or begin to write the object into the log."""
-        moment = self._machine.moment
-        if moment is None or b"%d" % moment.number != question[1]:
+        """Return this member's digest; if the leader chose this member, also start the repair."""
+        checkpoint = self._machine.checkpoint
+        if checkpoint is None or b"%d" % checkpoint.number != question[1]:
             return _encode((host.id, 0, b""))
         if len(question) > 2 and question[2] == b"%d" % host.id:
-            self._write(moment)
-        return _encode((host.id, moment.number, moment.digest))
+            self._repair(checkpoint)
+        return _encode((host.id, checkpoint.number, checkpoint.digest))
 
-    def _told(self, host: HostAPI, moment: Checkpoint, answers: list[bytes]) -> None:
+    def _on_digests(self, host: HostAPI, checkpoint: Checkpoint, answers: list[bytes]) -> None:
         others = {*host.view.voters, *host.view.learners} - {host.id}
-        told = [_decode(answer) for answer in answers if answer]
-        ready = [id for id, number, digest in told if number == moment.number and digest]
-        if self._machine.moment is not moment or self._over:
+        replies = [_decode(answer) for answer in answers if answer]
+        ready = [id for id, number, digest in replies if number == checkpoint.number and digest]
+        if self._machine.checkpoint is not checkpoint or self._finished:
             return
-        if len(answers) != len(told) or not others <= set(ready):
-            return  # some members are not that far yet, or run a released version
-        self._over = True
-        digests = {host.id: moment.digest} | {id: digest for id, _, digest in told}
+        if len(answers) != len(replies) or not others <= set(ready):
+            return  # some members lag behind, or run an older version
+        self._finished = True
+        digests = {host.id: checkpoint.digest} | {id: digest for id, _, digest in replies}
         ((most, _),) = Counter(digests.values()).most_common(1)
         if len(set(digests.values())) == 1:
             return
@@ -167,44 +168,44 @@ class DivergenceCheck:
             f"command did not do the same everywhere; all go on with that of n{source}"
         )
         if source == host.id:
-            self._write(moment)
+            self._repair(checkpoint)
         else:
-            question = [COMPARE, b"%d" % moment.number, b"%d" % source]
+            question = [COMPARE, b"%d" % checkpoint.number, b"%d" % source]
             self._service.peer_queries.ask(_encode(question), lambda answers: None)
 
-    def _write(self, moment: Checkpoint) -> None:
-        """Let all members continue with this one's object."""
-        data = b"".join(moment.kept)
+    def _repair(self, checkpoint: Checkpoint) -> None:
+        """Write this member's checkpoint into the log, so that all members adopt it."""
+        data = b"".join(checkpoint.kept)
         if not data:
             log.error("it is too large for that: end one of the members, and replace it")
             return
         parts = [data[at : at + PART_BYTES] for at in range(0, len(data), PART_BYTES)]
         for index, part in enumerate(parts):
-            words = [OBJECT, b"%d" % moment.number, b"%d" % index, b"%d" % len(parts), part]
+            words = [OBJECT, b"%d" % checkpoint.number, b"%d" % index, b"%d" % len(parts), part]
             self._service.write([words], len(part) + 100, ignore_replies)
 
 
-def apply_part(machine: ObjectMachine, command: Command, again: Callable[..., None]) -> None:
-    """Receive a part of the object to continue with; with the last part, take the object over.
+def apply_part(machine: ObjectMachine, command: Command, replay: Callable[..., None]) -> None:
+    """Apply an OBJECT command; after the last part, replace the state machine's object.
 
-    `again` repeats the commands executed since then.
+    `replay` is then called for each command that was applied since the checkpoint.
     """
-    moment, (_, number, index, count, part) = machine.moment, command
-    if moment is None or moment.number != int(number):
+    checkpoint, (_, number, index, count, part) = machine.checkpoint, command
+    if checkpoint is None or checkpoint.number != int(number):
         return
-    moment.parts[int(index)] = part
-    if len(moment.parts) < int(count):
+    checkpoint.parts[int(index)] = part
+    if len(checkpoint.parts) < int(count):
         return
-    machine.moment = None
+    machine.checkpoint = None
     try:
-        made = machine.values.unpack(b"".join(moment.parts[at] for at in range(int(count))))
+        made = machine.serializer.unpack(b"".join(checkpoint.parts[at] for at in range(int(count))))
     except UNREADABLE as error:
         log.error("the object of another member cannot be read", reason=str(error))
         return
     before, machine.object = machine.object, made
-    for noted in moment.since:
-        again(*noted)
-    if machine.guard is not None and machine.compares:
-        pack = partial(machine.values.pack, by_value=True)
+    for recorded in checkpoint.since:
+        replay(*recorded)
+    if machine.mutation_check is not None and machine.compares:
+        pack = partial(machine.serializer.pack, by_value=True)
         if pack(before) != pack(machine.object):
-            machine.guard.accuse()
+            machine.mutation_check.find_culprits()

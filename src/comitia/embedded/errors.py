@@ -1,4 +1,4 @@
-"""Exceptions for calls without an answer; the method itself raised all others."""
+"""The exceptions for calls that got no result; a method's own exceptions pass through."""
 
 from __future__ import annotations
 
@@ -6,8 +6,8 @@ from comitia.errors import Error
 
 
 class NotExecuted(Error):
-    """The call had no effect and never will: you may repeat it."""
+    """The call had no effect and never will, so it is safe to retry."""
 
 
 class OutcomeUnknown(Error):
-    """The call took effect once or not at all, and this process cannot tell: check, then repeat."""
+    """The call may or may not have taken effect, at most once: check before you retry it."""

@@ -1,4 +1,4 @@
-"""Saves a large object piece by piece in a copy of the process, while the member continues."""
+"""Serializes a large object in a forked child process, while the member keeps serving."""
 
 from __future__ import annotations
 
@@ -13,67 +13,67 @@ from comitia.system.fork import forked, write
 from comitia.system.io_thread import IOThread
 
 CAN_FORK = sys.platform == "linux"
-"""On other systems, some system libraries may not survive a fork."""
+"""Whether forking is safe: outside Linux, some system libraries do not survive it."""
 PIPE_BYTES = 1 << 20
 _HEAD = struct.Struct("<?Q")  # whether it succeeded, and the length of the data that follow
 
 
 def run_in_fork(work: Callable[[], bytes]) -> Iterator[bytes]:
-    """Return the result of `work` for the present state, piece by piece.
+    """Run `work` in a forked child, and return an iterator over the pieces of its result.
 
-    An empty piece means that the next is not ready yet.  Raises OSError, also half-way.
+    An empty piece means that the next is not ready yet.  Raises OSError, as may the iterator.
     """
-    child, here = forked(lambda there: _send_result(there, work))
+    child, fd = forked(lambda child_fd: _send_result(child_fd, work))
     if sys.platform == "linux":
         with suppress(OSError):  # a small pipe is slower
-            fcntl.fcntl(here, fcntl.F_SETPIPE_SZ, PIPE_BYTES)
-    os.set_blocking(here, False)
-    pieces = _pieces(child, here)
+            fcntl.fcntl(fd, fcntl.F_SETPIPE_SZ, PIPE_BYTES)
+    os.set_blocking(fd, False)
+    pieces = _read_pieces(child, fd)
     next(pieces)  # from here on the generator cleans up, even if nobody asks for more
     return pieces
 
 
-def _send_result(there: int, work: Callable[[], bytes]) -> None:
-    """In the copy: send the result of `work`, or the reason for its failure."""
+def _send_result(fd: int, work: Callable[[], bytes]) -> None:
+    """In the child: write the result of `work`, or its error message, to `fd`."""
     try:
         done, data = True, work()
     except Exception as error:  # noqa: BLE001 - the waiting caller receives the error
         done, data = False, str(error).encode()
-    write(there, _HEAD.pack(done, len(data)))
-    write(there, data)
+    write(fd, _HEAD.pack(done, len(data)))
+    write(fd, data)
 
 
-def _pieces(child: int, here: int) -> Iterator[bytes]:
+def _read_pieces(child: int, fd: int) -> Iterator[bytes]:
     try:
         head = b""
         while len(head) < _HEAD.size:
             yield b""
-            head += _read(here, _HEAD.size - len(head))
+            head += _read(fd, _HEAD.size - len(head))
         done, left = _HEAD.unpack(head)
-        told = []
+        message = []
         while left:
-            data = _read(here, PIPE_BYTES)
+            data = _read(fd, PIPE_BYTES)
             left -= len(data)
             if done:
                 yield data
             else:
-                told.append(data)
+                message.append(data)
                 yield b""
         if not done:
-            raise OSError(b"".join(told).decode())
+            raise OSError(b"".join(message).decode())
     finally:
-        os.close(here)  # this ends a copy that still writes
+        os.close(fd)  # this ends a child that is still writing
         IOThread("copy").submit(lambda: _reap(child))
 
 
-def _read(here: int, size: int) -> bytes:
-    """Return the available bytes, or none if there are none yet.  Raises OSError."""
+def _read(fd: int, size: int) -> bytes:
+    """Read up to `size` bytes without blocking.  Raises OSError if the child has exited."""
     try:
-        data = os.read(here, size)
+        data = os.read(fd, size)
     except BlockingIOError:
         return b""
     if not data:
-        raise OSError("the copy of this process, which was to write the object down, has ended")
+        raise OSError("the child process that was serializing the object has ended")
     return data
 
 

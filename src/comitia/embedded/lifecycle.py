@@ -1,4 +1,4 @@
-"""`comitia.open`, `comitia.close` and `comitia.version_of`: from a class to its members."""
+"""`comitia.open`, `comitia.close` and `comitia.version_of`: the life of a replicated object."""
 
 from __future__ import annotations
 
@@ -34,22 +34,22 @@ def open(
     tls: str | os.PathLike[str] | None = None,
     unprotected: bool | None = None,
 ) -> T:
-    """Return the object stored in `data`, or a new one of class `make` if there is none.
+    """Open the replicated object in the directory `data`; `make()` creates it the first time.
 
-    It has the commands and queries of the class.  A command returns when its change is on disk;
-    with several members, on the disks of a majority.  It raises the exceptions of the method, and
-    NotExecuted or OutcomeUnknown if it got no answer.
+    The returned proxy has the commands and queries of the class.  A command returns when its change
+    is on disk; in a cluster, on the disks of a majority.  A call raises the method's own
+    exceptions, and NotExecuted or OutcomeUnknown if it gets no result.
 
-    `data` is a folder, created if necessary.  `name` defaults to the name of the class: the other
-    members know the object by it, so give a renamed class the `name` that it had.
+    `data` is created if necessary.  `name` identifies the object to the other members and defaults
+    to the name of the class, so pass the old name after renaming the class.
 
-    `members` are the numbers and addresses of all members, and `node` is the number of this one.
-    It listens at `peer`, and others reach it at `advertise`, if not at its address among the
-    members; `http` is for operators on this machine.  `tls` is the folder of its certificate
-    (`comitia tls`), with which members prove their identity; members on other machines need it,
-    unless `unprotected` says that the whole network is trusted.  Missing settings come from
-    COMITIA_MEMBERS ("1=host:port,2=host:port"), COMITIA_NODE and so on; without any members the
-    object lives in this process alone.
+    `members` maps the IDs of all members to their addresses, and `node` is the ID of this one.  It
+    listens at `peer` and is reached at `advertise`; both are needed only if they differ from its
+    address in `members`.  `http` is a loopback address for operators' commands.  `tls` is the
+    directory with this member's certificate (see `comitia tls`), which a cluster across hosts needs
+    unless `unprotected` declares the network trusted.  Missing settings are read from
+    COMITIA_MEMBERS ("1=host:port,2=host:port"), COMITIA_NODE and so on.  Without `members`, the
+    object has a single replica.
     """
     if not callable(make):
         raise TypeError(f"open a class, not {make!r}: comitia.open(Stock, {str(data)!r})")
@@ -59,7 +59,7 @@ def open(
     given = {"members": members, "node": node, "peer": peer, "advertise": advertise, "http": http}
     given |= {"tls": None if tls is None else os.fspath(tls), "unprotected": unprotected}
     config, operated = settings(name or kind.__qualname__, Path(data).absolute(), given)
-    if (size := len(ObjectMachine(made).begin_with())) > MAX_BYTES:
+    if (size := len(ObjectMachine(made).pack_object())) > MAX_BYTES:
         raise ValueError(
             f"a new {kind.__qualname__} has {size:,} bytes, at most {MAX_BYTES:,} can be sent at "
             "once: begin with less, and add the rest by commands"
@@ -69,14 +69,14 @@ def open(
 
 
 def reopen(make: Callable[[], T], data: str, name: str, given: dict[str, Any]) -> T:
-    """Return the object that `open` returned in the process that passed it to this one.
+    """Unpickle a proxy: open the same object in this process, or reuse an open proxy.
 
     Raises FileNotFoundError on another machine, which does not have the data.
     """
     passed = make, data, name, given
     found = _reopened.get(data)
     if found is not None and found.__reduce__()[1] == passed and not access_to(found).closed:
-        return cast(T, found)  # it comes with every task for this process
+        return cast(T, found)  # a worker unpickles the proxy with every task
     if identity_in(Path(data) / datadir.WAL) is None:
         raise FileNotFoundError(
             f"a replicated object was passed here, and {data} does not hold it: on another machine "
@@ -87,25 +87,25 @@ def reopen(make: Callable[[], T], data: str, name: str, given: dict[str, Any]) -
 
 
 _reopened: dict[str, Any] = {}
-"""The objects passed to this process, by folder."""
+"""The proxies that were unpickled in this process, by data directory."""
 
 
 def close(handle: object) -> None:
-    """Close what `open` returned: its data may be opened again.  So does the end of a program."""
+    """Close an object that `open` returned.  This also happens when the program exits."""
     access_to(handle).close(handle)
 
 
 def version_of(handle: object) -> int:
-    """Return the version of the class that all members run: features marked `since` that version
-    are available.
+    """Return the version of the class that all members run.
 
-    `handle` is the object that `open` returned.  Raises NotExecuted.
+    Methods marked with `since` up to that version are available.  `handle` is the object that
+    `open` returned.  Raises NotExecuted.
     """
-    ask = access_to(handle).ask("local", VERSION, left_s())
+    call = access_to(handle).submit("local", VERSION, left_s())
     try:
-        return cast(int, ask.wait())
+        return cast(int, call.wait())
     except CallTimeout as late:
-        raise access_to(handle).given_up(late.ask) from late
+        raise access_to(handle).timeout_error(late.call) from late
 
 
 def check_class(kind: type) -> None:

@@ -1,17 +1,18 @@
-"""A Python object as a machine: see `comitia.machines.state_machine.StateMachine`.
+"""A Python object as a `comitia.machines.state_machine.StateMachine`.
 
-A command is the name of a method behind a dot, its arguments, and the time until which it may be
-executed, so that an abandoned call ends for good.  Its reply is `=` and the method's result, or `!`
-and its exception: an exception is an answer like any other, and all members go on.
+A command consists of a dot and a method's name, the arguments, and a deadline, after which it is no
+longer executed.  Its reply is `=` and the method's result, or `!` and its exception.  An exception
+is an ordinary reply, and does not stop any member.
 
-    .take ARGS KWARGS UNTIL SIGN  a method, and the code that it is where it was called
-    LEVEL 2 2 OBJECT         from here on methods of version 2 may be called; the first one brings
-                             the object to begin with, so that members need not make equal ones
-    DO word [argument ...]   for `comitia.machines.locks`, which stands beside the object
-    ASK word [argument ...]  the same, only reading
+    .take ARGS KWARGS UNTIL SIGN  a method call; SIGN identifies the proposer's code
+    LEVEL 2 2 OBJECT         enables the methods of version 2; the first LEVEL carries the initial
+                             object, so that the constructor need not be deterministic
+    DO word [argument ...]   a command for the lock table, `comitia.machines.locks`
+    ASK word [argument ...]  a query for the lock table
 
-Members must end up equal.  So an error that may affect only one of them, such as a lack of memory,
-stops that member; a member that is alone cannot differ from others, and answers.
+All members must reach the same state.  An error that may affect only one of them, such as running
+out of memory, therefore stops that member.  A single member cannot diverge, so it returns the error
+to the caller instead.
 """
 
 from __future__ import annotations
@@ -56,22 +57,22 @@ from comitia.system.logging import Logger
 log = Logger("comitia.embedded")
 
 NOOP: Command = (b"NOTHING",)
-"""Takes the place of a withdrawn command."""
+"""A command without effect, which replaces a withdrawn one."""
 VERSION: Command = [b"ASK", b"VERSION"]
-"""Asks for the version of the class that all members run."""
+"""The query for the version of the class that all members run."""
 NOT_EXECUTED = b"?"
-"""Begins the reply to a command that was not executed; the reason follows."""
+"""The prefix of the reply to a command that was not executed; the reason follows it."""
 
 
 class OutdatedCode(Error, ValueError):
-    """This member's code lacks something that others have executed: it must not continue."""
+    """This member's code cannot execute a committed command, so the member must stop."""
 
 
 CHUNK = 1 << 20
 MAX_INLINE_ENTRIES = 10_000
-"""An object with no more entries is saved at once, a larger one by a copy of the process."""
+"""An object with more entries than this is serialized in a forked child."""
 MAX_BYTES = 4 << 20
-"""The largest command: while members copy it, they do nothing else."""
+"""The maximum size of a command, because members do nothing else while they copy it."""
 
 
 class _Head(Record):
@@ -90,60 +91,60 @@ _decode_head = msgspec.msgpack.Decoder(_Head).decode
 
 
 class ObjectMachine:
-    """One object, and the data replicated with it."""
+    """The state machine that holds the user's object and a table of locks."""
 
-    def __init__(self, made: Any) -> None:
-        self.kind = type(made)
-        self.values = Serializer(self.kind)
-        self.marks = replicated_methods(self.kind)
-        self.object = made
+    def __init__(self, instance: Any) -> None:
+        self.kind = type(instance)
+        self.serializer = Serializer(self.kind)
+        self.methods = replicated_methods(self.kind)
+        self.object = instance
         self.level = 0
         """The version whose methods may be called; 0 before the first command."""
         self._shape = 0  # the version whose code made the present object
         self.time_ms = 0
         self._number = 0  # the number of commands so far
-        self._signs: dict[bytes, bytes] = {}  # the latest comparison
-        self.longest = (0.0, "")
-        """The longest time that a method took, in seconds, and its name; reset when read."""
+        self._signatures: dict[bytes, bytes] = {}  # the signature last checked, by method
+        self.slowest = (0.0, "")
+        """The duration in seconds and the name of the slowest method; `StallDetector` resets it."""
         self.coordination = LockMachine()
-        """Locks and related tools, beside the object."""
-        self.copies = False
-        """Whether this process may be copied, to save an object that takes long."""
+        """The state machine for the locks of `comitia.connect(obj)`."""
+        self.can_fork = False
+        """Whether the process may fork to serialize a large object."""
         self.alone = False
-        """Whether there is no other member, nor will be."""
-        self.starved = False
-        """Whether a command ran out of memory.  It may succeed when repeated: save the outcome."""
-        self.moment: Checkpoint | None = None
-        """The last time at which members were to compare their objects."""
+        """Whether this is the only member that the cluster will ever have."""
+        self.out_of_memory = False
+        """Whether a command ran out of memory.  A replay might not, so a snapshot is needed."""
+        self.checkpoint: Checkpoint | None = None
+        """The state at the last COMPARE entry: see `divergence.py`."""
         self.compares = False
-        """Whether this member takes part in comparisons at present."""
-        self.guard: MutationCheck | None = None
-        """Checks the queries."""
-        self._functions = {b"." + name.encode(): mark for name, mark in self.marks.items()}
+        """Whether this member serializes its object at COMPARE entries; false during recovery."""
+        self.mutation_check: MutationCheck | None = None
+        """Detects queries that change the object."""
+        self._functions = {b"." + name.encode(): method for name, method in self.methods.items()}
 
     @property
     def supported_level(self) -> int:
-        """The version of the class: a mark with a later `since` is a mistake."""
+        """The `version` attribute of the class, 1 by default."""
         version = getattr(self.kind, "version", 1)
         return version if type(version) is int else 1
 
-    def begin_with(self) -> bytes:
-        """Return the present object as bytes.  Raises TypeError, naming what cannot be saved."""
+    def pack_object(self) -> bytes:
+        """Serialize the object.  Raises SerializationError, which names the attribute at fault."""
         try:
-            return self.values.pack(self.object)
+            return self.serializer.pack(self.object)
         except SerializationError as error:
             for name, value in (
                 vars(self.object).items() if hasattr(self.object, "__dict__") else ()
             ):
                 try:
-                    self.values.pack(value)
+                    self.serializer.pack(value)
                 except SerializationError as reason:
                     raise SerializationError(
                         f"{self.kind.__qualname__}.{name}: {reason}"
                     ) from error
             raise
 
-    # -- see Machine --
+    # -- see `StateMachine` --
 
     def apply(
         self,
@@ -166,119 +167,122 @@ class ObjectMachine:
         if command[0] == b"DO":
             return self.coordination.apply([command[1:]], self.time_ms)[0]
         if command[0] == b"LEVEL":
-            self.moment = None
-            self._raise(int(command[1]), int(command[2]), command[3])
+            self.checkpoint = None
+            self._raise_level(int(command[1]), int(command[2]), command[3])
         elif command[0] == COMPARE:
-            self._compare_here()
+            self._take_checkpoint()
         elif command[0] == OBJECT:
-            apply_part(self, command, self._again)
+            apply_part(self, command, self._replay)
         if not command[0].startswith(b"."):
             return b""
-        mark = self._functions.get(command[0])
-        if not isinstance(mark, CommandMethod):
+        method = self._functions.get(command[0])
+        if not isinstance(method, CommandMethod):
             raise OutdatedCode(
                 f"another member has executed {self.kind.__qualname__}{command[0].decode()}, which "
                 "is not in the code of this one: start it with the newer code"
             )
         if 0 < int(command[3]) < self.time_ms:
             return NOT_EXECUTED + b"the cluster did not answer in time"
-        if command[4] != self._signs.get(command[0]):
-            self._compare(mark, command)
+        if command[4] != self._signatures.get(command[0]):
+            self._check_signature(method, command)
         try:
             given = self.arguments(command)
         except UNREADABLE as error:
             raise OutdatedCode(
-                f"{mark.function.__qualname__} was called with what the code of this member lacks: "
-                f"{error}; start it with the code that others run, or that it ran before"
+                f"{method.function.__qualname__} was called with what the code of this member "
+                f"lacks: {error}; start it with the code that others run, or that it ran before"
             ) from error
-        if self.moment is not None:
-            self.moment = self.moment.noted(mark, command, self.time_ms, self._number)
-        return self._call(mark, lambda: given, self.time_ms)
+        if self.checkpoint is not None:
+            self.checkpoint = self.checkpoint.record(method, command, self.time_ms, self._number)
+        return self._call(method, lambda: given, self.time_ms)
 
-    def _compare_here(self) -> None:
-        """Save the object as it is at this moment: see `divergence.py`."""
+    def _take_checkpoint(self) -> None:
+        """Apply COMPARE: take a checkpoint of the object for `divergence.py`."""
         pieces: Iterator[bytes] = iter(())
         if self.compares:
-            pack = partial(self.values.pack, self.object, by_value=True)
-            with suppress(OSError, SerializationError):  # saving the object reports the problem
+            pack = partial(self.serializer.pack, self.object, by_value=True)
+            with suppress(OSError, SerializationError):  # the next snapshot reports the problem
                 try:
-                    pieces = iter([pack(MAX_INLINE_ENTRIES if self.copies else math.inf)])
+                    pieces = iter([pack(MAX_INLINE_ENTRIES if self.can_fork else math.inf)])
                 except TooManyEntries:
                     pieces = run_in_fork(pack)
-        self.moment = Checkpoint(self._number, pieces)
+        self.checkpoint = Checkpoint(self._number, pieces)
 
-    def _again(
-        self, mark: CommandMethod[..., Any], command: Command, time_ms: int, number: int
+    def _replay(
+        self, method: CommandMethod[..., Any], command: Command, time_ms: int, number: int
     ) -> None:
-        """Repeat earlier commands on another object."""
+        """Execute a recorded command again, with its original time and number."""
         self._number, number = number, self._number
-        self._call(mark, partial(self.arguments, command), time_ms)
+        self._call(method, partial(self.arguments, command), time_ms)
         self._number = number
 
     def arguments(
-        self, command: Command, look: SchemaUsage | None = None
+        self, command: Command, usage: SchemaUsage | None = None
     ) -> tuple[Sequence[Any], Mapping[str, Any]]:
-        """Return the arguments of a call.  Raises `UNREADABLE`."""
-        args = self.values.unpack(command[1], look)
-        kwargs = self.values.unpack(command[2], look) or {}
-        if look is not None:
-            look.met.add((command[0].decode(), str(len(args)), *kwargs))
+        """Deserialize a call's arguments, and record their types in `usage`.  Raises UNREADABLE."""
+        args = self.serializer.unpack(command[1], usage)
+        kwargs = self.serializer.unpack(command[2], usage) or {}
+        if usage is not None:
+            usage.names.add((command[0].decode(), str(len(args)), *kwargs))
         return args, kwargs
 
-    def written(
-        self, command: Command, until_ms: int, level: int, look: SchemaUsage | None = None
+    def to_log_command(
+        self, command: Command, until_ms: int, level: int, usage: SchemaUsage | None = None
     ) -> Command:
-        """Return a call in written form; it is not executed after `until_ms`, if given.
+        """Return a call as a log command, with its code signature and deadline (0 for none).
 
-        Raises NotExecuted when this member could not execute it: then no member may try.
+        Raises NotExecuted if this member cannot deserialize the arguments, because committing such
+        a command would stop the member.
         """
-        mark = self._functions[command[0]]
+        method = self._functions[command[0]]
         try:
-            self.arguments(command, look)
+            self.arguments(command, usage)
         except UNREADABLE as error:
             raise NotExecuted(
-                f"{mark.function.__qualname__}: the process that has this folder's member does not "
+                f"{method.function.__qualname__}: the process that runs the member does not "
                 f"know an argument: {error}"
             ) from error
-        return [*command, b"%d" % until_ms, code_signature(mark, level)]
+        return [*command, b"%d" % until_ms, code_signature(method, level)]
 
-    def unread(self, command: Command, look: SchemaUsage) -> str:
+    def unreadable_reason(self, command: Command, usage: SchemaUsage) -> str:
         """Return why this member could not execute a call; empty if it could."""
-        mark = self._functions.get(command[0])
-        if not isinstance(mark, CommandMethod):
+        method = self._functions.get(command[0])
+        if not isinstance(method, CommandMethod):
             return f"it has no {self.kind.__qualname__}{command[0].decode()}"
         refusal = ""
         try:
-            args, kwargs = self.arguments(command, look)
-            for _, body in mark.bodies:
+            args, kwargs = self.arguments(command, usage)
+            for _, body in method.bodies:
                 try:
                     signature(body).bind(None, *args, **kwargs)
                 except TypeError as error:
-                    refusal = f"{mark.function.__qualname__}: {error}"
+                    refusal = f"{method.function.__qualname__}: {error}"
                 else:
                     return ""
         except UNREADABLE as error:
             refusal = str(error)
         return refusal
 
-    def without(self, command: Command, lacking: Collection[Field]) -> Command:
-        """Return a call without the fields that some members are `lacking`.
+    def without_fields(self, command: Command, lacking: Collection[Field]) -> Command:
+        """Return `command` without the argument fields that some members are `lacking`.
 
         Raises NotExecuted if one of them has another value than its default.
         """
         try:
             args, kwargs = self.arguments(command)
-            packed = [self.values.pack(each, without=lacking) for each in (args, kwargs or None)]
+            packed = [
+                self.serializer.pack(each, without=lacking) for each in (args, kwargs or None)
+            ]
         except SerializationError as error:
             raise NotExecuted(
                 f"not all members know {error}: pass a value there when all run the same code"
             ) from error
         return [command[0], *packed, *command[3:]]
 
-    def _compare(self, mark: ReplicatedMethod[..., Any], command: Command) -> None:
-        """Warn, once, if a command has other code here than where it was called."""
-        name, own = mark.function.__qualname__, code_signature(mark, self.level)
-        self._signs[command[0]] = command[4]
+    def _check_signature(self, method: ReplicatedMethod[..., Any], command: Command) -> None:
+        """Log an error, once, if the method's code here differs from that of the proposer."""
+        name, own = method.function.__qualname__, code_signature(method, self.level)
+        self._signatures[command[0]] = command[4]
         if signatures_differ(own, command[4]):
             log.error(
                 f"{name} was changed without a new version: it is executed by other code here than "
@@ -286,12 +290,12 @@ class ObjectMachine:
                 "since=..., and keep what it did as older={...}"
             )
 
-    def _raise(self, level: int, shape: int, begin: bytes) -> None:
-        """Allow calls to methods of version `level` from this point."""
+    def _raise_level(self, level: int, shape: int, begin: bytes) -> None:
+        """Apply LEVEL: enable the methods of version `level`, and upgrade the object to it."""
         if level > self.supported_level:
-            raise OutdatedCode(self._newer(level))
+            raise OutdatedCode(self._too_new_message(level))
         if not self.level:
-            self.object, self._shape = self.values.unpack(begin), shape
+            self.object, self._shape = self.serializer.unpack(begin), shape
         self.level = max(self.level, level)
         if self._shape < self.level:
             # An exception stops the members, all at this place, until their code is corrected.
@@ -300,29 +304,29 @@ class ObjectMachine:
                     upgrade(self._shape)
             self._shape = self.level
 
-    def _newer(self, level: int) -> str:
+    def _too_new_message(self, level: int) -> str:
         name = self.kind.__qualname__
         return f"the data are of {name} version {level}, and this is version {self.supported_level}"
 
     def refusal(self, word: bytes, level: int) -> str | None:
         """Return why method `word` cannot be called at `level`, None if it can."""
-        mark = self._functions.get(word)
-        if mark is not None and level >= mark.since:
+        method = self._functions.get(word)
+        if method is not None and level >= method.since:
             return None
         name = f"{self.kind.__qualname__}{word.decode()}"
-        if mark is None:
-            return f"the process that has this folder's member runs older code, without {name}"
-        if mark.body(max(1, level)) is None:
-            return f"{name} is there once all members run version {mark.bodies[-1][0]}"
+        if method is None:
+            return f"the process that runs the member has older code, without {name}"
+        if method.body(max(1, level)) is None:
+            return f"{name} is there once all members run version {method.bodies[-1][0]}"
         return None
 
     def _call(
         self,
-        mark: ReplicatedMethod[..., Any],
+        method: ReplicatedMethod[..., Any],
         given: Callable[[], tuple[Sequence[Any], Mapping[str, Any]]],
         time_ms: int,
     ) -> bytes:
-        body = mark.function if self.level >= mark.since else mark.body(max(1, self.level))
+        body = method.function if self.level >= method.since else method.body(max(1, self.level))
         if body is None:
             return NOT_EXECUTED + b"not all members run its version yet"
         began_s = time.monotonic()
@@ -330,42 +334,42 @@ class ObjectMachine:
             try:
                 args, kwargs = given()
                 result = body(self.object, *args, **kwargs)
-                return b"=" + self.values.pack(result)
+                return b"=" + self.serializer.pack(result)
             except BaseException as error:  # noqa: BLE001 - it is the caller's answer
-                if isinstance(error, MemoryError) and isinstance(mark, CommandMethod):
-                    self._starve(mark)
-                return b"!" + self._pack_error(mark, error)
+                if isinstance(error, MemoryError) and isinstance(method, CommandMethod):
+                    self._on_out_of_memory(method)
+                return b"!" + self._pack_error(method, error)
             finally:
                 took_s = time.monotonic() - began_s
-                if took_s > self.longest[0]:
-                    self.longest = took_s, mark.function.__qualname__
+                if took_s > self.slowest[0]:
+                    self.slowest = took_s, method.function.__qualname__
 
-    def _starve(self, mark: ReplicatedMethod[..., Any]) -> None:
+    def _on_out_of_memory(self, method: ReplicatedMethod[..., Any]) -> None:
         if not self.alone:
             raise MemoryError(
-                f"{mark.function.__qualname__} found no memory, where others may have had some: if "
-                "it was asked for too much, let it refuse that, and start all members with the new "
-                "code"
+                f"{method.function.__qualname__} found no memory, where others may have had some: "
+                "if it was asked for too much, let it refuse that, and start all members with the "
+                "new code"
             )
-        self.starved = True
+        self.out_of_memory = True
 
-    def _pack_error(self, mark: ReplicatedMethod[..., Any], error: BaseException) -> bytes:
+    def _pack_error(self, method: ReplicatedMethod[..., Any], error: BaseException) -> bytes:
         if frames := extract_tb(error.__traceback__)[1:]:
             last = frames[-1]  # the caller's own traceback does not lead there
             error.add_note(f"in {last.name} ({PurePath(last.filename).name}:{last.lineno})")
         error.__traceback__ = error.__cause__ = error.__context__ = None
         if isinstance(error, SerializationError):
-            name = mark.function.__qualname__
+            name = method.function.__qualname__
             error = TypeError(f"{name} was executed, but its result cannot be told: {error}")
         try:
-            return self.values.pack(error)
+            return self.serializer.pack(error)
         except SerializationError:  # an exception's traceback belongs to this process alone
-            return self.values.pack(RuntimeError(f"{type(error).__qualname__}: {error}"))
+            return self.serializer.pack(RuntimeError(f"{type(error).__qualname__}: {error}"))
 
     def read(
         self, commands: Sequence[Command], now_ms: int = 0, told: OnReplies | None = None
     ) -> list[Reply]:
-        """Answer questions."""
+        """Execute read-only `commands`: queries, lock queries and `VERSION`."""
         now_ms = max(now_ms, self.time_ms)
         replies: list[Reply] = [
             max(1, self.level)
@@ -380,28 +384,28 @@ class ObjectMachine:
         return replies
 
     def _query(self, command: Command, now_ms: int) -> bytes:
-        if self.guard is None:
+        if self.mutation_check is None:
             return self.answer(command, now_ms)
-        return self.guard.watched(command, partial(self.answer, command, now_ms))
+        return self.mutation_check.run_query(command, partial(self.answer, command, now_ms))
 
     def answer(self, command: Command, now_ms: int = 0) -> bytes:
-        """Return the result of a query."""
+        """Execute a query without the mutation check, and return its reply."""
         given = partial(self.arguments, command)
         return self._call(self._functions[command[0]], given, max(now_ms, self.time_ms))
 
     def due(self, now_ms: int) -> bool:
-        """Return nothing: an object does nothing by itself."""
+        """Return False, because the object has no timers."""
         return False
 
     def facts(self) -> Mapping[str, str]:
-        """Return nothing: only the object knows."""
+        """Return no status fields, because the object's contents are opaque."""
         return {}
 
     def forget(self, origin: int) -> None:
         """Do nothing: no connection has any state here."""
 
     def renewed(self) -> Sequence[tuple[bytes, int, int]]:
-        """Return the sessions beside the object that began or were renewed since the last call."""
+        """Return the lock sessions that were opened or renewed since the last call."""
         return self.coordination.renewed()
 
     def renews(self, command: Sequence[bytes]) -> bool:
@@ -414,44 +418,46 @@ class ObjectMachine:
         return words and [b"DO", *words]
 
     def digest(self) -> bytes:
-        """Return 32 bytes that equal objects share."""
+        """Return a 32-byte digest of the whole state."""
         digest = blake2b(digest_size=32)
-        for chunk in (*self._beginning(), self.begin_with()):
+        for chunk in (*self._header_chunks(), self.pack_object()):
             digest.update(chunk)
         return digest.digest()
 
     def snapshot(self) -> Iterator[bytes]:
-        """Return the present object in chunks; some may be empty: see `Application`."""
+        """Return the state in chunks; an empty chunk means that the next is not ready yet."""
         try:
-            data = self.values.pack(self.object, MAX_INLINE_ENTRIES if self.copies else math.inf)
+            data = self.serializer.pack(
+                self.object, MAX_INLINE_ENTRIES if self.can_fork else math.inf
+            )
         except TooManyEntries:
-            return chain(self._beginning(), run_in_fork(self.begin_with))
+            return chain(self._header_chunks(), run_in_fork(self.pack_object))
         except SerializationError:
             try:
-                data = self.begin_with()  # names the attribute
+                data = self.pack_object()  # names the attribute
             except SerializationError as error:  # as with a full disk: the log grows meanwhile
                 raise OSError(str(error)) from error
         return chain(
-            self._beginning(), (data[at : at + CHUNK] for at in range(0, len(data), CHUNK))
+            self._header_chunks(), (data[at : at + CHUNK] for at in range(0, len(data), CHUNK))
         )
 
-    def _beginning(self) -> list[bytes]:
-        """Return the chunks before the object itself."""
+    def _header_chunks(self) -> list[bytes]:
+        """Return the first chunks of a snapshot: the header and the lock table."""
         beside = list(self.coordination.snapshot())
         head = _Head(self.level, self._shape, self.time_ms, self._number, len(beside))
         return [_encode_head(head), *beside]
 
     def restore(self, chunks: Iterable[bytes]) -> None:
-        """Replace the object.  Raises DecodeError."""
+        """Replace the whole state with a snapshot.  Raises DecodeError."""
         rest = iter(chunks)
         try:
             head = _decode_head(next(rest, b""))
             if max(head.level, head.shape) > self.supported_level:
-                raise DecodeError(self._newer(max(head.level, head.shape)))
+                raise DecodeError(self._too_new_message(max(head.level, head.shape)))
             self.coordination.restore(islice(rest, head.beside))
             with gc.paused():  # the collector would examine all objects again and again
-                made = self.values.unpack(b"".join(rest))
+                instance = self.serializer.unpack(b"".join(rest))
         except (msgspec.MsgspecError, *UNREADABLE) as error:
             raise DecodeError(f"no {self.kind.__qualname__}: {error}") from error
-        self.object, self.level, self._shape = made, head.level, head.shape
+        self.object, self.level, self._shape = instance, head.level, head.shape
         self.time_ms, self._number = head.time_ms, head.number

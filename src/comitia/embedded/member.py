@@ -1,4 +1,4 @@
-"""A member of a cluster in a thread of another program.
+"""A cluster member that runs in a background thread of the user's program.
 
 The thread has an event loop of its own, so callers may be threads, coroutines or a notebook, and
 none of them blocks the node.  The rest of the process is left alone; for a process that only runs a
@@ -53,32 +53,32 @@ from comitia.service.replicated import ReplicatedService
 from comitia.system.logging import Logger
 
 SEGMENT_BYTES = 1 << 20
-"""The size of each of the log's files, of which there are at least two: most objects are small."""
+"""The size of a log segment: small, because most objects are small and a log has at least two."""
 LOG_BYTES = 4 << 20
-"""The log is cut when it has grown by this much, or by the size of the object."""
+"""The log is compacted when it has grown by this much, or by the object's size if larger."""
 SINGLE_MEMBER_TIMEOUTS = {"election_timeout_ms": 50, "heartbeat_ms": 40}
-"""Timeouts for a single member: no other could lead."""
+"""Short timeouts, so that a single member elects itself at once."""
 CLUSTER_TIMEOUTS = {"election_timeout_ms": 1500, "heartbeat_ms": 150, "clock_drift_ms": 150}
-"""Other threads may block the interpreter for a second: no reason to elect another leader."""
+"""Long timeouts, because other threads may hold a healthy leader's GIL for a second."""
 DAY_MS = 24 * 3600 * 1000
 MAINTENANCE_S = 0.5
 CLOSE_S = 75.0
 DRAIN_S = 1.0
-"""How long a clean stop may take to finish the calls under way: a majority may be missing."""
+"""How long a shutdown waits for the calls in flight, which may lack a majority."""
 DISCONNECT_S = 1.0
-"""How long other processes may take to read their last answers: one may be paused."""
+"""How long a shutdown waits for other processes to read their last replies; one may be paused."""
 SNAPSHOT_S = 60.0
-"""How long a clean stop may take for a last snapshot: some seconds for a million entries."""
+"""How long a shutdown waits for its snapshot, which takes seconds for a million entries."""
 STEP_S = 2.0
-"""How long the node may take to begin its log with that snapshot."""
+"""How long a shutdown then waits for the node to truncate its log at that snapshot."""
 WARN_AFTER_S = 3.0
-"""A program that has to wait this long at its end logs the reason."""
+"""A shutdown logs a warning if its snapshot takes this long."""
 
 log = Logger("comitia.embedded")
 
 
 class ObjectService(ReplicatedService):
-    """Replicates an object."""
+    """The replicated service of an `ObjectMachine`; it records each slot that it applies."""
 
     def __init__(self, machine: ObjectMachine) -> None:
         # Calls arrive in rounds, so the rules that collect the commands of clients are off.
@@ -91,60 +91,60 @@ class ObjectService(ReplicatedService):
         )
         self.polling.enabled = False
         self._object = machine
-        self.executed: AppliedIndex | None = None
+        self.applied_index: AppliedIndex | None = None
 
     def is_distant(self) -> bool:
-        """Return whether the network takes most of a round."""
+        """Return whether the network's round trip is more than half of a batch's latency."""
         return 2 * self.host.round_trip_ms / 1000 > self._coalescing.latency_s
 
     def apply(self, slot: Slot, value: bytes) -> None:
-        if self.member and self.executed is not None:
+        if self.member and self.applied_index is not None:
             assert isinstance(self._node, Raft)
-            self.executed.note(self._node, slot)  # first: a caller with an answer relies on it
+            self.applied_index.record(self._node, slot)  # before any caller gets its reply
         super().apply(slot, value)
 
     @property
     def usable(self) -> int:
-        """Version 1 is known to all members, even before they have met."""
+        """The version that all members support: at least 1, even before they have connected."""
         return max(1, super().usable)
 
     def level_command(self, level: int) -> Command:
-        """Also bring the initial object, while there is none."""
-        begin = b"" if self._object.level else self._object.begin_with()
+        """Return the LEVEL command, which carries the initial object if the log has none yet."""
+        begin = b"" if self._object.level else self._object.pack_object()
         return [b"LEVEL", b"%d" % level, b"%d" % self._object.supported_level, begin or b"-"]
 
 
 class EmbeddedMember:
-    """Runs an object's member until it is closed."""
+    """Runs the cluster member of a replicated object in a thread, until it is closed."""
 
     def __init__(self, machine: ObjectMachine, config: Config, operated: bool) -> None:
-        """Start, and wait until the object is restored; other members may come later.
+        """Start the thread and wait until the object is restored, but not for other members.
 
         With `operated`, operators' commands such as `comitia status` can reach the member.  Raises
-        Locked, PortTaken, SnapshotError, Corrupt, BookError, OSError.
+        if the data directory is locked or damaged, or if a port is in use.
         """
         Logger.to_logging = True
         self.machine = machine
-        machine.copies = fork_snapshot.CAN_FORK
+        machine.can_fork = fork_snapshot.CAN_FORK
         machine.alone = not config.members
-        machine.guard = MutationCheck(machine)
+        machine.mutation_check = MutationCheck(machine)
         self._service = ObjectService(machine)
         self._leases = LeaseExpiry(self._service, machine)
-        self._recall = LeaseRecovery(self._service, self._leases.present)
+        self._lease_recovery = LeaseRecovery(self._service, self._leases.present)
         self._config, self._operated = config, operated
-        self._asked: deque[PendingCall] = deque()  # queries
-        self._wanted: deque[PendingCall] = deque()  # commands
-        self._rounds = CallerRounds(self._take, self._service.is_distant)
-        self._agreement = SchemaCheck(machine, self._service, self._again, self._tell)
-        self._open: dict[PendingCall, None] = {}  # the calls without an answer
-        self._look_s = math.inf  # when the first of them is late
-        self._door: asyncio.Server | None = None
-        self._visitors: set[server.IPCConnection] = set()
+        self._queries: deque[PendingCall] = deque()
+        self._commands: deque[PendingCall] = deque()
+        self._rounds = CallerRounds(self._submit_queued, self._service.is_distant)
+        self._schema = SchemaCheck(machine, self._service, self._resubmit, self._complete)
+        self._in_flight: dict[PendingCall, None] = {}  # an ordered set
+        self._next_deadline_s = math.inf  # the earliest of their deadlines
+        self._ipc_server: asyncio.Server | None = None
+        self._connections: set[server.IPCConnection] = set()
         self._waking = False
         self._host: Host | None = None
         self._serving = False
         self._ended: tuple[type[NotExecuted], str] | None = None
-        """The outcome for calls made after the end."""
+        """Once the member has stopped: the exception class and the message for later calls."""
         self._ready: Future[None] = Future()
         self._closing = asyncio.Event()
         self._selector = selectors.DefaultSelector()
@@ -154,63 +154,63 @@ class EmbeddedMember:
 
     # -- the callers' side, in any thread --
 
-    def take(self, ask: PendingCall) -> None:
-        """Get an answer for `ask`."""
-        if ask.way == "command":
-            self._wanted.append(ask)
-            due = self._rounds.due(len(self._wanted))
+    def submit(self, call: PendingCall) -> None:
+        """Queue `call` for the member's thread, and wake that thread if a batch is due."""
+        if call.kind == "command":
+            self._commands.append(call)
+            due = self._rounds.due(len(self._commands))
         else:
-            self._asked.append(ask)
+            self._queries.append(call)
             due = True
         if self._ended is not None:
-            kind, why = self._ended
-            ask.end(kind(why))
+            error_type, why = self._ended
+            call.complete(error_type(why))
         elif due and not self._waking:
             try:
                 self._waking = True
-                self._loop.call_soon_threadsafe(self._take)
+                self._loop.call_soon_threadsafe(self._submit_queued)
             except RuntimeError:  # it has just been closed
-                ask.end(server.MemberClosed("it was closed"))
-            except BaseException:  # of a signal handler: other callers count on being accepted, too
-                self._loop.call_soon_threadsafe(self._take)
+                call.complete(server.MemberClosed("it was closed"))
+            except BaseException:  # from a signal handler; other callers rely on this wake-up
+                self._loop.call_soon_threadsafe(self._submit_queued)
                 raise
 
     @property
-    def over(self) -> bool:
-        """Return whether the member has stopped, after a failure or `close`."""
+    def closed(self) -> bool:
+        """Whether the member has stopped, after a failure or `close`."""
         return self._ended is not None
 
     @property
-    def is_here(self) -> bool:
-        """Return whether the caller runs in the member's own thread."""
+    def in_member_thread(self) -> bool:
+        """Whether the caller runs in the member's own thread."""
         return threading.current_thread() is self._thread
 
     def close(self) -> None:
-        """Stop cleanly; calls under way get their outcomes."""
+        """Shut down gracefully; every call in flight gets its outcome."""
         if self._thread.is_alive():
             with contextlib.suppress(RuntimeError):  # the loop has just ended by itself
                 self._loop.call_soon_threadsafe(self._closing.set)
             self._thread.join(CLOSE_S)
 
-    def let_go(self) -> None:
-        """In a child process: release the parent's folder, ports and connections.
+    def close_inherited(self) -> None:
+        """In a forked child, close the inherited directory lock, listeners and connections.
 
-        Otherwise they would stay in use as long as the child lives.  Objects that refer to them
-        stay unchanged, and find them closed.
+        Otherwise they would stay in use as long as the child lives.  The descriptors are redirected
+        to /dev/null, so that the objects that own them cannot close a reused number.
         """
         if self._host is None or self._ended is not None:
             return
-        nowhere = os.open(os.devnull, os.O_RDWR | os.O_CLOEXEC)
+        devnull = os.open(os.devnull, os.O_RDWR | os.O_CLOEXEC)
         for fd in (self._host.storage.lock, *map(_fileno, self._selector.get_map())):
-            os.dup2(nowhere, fd, inheritable=False)
-        os.close(nowhere)
+            os.dup2(devnull, fd, inheritable=False)
+        os.close(devnull)
 
     # -- the member's thread --
 
     def _run(self) -> None:
         try:
-            with asyncio.Runner(loop_factory=self._made_loop) as runner:
-                runner.run(self._live())
+            with asyncio.Runner(loop_factory=self._new_loop) as runner:
+                runner.run(self._main())
         except BaseException as error:  # noqa: BLE001 - the caller of `open` receives the error
             if not self._ready.done():
                 self._ready.set_exception(error)
@@ -219,29 +219,29 @@ class EmbeddedMember:
 
     @property
     def _failure(self) -> BaseException | None:
-        """Return why the member had to stop, if it had to."""
+        """The error that stopped the member, or None."""
         failure = None if self._host is None else self._host.failure
         return failure.exception() if failure is not None and failure.done() else None
 
     def _on_error(self, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
-        """Handle an error in the loop: the reason is enough where it says what to do."""
+        """Log an exception in the loop, unless it is an `Error` that the host has reported."""
         error = context.get("exception")
         if error is not self._failure or not isinstance(error, Error):
             loop.default_exception_handler(context)
 
-    def _made_loop(self) -> asyncio.AbstractEventLoop:
+    def _new_loop(self) -> asyncio.AbstractEventLoop:
         return asyncio.SelectorEventLoop(self._selector)
 
-    async def _live(self) -> None:
+    async def _main(self) -> None:
         self._loop = asyncio.get_running_loop()
         self._loop.set_exception_handler(self._on_error)
         config = self._config
-        member = self._assembled()
+        member = self._assemble()
         host = self._host = member.host
         host.compaction.log_bytes, host.compaction.early = LOG_BYTES, False
         host.storage.paces_threads = False
         async with contextlib.AsyncExitStack() as opened:
-            opened.push_async_callback(self._part)
+            opened.push_async_callback(self._disconnect)
             ports = opened.enter_context(contextlib.ExitStack())  # released even without a start
             opened.push_async_callback(member.close)
             listen = None
@@ -258,46 +258,45 @@ class EmbeddedMember:
 
         def on_settled() -> None:
             if not restored.is_set():
-                executed = self._service.executed = AppliedIndex(Path(self._config.data))
-                executed.repeat(host, self.machine.alone)
+                applied_index = self._service.applied_index = AppliedIndex(Path(self._config.data))
+                applied_index.replay(host, self.machine.alone)
                 restored.set()
 
         host.on_settled = on_settled
         starting = asyncio.ensure_future(self._start(member, listen))
         loaded = asyncio.ensure_future(restored.wait())
         closing = asyncio.ensure_future(self._closing.wait())
-        caring: asyncio.Task[None] | None = None
+        maintaining: asyncio.Task[None] | None = None
         try:
             await asyncio.wait({starting, loaded}, return_when=asyncio.FIRST_COMPLETED)
             if starting.done():
                 starting.result()
-            await self._open_door()  # other members may come later
+            await self._start_serving()  # other members may come later
             await asyncio.wait({starting, closing}, return_when=asyncio.FIRST_COMPLETED)
             if starting.done():
                 starting.result()
-            caring = asyncio.ensure_future(self._care(host))
-            ends: set[asyncio.Future[Any]] = {host.failure, closing, caring}
+            maintaining = asyncio.ensure_future(self._maintain(host))
+            ends: set[asyncio.Future[Any]] = {host.failure, closing, maintaining}
             await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)
             if host.failure.done():
                 host.failure.result()
-            if caring.done():
-                caring.result()
-            await self._leave_snapshot(host)
-            await self._finish()
+            if maintaining.done():
+                maintaining.result()
+            await self._final_snapshot(host)
+            await self._drain()
         finally:
-            for task in (starting, loaded, closing, caring):
+            for task in (starting, loaded, closing, maintaining):
                 if task is not None:
                     task.cancel()
             await asyncio.wait({starting})
-            self._recall.stop()
+            self._lease_recovery.stop()
             self._leases.stop()
-            if self._door is not None:
-                self._door.close()
+            if self._ipc_server is not None:
+                self._ipc_server.close()
 
-    def _assembled(self) -> ClusterMember:
-        options: dict[str, Any] = {
-            **(CLUSTER_TIMEOUTS if self._config.members else SINGLE_MEMBER_TIMEOUTS)
-        }
+    def _assemble(self) -> ClusterMember:
+        timeouts = CLUSTER_TIMEOUTS if self._config.members else SINGLE_MEMBER_TIMEOUTS
+        options: dict[str, Any] = {**timeouts}
         config = msgspec.structs.replace(self._config, options=options)
         return ClusterMember(
             config, PROTOCOL, self._service, operated=self._operated, segment_bytes=SEGMENT_BYTES
@@ -308,163 +307,164 @@ class EmbeddedMember:
         self._service.attach(member.host)
         self._leases.start()
         if self._config.members:
-            self._service.sync(lambda _: self._recall.start())
-        self._service.intake.on_room(self._take)
+            self._service.sync(lambda _: self._lease_recovery.start())
+        self._service.intake.on_room(self._submit_queued)
         self._serving = True
-        self._take()
+        self._submit_queued()
 
-    async def _care(self, host: Host) -> None:
-        """Activate the methods of a new version once all members run it.
+    async def _maintain(self, host: Host) -> None:
+        """Do the periodic work, until cancelled.
 
-        Save the object when a command ran out of memory, and compare it with the others'.
+        It takes a snapshot after a command has run out of memory, enables a new version of the
+        class once all members run it, and compares the object with those of the others.
         """
         while True:
             await asyncio.sleep(MAINTENANCE_S)
-            if self.machine.starved and not host.compaction.running:
-                self.machine.starved = False
+            if self.machine.out_of_memory and not host.compaction.running:
+                self.machine.out_of_memory = False
                 host.compaction.begin()
             if host.view.leader == host.id and self.machine.level < self._service.usable:
                 self._service.write([NOOP], 1, lambda replies: None)
-            self._agreement.comparing.look(host)
+            self._schema.divergence.tick(host)
 
-    async def _finish(self) -> None:
-        """Accept no new calls, which the next member will execute, and answer those under way."""
+    async def _drain(self) -> None:
+        """Wait for the submitted calls, and leave all others to the next member."""
         self._serving = False
         until_s = self._loop.time() + DRAIN_S
-        while any(ask.handed_in for ask in self._open) and self._loop.time() < until_s:
+        while any(call.submitted for call in self._in_flight) and self._loop.time() < until_s:
             await asyncio.sleep(0.001)
 
-    async def _leave_snapshot(self, host: Host) -> None:
-        """Save a snapshot, so that the next start repeats no commands: its code may differ."""
+    async def _final_snapshot(self, host: Host) -> None:
+        """Take a snapshot, so that the next start, perhaps with other code, replays no commands."""
         if host.waiting is not None:
-            return  # it has not begun, and takes no steps
+            return  # the node has not started
         slot, until_s = host.applied, self._loop.time() + SNAPSHOT_S
-        word = self._loop.call_later(
-            WARN_AFTER_S, log.warning, "the end waits until the object is written down: it is large"
+        warning = self._loop.call_later(
+            WARN_AFTER_S, log.warning, "the shutdown waits for a snapshot: the object is large"
         )
         taken, begun = 0, False
         while host.snapshot_slot < slot and self._loop.time() < until_s:
             if not host.compaction.running:
                 if begun and host.compaction.taken == taken:
-                    break  # it was impossible, which has been reported
+                    break  # the snapshot failed, which has been logged
                 if begun:  # the log must begin with it, which takes a step
                     until_s = min(until_s, self._loop.time() + STEP_S)
                 if not begun:
                     taken, begun = host.compaction.taken, True
                     host.compaction.begin()
             await asyncio.sleep(0.002)
-        word.cancel()
+        warning.cancel()
 
-    async def _open_door(self) -> None:
-        """The object is restored: serve this process, and others of the program."""
+    async def _start_serving(self) -> None:
+        """Once the object is restored: open the Unix socket, and let `__init__` return."""
         StallDetector(self.machine)
         self.machine.compares = True
         try:
             sock = server.open_listener(Path(self._config.data))
         except OSError as error:  # a file system without sockets
-            log.warning("other processes cannot use this folder", reason=str(error))
+            log.warning("other processes cannot use this data directory", reason=str(error))
         else:
-            self._door = await self._loop.create_server(
-                lambda: server.IPCConnection(self._take_all, self._visitors), sock=sock
+            self._ipc_server = await self._loop.create_server(
+                lambda: server.IPCConnection(self._submit_remote, self._connections), sock=sock
             )
         self._ready.set_result(None)
 
-    def _take_all(self, asked: Sequence[PendingCall]) -> None:
+    def _submit_remote(self, calls: Sequence[PendingCall]) -> None:
         """Accept the calls of another process."""
-        for ask in asked:
-            (self._wanted if ask.way == "command" else self._asked).append(ask)
+        for call in calls:
+            (self._commands if call.kind == "command" else self._queries).append(call)
         if self._ended is not None:
-            kind, why = self._ended
-            for ask in asked:
-                ask.end(kind(why))
-        elif self._asked or self._rounds.due(len(self._wanted)):
-            self._take()
+            error_type, why = self._ended
+            for call in calls:
+                call.complete(error_type(why))
+        elif self._queries or self._rounds.due(len(self._commands)):
+            self._submit_queued()
 
-    def _take(self) -> None:
-        """Take calls from their callers, as far as there is room."""
+    def _submit_queued(self) -> None:
+        """Submit the queued queries and, if a batch is due, commands, subject to backpressure."""
         self._waking = False  # first, so that later callers wake the loop again
-        if self._asked:
-            self._hand_in(self._asked)
-        if self._wanted and self._rounds.due(len(self._wanted)):
-            self._rounds.taken(self._hand_in(self._wanted))
-            more = self._wanted and self._serving and not self._service.intake.full
-            if more and self._rounds.due(len(self._wanted)):
-                self._loop.call_soon(self._take)  # later callers may not have woken it
+        if self._queries:
+            self._submit_calls(self._queries)
+        if self._commands and self._rounds.due(len(self._commands)):
+            self._rounds.taken(self._submit_calls(self._commands))
+            more = self._commands and self._serving and not self._service.intake.full
+            if more and self._rounds.due(len(self._commands)):
+                self._loop.call_soon(self._submit_queued)  # later callers may not have woken it
 
-    def _hand_in(self, asked: deque[PendingCall]) -> int:
-        """Hand in the calls; return how many of them are newly under way."""
-        service, machine, agreement = self._service, self.machine, self._agreement
+    def _submit_calls(self, calls: deque[PendingCall]) -> int:
+        """Submit queued `calls` to the service; return how many commands were proposed."""
+        service, machine, schema = self._service, self.machine, self._schema
         level, now_s, now_ms, count = service.usable, self._loop.time(), 0, 0
         waiting: list[PendingCall] = []
         if self._serving and service.host.timed:
             now_ms = service.host.now_ms()
-        while asked and not service.intake.full:
-            ask = asked.popleft()
-            if ask.over:
+        while calls and not service.intake.full:
+            call = calls.popleft()
+            if call.done:
                 continue
-            if ask.until_s <= now_s and ask.way != "local":
-                self._tell(ask, NotExecuted(self._trouble()))
+            if call.deadline_s <= now_s and call.kind != "local":
+                self._complete(call, NotExecuted(self._timeout_reason()))
                 continue
-            self._open[ask] = None
-            if ask.until_s < self._look_s:
-                self._look_s = ask.until_s
-                self._loop.call_at(ask.until_s, self._look)
-            command = ask.command
+            self._in_flight[call] = None
+            if call.deadline_s < self._next_deadline_s:
+                self._next_deadline_s = call.deadline_s
+                self._loop.call_at(call.deadline_s, self._expire_calls)
+            command = call.command
             method = command[0].startswith(b".")
             if method and (why := machine.refusal(command[0], level)) is not None:
-                self._tell(ask, NotExecuted(why))
-            elif ask.way == "local":
-                self._tell(ask, caller_outcome(machine.read([command])))
+                self._complete(call, NotExecuted(why))
+            elif call.kind == "local":
+                self._complete(call, caller_outcome(machine.read([command])))
             elif not self._serving:
-                waiting.append(ask)
-            elif ask.way == "query":
-                ask.handed_in = True
-                service.read([command], sum(map(len, command)) + 100, partial(self._done, ask))
+                waiting.append(call)
+            elif call.kind == "query":
+                call.submitted = True
+                service.read([command], sum(map(len, command)) + 100, partial(self._done, call))
             else:
                 if method:
-                    # The deadline for its execution, by the time that members share.
-                    until_ms = now_ms and now_ms + int(1000 * max(0.0, ask.until_s - now_s)) + 1
-                    look = None if machine.alone else SchemaUsage()
+                    # Convert the caller's deadline to cluster time.
+                    until_ms = now_ms and now_ms + int(1000 * max(0.0, call.deadline_s - now_s)) + 1
+                    usage = None if machine.alone else SchemaUsage()
                     try:
-                        command = machine.written(command, until_ms, level, look)
-                        if look is not None and not agreement.covers(look):
-                            agreement.ask(ask, look)
+                        command = machine.to_log_command(command, until_ms, level, usage)
+                        if usage is not None and not schema.covers(usage):
+                            schema.check(call, usage)
                             continue
-                        if agreement.lacking:
-                            command = machine.without(command, agreement.lacking)
+                        if schema.lacking:
+                            command = machine.without_fields(command, schema.lacking)
                     except NotExecuted as error:
-                        self._tell(ask, error)
+                        self._complete(call, error)
                         continue
-                    ask.command = command
-                ask.handed_in = True
-                service.write([command], sum(map(len, command)) + 100, partial(self._done, ask))
+                    call.command = command
+                call.submitted = True
+                service.write([command], sum(map(len, command)) + 100, partial(self._done, call))
                 count += 1
-        asked.extendleft(reversed(waiting))
+        calls.extendleft(reversed(waiting))
         return count
 
-    def _again(self, ask: PendingCall) -> None:
-        """Take `ask` once more, unless its caller has given up."""
-        self._wanted.append(ask)
-        self._take()
+    def _resubmit(self, call: PendingCall) -> None:
+        """Queue `call` again after its schema check."""
+        self._commands.append(call)
+        self._submit_queued()
 
-    def _done(self, ask: PendingCall, replies: Sequence[Reply] | outcome.FailedOutcomes) -> None:
-        if ask.way == "command":
-            self._rounds.answered(len(self._wanted))
-        self._tell(ask, caller_outcome(replies))
+    def _done(self, call: PendingCall, replies: Sequence[Reply] | outcome.FailedOutcomes) -> None:
+        if call.kind == "command":
+            self._rounds.answered(len(self._commands))
+        self._complete(call, caller_outcome(replies))
 
-    def _look(self) -> None:
-        """Give up the calls whose callers no longer wait."""
+    def _expire_calls(self) -> None:
+        """Fail the calls whose deadlines have passed, and set a timer for the next deadline."""
         now_s = self._loop.time()
-        if now_s < self._look_s:
+        if now_s < self._next_deadline_s:
             return  # an earlier timer was here and has set another one
-        for ask in [ask for ask in self._open if ask.until_s <= now_s]:
-            self._give_up(ask, self._trouble())
-        self._look_s = min((ask.until_s for ask in self._open), default=math.inf)
-        if self._open:
-            self._loop.call_at(self._look_s, self._look)
+        for call in [call for call in self._in_flight if call.deadline_s <= now_s]:
+            self._fail(call, self._timeout_reason())
+        self._next_deadline_s = min((call.deadline_s for call in self._in_flight), default=math.inf)
+        if self._in_flight:
+            self._loop.call_at(self._next_deadline_s, self._expire_calls)
 
-    def _trouble(self) -> str:
-        """Return why there are no answers, as far as it is known."""
+    def _timeout_reason(self) -> str:
+        """Return the most likely reason why calls time out, for the error message."""
         host = self._host
         if host is None or host.waiting is not None:
             return (host and host.waiting) or "the member has not started yet"
@@ -478,35 +478,35 @@ class EmbeddedMember:
             return f"no answer from a majority in time: {named} cannot be reached"
         return "no answer from a majority in time"
 
-    def _give_up(
-        self, ask: PendingCall, why: str, not_executed: type[Exception] = NotExecuted
+    def _fail(
+        self, call: PendingCall, why: str, not_executed: type[Exception] = NotExecuted
     ) -> None:
-        if ask.repeatable or self._service.withdraw(ask.command, NOOP):
-            self._tell(ask, not_executed(why))
+        if call.retryable or self._service.withdraw(call.command, NOOP):
+            self._complete(call, not_executed(why))
         else:
-            self._tell(ask, OutcomeUnknown(why))
+            self._complete(call, OutcomeUnknown(why))
 
-    def _tell(self, ask: PendingCall, reply: Reply | Exception) -> None:
-        self._open.pop(ask, None)
-        ask.end(reply)
+    def _complete(self, call: PendingCall, reply: Reply | Exception) -> None:
+        self._in_flight.pop(call, None)
+        call.complete(reply)
 
-    async def _part(self) -> None:
-        """End the service: every waiting caller gets the outcome of its call."""
+    async def _disconnect(self) -> None:
+        """Fail all pending calls, and disconnect the other processes."""
         why = self._failure
         kind = server.MemberClosed if why is None else NotExecuted
         message = "it was closed"
         if why is not None:
             message = f"the member stopped: {why if isinstance(why, Error) else repr(why)}"
         self._ended = kind, message
-        for ask in (*self._open, *self._asked, *self._wanted):
-            self._give_up(ask, message, kind)
-        for visitor in self._visitors:
-            visitor.part()
+        for call in (*self._in_flight, *self._queries, *self._commands):
+            self._fail(call, message, kind)
+        for connection in self._connections:
+            connection.send_goodbye()
         until_s = self._loop.time() + DISCONNECT_S
-        while self._visitors and self._loop.time() < until_s:
+        while self._connections and self._loop.time() < until_s:
             await asyncio.sleep(0.001)
-        for visitor in self._visitors:
-            visitor.abort()
+        for connection in self._connections:
+            connection.abort()
 
 
 def _fileno(file: Any) -> int:
@@ -514,7 +514,7 @@ def _fileno(file: Any) -> int:
 
 
 def caller_outcome(replies: Sequence[Reply] | outcome.FailedOutcomes) -> Reply | Exception:
-    """Return the meaning of a service's answer for the caller of one command."""
+    """Convert the service's reply to one command into the caller's result or exception."""
     reply = replies[0]
     if isinstance(reply, outcome.NotExecuted):
         return NotExecuted(reply.text)

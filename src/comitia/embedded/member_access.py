@@ -1,8 +1,8 @@
-"""A process's access to the object in a data folder.
+"""Routes a process's calls to the member of a data directory, whichever process runs it.
 
-One process of a program runs the folder's member, and the others connect to it; when it ends, one
-of them takes over.  A forked child has its parent's memory but none of its threads, so it starts
-anew and connects.  Callers notice nothing of this: their calls wait meanwhile.
+One process of a program runs the member, and the others connect to it.  When that process exits,
+another one takes over.  A forked child inherits no threads, so it connects like any other process.
+Calls simply wait during these changes.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from comitia.node.storage.durable_state import DirectoryLocked
 
 POLL_S = 0.02
 CONNECT_TIMEOUT_S = 30.0
-"""How long a process that has locked the folder may take to open its door."""
+"""How long to wait for the process that has locked the directory to open its socket."""
 
 _all: WeakSet[MemberAccess] = WeakSet()
 
@@ -43,224 +43,223 @@ class OpenOptions:
     operated: bool
 
 
-def open_access(wanted: OpenOptions) -> MemberAccess:
-    """Return the access to the `wanted` object; this process may have it open already, or an older
-    version.
+def open_access(options: OpenOptions) -> MemberAccess:
+    """Return this process's access to the data directory in `options`, creating it if needed.
 
-    Raises Locked, and the exceptions of `EmbeddedMember`.
+    An existing access is restarted if the options differ.  Raises like `EmbeddedMember`.
     """
     for access in list(_all):
-        if access.wanted.config.data == wanted.config.data:
-            if access.wanted != wanted:
-                access.renew(wanted)
+        if access.options.config.data == options.config.data:
+            if access.options != options:
+                access.reopen(options)
             return access
-    return MemberAccess(wanted)
+    return MemberAccess(options)
 
 
 class MemberAccess:
-    """Passes every call to the member, wherever it runs."""
+    """Passes calls to the member of one data directory, in this process or in another."""
 
-    def __init__(self, wanted: OpenOptions) -> None:
-        """Find the member, or become it.  Raises Locked, and the exceptions of `EmbeddedMember`."""
-        self._behind: EmbeddedMember | IPCClient | None
-        self._noticing: dict[int, threading.RLock] = {}
-        self._begin()
+    def __init__(self, options: OpenOptions) -> None:
+        """Connect to the member, or start it here.  Raises like `EmbeddedMember`."""
+        self._target: EmbeddedMember | IPCClient | None
+        self._fork_mutexes: dict[int, threading.RLock] = {}
+        self._reset()
         self.users: WeakSet[object] = WeakSet()
-        """The users of this access, which ends after the last of them has called `close`."""
-        self._look_for(wanted)
+        """The proxies that use this access, which ends when the last of them is closed."""
+        self._open(options)
         _all.add(self)
         atexit.register(self.end)
 
-    def _look_for(self, wanted: OpenOptions) -> None:
-        self.wanted = wanted
-        self._seeking = True
-        if (refusal := self._seek()) is not None:
-            raise refusal
+    def _open(self, options: OpenOptions) -> None:
+        self.options = options
+        self._connecting = True
+        if (failure := self._connect()) is not None:
+            raise failure
 
-    def renew(self, wanted: OpenOptions) -> None:
-        """Continue with another version of the class, or another member.  Raises as `__init__`."""
-        self._notice_fork()
-        with self._changing:
-            self._seeking = True  # new calls wait meanwhile
-            behind, self._behind = self._behind, None
-        if behind is not None:
-            behind.close()
-        self._look_for(wanted)
+    def reopen(self, options: OpenOptions) -> None:
+        """Reconnect or restart with new `options`, such as a new version of the class."""
+        self._detect_fork()
+        with self._mutex:
+            self._connecting = True  # new calls wait meanwhile
+            target, self._target = self._target, None
+        if target is not None:
+            target.close()
+        self._open(options)
 
-    def _begin(self, closed: bool = False) -> None:
-        self._changing = threading.RLock()  # a signal handler may call in the middle of it
-        self._behind = None
+    def _reset(self, closed: bool = False) -> None:
+        self._mutex = threading.RLock()  # a signal handler may call in the middle of it
+        self._target = None
         self._waiting: list[PendingCall] = []
-        self._seeking = False
+        self._connecting = False
         self._closed = closed
         self._process = os.getpid()
 
-    def ask(
-        self, way: CallKind, command: Command, within_s: float, tell: OnReply | None = None
+    def submit(
+        self, kind: CallKind, command: Command, within_s: float, on_reply: OnReply | None = None
     ) -> PendingCall:
-        """Let the members execute `command`; return the reply of `ObjectMachine`.
+        """Submit `command` and return the pending call.
 
-        Or return NotExecuted or OutcomeUnknown.
+        The call completes with a reply of `ObjectMachine`, NotExecuted or OutcomeUnknown.
         """
-        self._notice_fork()
-        ask = PendingCall(way, command, within_s, tell)
-        if (behind := self._behind) is not None and not behind.over:
-            if tell is None and isinstance(behind, IPCClient):
-                behind.take_here(ask)
+        self._detect_fork()
+        call = PendingCall(kind, command, within_s, on_reply)
+        if (target := self._target) is not None and not target.closed:
+            if on_reply is None and isinstance(target, IPCClient):
+                target.submit_blocking(call)
             else:
-                behind.take(ask)
+                target.submit(call)
         else:
-            self._again([ask])
-        return ask
+            self._enqueue([call])
+        return call
 
-    def given_up(self, ask: PendingCall) -> Exception:
-        """Return the outcome for a caller that heard nothing in time, not even that it is late."""
-        with self._changing:
-            if ask in self._waiting:  # no member was asked yet, or ever will be
-                self._waiting.remove(ask)
-                return NotExecuted("this folder's member has not started yet")
+    def timeout_error(self, call: PendingCall) -> Exception:
+        """Return the exception for a call that timed out without any outcome from the member."""
+        with self._mutex:
+            if call in self._waiting:  # no member was asked yet, or ever will be
+                self._waiting.remove(call)
+                return NotExecuted("the member has not started yet")
         if self.member is None:
-            why = "the process that has this folder's member stands still, or has no time for it"
+            why = "the process that runs the member is paused or overloaded"
         else:
             why = (
                 "the member in this process had no time for it: a method of the object takes long, "
-                "or another thread does not let go of the interpreter"
+                "or another thread holds the GIL"
             )
-        return OutcomeUnknown(why) if ask.way == "command" else NotExecuted(why)
+        return OutcomeUnknown(why) if call.kind == "command" else NotExecuted(why)
 
     @property
     def member(self) -> EmbeddedMember | None:
-        """Return the member, if it runs in this process."""
-        self._notice_fork()
-        return self._behind if isinstance(self._behind, EmbeddedMember) else None
+        """The member, if it runs in this process."""
+        self._detect_fork()
+        return self._target if isinstance(self._target, EmbeddedMember) else None
 
     @property
     def closed(self) -> bool:
-        """Return whether this process has closed the access."""
+        """Whether this process has closed the access."""
         return self._closed
 
     @property
-    def is_here(self) -> bool:
-        """Return whether the caller runs in the member's own thread."""
-        return self._behind is not None and self._behind.is_here
+    def in_member_thread(self) -> bool:
+        """Whether the caller runs in the member's own thread."""
+        return self._target is not None and self._target.in_member_thread
 
     def close(self, user: object) -> None:
-        """`user` no longer needs the access; the last user ends it."""
+        """Remove `user`, and end the access if it was the last one."""
         self.users.discard(user)
         if not self.users:
             self.end()
 
     def end(self) -> None:
-        """Stop cleanly: another process may take over the member."""
-        self._notice_fork()
+        """Disconnect, or shut down the local member so that another process can take over."""
+        self._detect_fork()
         _all.discard(self)
         atexit.unregister(self.end)
-        with self._changing:
+        with self._mutex:
             self._closed = True
-            behind, self._behind = self._behind, None
-        if behind is not None:
-            behind.close()
+            target, self._target = self._target, None
+        if target is not None:
+            target.close()
         self._hand_over()
 
-    def _again(self, asked: Collection[PendingCall]) -> None:
-        """Let the next member answer the calls `asked`."""
-        with self._changing:
-            self._waiting += asked
-            if self._behind is not None and self._behind.over:
-                self._behind = None
-            start = not self._seeking and self._behind is None and not self._closed
-            self._seeking = self._seeking or start
+    def _enqueue(self, calls: Collection[PendingCall]) -> None:
+        """Queue `calls` for the next member, and start looking for one if there is none."""
+        with self._mutex:
+            self._waiting += calls
+            if self._target is not None and self._target.closed:
+                self._target = None
+            start = not self._connecting and self._target is None and not self._closed
+            self._connecting = self._connecting or start
         if start:
-            threading.Thread(target=self._seek, name="comitia seeks", daemon=True).start()
+            threading.Thread(target=self._connect, name="comitia connect", daemon=True).start()
         else:
             self._hand_over()
 
-    def _seek(self) -> Exception | None:
-        """Find the process with the member; return the reason when there is none.
+    def _connect(self) -> Exception | None:
+        """Connect to the member or start it; return the error if both fail.
 
-        Present callers receive that reason.  Later calls start a new attempt.
+        The waiting calls fail with that error.  A later call starts a new attempt.
         """
-        found, refusal = None, None
+        found, failure = None, None
         try:
-            found = self._found()
+            found = self._connect_or_start()
         except Exception as error:  # noqa: BLE001 - callers receive the error
-            refusal = error
+            failure = error
         refused: list[PendingCall] = []
-        with self._changing:
-            self._seeking = False
+        with self._mutex:
+            self._connecting = False
             if not self._closed:
-                self._behind, found = found, None
-            if refusal is not None:
+                self._target, found = found, None
+            if failure is not None:
                 refused, self._waiting = self._waiting, []
         if found is not None:  # the access was closed meanwhile
             found.close()
-        for ask in refused:
-            ask.end(NotExecuted(str(refusal)))
+        for call in refused:
+            call.complete(NotExecuted(str(failure)))
         self._hand_over()
-        return refusal
+        return failure
 
     def _hand_over(self) -> None:
-        """Pass the waiting calls to the present member."""
-        with self._changing:
-            behind, closed = self._behind, self._closed
-            if behind is None and not closed:
+        """Pass the waiting calls to the current member, or fail them if the access is closed."""
+        with self._mutex:
+            target, closed = self._target, self._closed
+            if target is None and not closed:
                 return
             waiting, self._waiting = self._waiting, []
-        for ask in waiting:
-            if behind is None:
-                ask.end(NotExecuted("it was closed"))
-            elif ask.left_s:
-                behind.take(ask)
+        for call in waiting:
+            if target is None:
+                call.complete(NotExecuted("it was closed"))
+            elif call.left_s:
+                target.submit(call)
             else:
-                ask.end(NotExecuted("it was asked for too late"))
+                call.complete(NotExecuted("the call timed out before it was sent"))
 
-    def _found(self) -> EmbeddedMember | IPCClient:
+    def _connect_or_start(self) -> EmbeddedMember | IPCClient:
         until_s = time.monotonic() + CONNECT_TIMEOUT_S
-        directory = Path(self.wanted.config.data)
+        directory = Path(self.options.config.data)
         while not self._closed:
             with contextlib.suppress(OSError):  # no member runs, or not yet
-                return IPCClient(directory, self._again)
+                return IPCClient(directory, self._enqueue)
             try:
                 return EmbeddedMember(
-                    self.wanted.machine(), self.wanted.config, self.wanted.operated
+                    self.options.machine(), self.options.config, self.options.operated
                 )
             except DirectoryLocked:
                 if time.monotonic() > until_s:
                     raise
-            self._tell_late()
+            self._expire_waiting()
             time.sleep(POLL_S)
         raise NotExecuted("it was closed")
 
-    def _tell_late(self) -> None:
-        with self._changing:
-            late = [ask for ask in self._waiting if not ask.left_s]
-            self._waiting = [ask for ask in self._waiting if ask.left_s]
-        for ask in late:
-            ask.end(NotExecuted("the process that has this folder's member does not answer"))
+    def _expire_waiting(self) -> None:
+        with self._mutex:
+            late = [call for call in self._waiting if not call.left_s]
+            self._waiting = [call for call in self._waiting if call.left_s]
+        for call in late:
+            call.complete(NotExecuted("the process that runs the member does not answer"))
 
-    def _notice_fork(self) -> None:
-        """By default, uWSGI does not notify Python that it has forked."""
+    def _detect_fork(self) -> None:
+        """Detect a fork by the process ID, because uWSGI by default runs no fork hooks."""
         if self._process != os.getpid():
-            with self._noticing.setdefault(os.getpid(), threading.RLock()):
+            with self._fork_mutexes.setdefault(os.getpid(), threading.RLock()):
                 if self._process != os.getpid():
-                    self.forked()
+                    self.reset_after_fork()
 
-    def forked(self) -> None:
-        """This process is a forked child: the parent's open member is not its own."""
-        behind = self._behind
-        if behind is not None:
-            behind.let_go()
-            _inherited.append(behind)
-        self._begin(self._closed)
+    def reset_after_fork(self) -> None:
+        """Reset the access in a forked child, which must not use the parent's member or sockets."""
+        target = self._target
+        if target is not None:
+            target.close_inherited()
+            _inherited.append(target)
+        self._reset(self._closed)
 
 
 _inherited: list[object] = []
-"""Objects of the parent process: never used here, and never destroyed."""
+"""The parent's members and clients, kept alive so that their finalizers never run here."""
 
 
 def _after_fork() -> None:
     for access in list(_all):
-        access.forked()
+        access.reset_after_fork()
 
 
 os.register_at_fork(after_in_child=_after_fork)

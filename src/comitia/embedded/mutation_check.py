@@ -1,9 +1,9 @@
-"""Detects queries that change the object, which makes members differ: only commands reach them all.
+"""Detects queries that change the object: they run on one member only, so members diverge.
 
-The first calls of each query are checked, and later calls now and then, so that checks cost a
-hundredth of the time.  If a query has changed the object, the change is undone, then and after each
-later call of this query.  An object that takes long to save is checked in a copy of the process,
-where nothing is undone; `divergence.py` finds the changes missed here.
+The first calls of each query are checked, and later calls are sampled so that checks take about 1%
+of the time.  If a query has changed the object, the change is undone, and every later call of that
+query is checked.  A large object is checked in a forked child, and its changes are not undone.
+`divergence.py` finds the changes that this module misses.
 """
 
 from __future__ import annotations
@@ -24,86 +24,86 @@ if TYPE_CHECKING:
     from comitia.embedded.machine import ObjectMachine
 
 ALWAYS_CHECKED = 20
-"""The number of first calls of each query that are checked."""
+"""This many initial calls of each query are checked."""
 PAUSE_FACTOR = 100
-"""After a check that took some time, checks pause for this many times as long."""
+"""After a check, sampling pauses for this multiple of the check's duration."""
 MAX_INLINE_ENTRIES = 10_000
-"""An object with more entries is checked in a copy of the process."""
+"""An object with more entries than this is checked in a forked child."""
 POLL_S = 0.02
-"""How often the member checks whether the copy has finished."""
+"""How often the member polls the forked child for its result."""
 REMEMBERED, REMEMBERED_BYTES = 256, 1000
-"""How many queries are remembered, and how long each may be."""
+"""How many recent queries are kept for `find_culprits`, and the maximum size of each."""
 FORK_TIMEOUT_S = 60
-"""A query that hangs in a copy of the process, for another thread's lock, is ended then."""
+"""The forked child is killed after this time: it may hang on a mutex of another thread."""
 
 log = Logger("comitia.embedded")
 
 
 class MutationCheck:
-    """Checks the queries of one member's object."""
+    """Compares the serialized object before and after queries, to find those that change it."""
 
     def __init__(self, machine: ObjectMachine) -> None:
         self._machine = machine
         self._seen: Counter[bytes] = Counter()
-        self._careless: set[bytes] = set()
-        self._rest_s = 0.0  # no checks before this time
+        self._mutating: set[bytes] = set()
+        self._next_check_s = 0.0  # no checks before this time
         self._large = False
-        self._copying: asyncio.Task[None] | None = None
+        self._fork_task: asyncio.Task[None] | None = None
         self.used = self.found = False
-        """Whether there were queries, and any that changed the object, since the last look."""
-        self.asked: dict[tuple[bytes, ...], None] = {}
+        """Whether any query ran, and whether one changed the object, since the last comparison."""
+        self.recent: dict[tuple[bytes, ...], None] = {}
         """The latest queries, with their arguments."""
 
-    def watched(self, command: Command, call: Callable[[], bytes]) -> bytes:
-        """Return the result of `call`, which executes the query `command`."""
-        word, asked, self.used = command[0], self.asked, True
+    def run_query(self, command: Command, call: Callable[[], bytes]) -> bytes:
+        """Run `call`, which executes the query `command`, and check it if a check is due."""
+        word, recent, self.used = command[0], self.recent, True
         if sum(map(len, command)) < REMEMBERED_BYTES:
-            asked[tuple(command)] = None
-            if len(asked) > REMEMBERED:
-                del asked[next(iter(asked))]
-        if word in self._careless:
-            return self._looked(command, call)
+            recent[tuple(command)] = None
+            if len(recent) > REMEMBERED:
+                del recent[next(iter(recent))]
+        if word in self._mutating:
+            return self._check(command, call)
         first = self._seen[word] < ALWAYS_CHECKED and not self._large
-        if self._copying is not None or (time.monotonic() < self._rest_s and not first):
+        if self._fork_task is not None or (time.monotonic() < self._next_check_s and not first):
             return call()
         self._seen[word] += 1
         began_s = time.monotonic()
         try:
-            return self._looked(command, call)
+            return self._check(command, call)
         finally:
             now_s = time.monotonic()
-            self._rest_s = now_s + PAUSE_FACTOR * (now_s - began_s)
+            self._next_check_s = now_s + PAUSE_FACTOR * (now_s - began_s)
 
-    def accuse(self) -> None:
-        """Find out which of the latest queries change the object, because members differ."""
-        for command in list(self.asked):
-            if command[0] not in self._careless:
-                self._looked(command, lambda command=command: self._machine.answer(command))  # type: ignore[misc]
+    def find_culprits(self) -> None:
+        """Check all recent queries; called after this member's object turned out to differ."""
+        for command in list(self.recent):
+            if command[0] not in self._mutating:
+                self._check(command, lambda command=command: self._machine.answer(command))  # type: ignore[misc]
 
-    def _looked(self, command: Command, call: Callable[[], bytes]) -> bytes:
+    def _check(self, command: Command, call: Callable[[], bytes]) -> bytes:
         machine = self._machine
         try:
-            before = machine.values.pack(machine.object, MAX_INLINE_ENTRIES)
-        except SerializationError:  # saving the object reports the problem
+            before = machine.serializer.pack(machine.object, MAX_INLINE_ENTRIES)
+        except SerializationError:  # the next snapshot reports the problem
             return call()
         except TooManyEntries:
             self._large = True
-            if self._copying is None and CAN_FORK and command[0] not in self._careless:
-                self._look_in_copy(command, call)
+            if self._fork_task is None and CAN_FORK and command[0] not in self._mutating:
+                self._check_in_fork(command, call)
             return call()
         reply = call()
         if self._state() != before:
-            machine.object = machine.values.unpack(before)
-            self._blame(command)
+            machine.object = machine.serializer.unpack(before)
+            self._report(command)
         return reply
 
     def _state(self) -> bytes:
         try:
-            return self._machine.values.pack(self._machine.object)
+            return self._machine.serializer.pack(self._machine.object)
         except SerializationError:
             return b""
 
-    def _look_in_copy(self, command: Command, call: Callable[[], bytes]) -> None:
+    def _check_in_fork(self, command: Command, call: Callable[[], bytes]) -> None:
         def work() -> bytes:
             signal.signal(signal.SIGALRM, signal.SIG_DFL)
             signal.alarm(FORK_TIMEOUT_S)
@@ -114,28 +114,28 @@ class MutationCheck:
         try:
             pieces = run_in_fork(work)
         except OSError as error:  # too little memory, for instance
-            log.debug("queries are not looked at", reason=str(error))
+            log.debug("queries are not checked", reason=str(error))
         else:
-            self._copying = asyncio.ensure_future(self._judged(command, pieces))
+            self._fork_task = asyncio.ensure_future(self._await_fork(command, pieces))
 
-    async def _judged(self, command: Command, pieces: Iterator[bytes]) -> None:
+    async def _await_fork(self, command: Command, pieces: Iterator[bytes]) -> None:
         began_s = time.monotonic()
         try:
             while (piece := next(pieces, None)) == b"":
                 await asyncio.sleep(POLL_S)
             if piece is not None:
-                self._blame(command)
+                self._report(command)
         except OSError as error:
-            log.debug("queries are not looked at", reason=str(error))
+            log.debug("queries are not checked", reason=str(error))
         finally:
             now_s = time.monotonic()
-            self._rest_s = now_s + PAUSE_FACTOR * (now_s - began_s)
-            self._copying = None
+            self._next_check_s = now_s + PAUSE_FACTOR * (now_s - began_s)
+            self._fork_task = None
 
-    def _blame(self, command: Command) -> None:
-        if command[0] in self._careless:
+    def _report(self, command: Command) -> None:
+        if command[0] in self._mutating:
             return
-        self._careless.add(command[0])
+        self._mutating.add(command[0])
         self.found = True
         args, kwargs = self._machine.arguments(command)
         given = ", ".join(
@@ -144,5 +144,5 @@ class MutationCheck:
         name = f"{self._machine.kind.__qualname__}{command[0].decode()}"
         log.error(
             f"{name} is a query, and changed the object when it was called with ({given:.200}): "
-            "members differ by that; let it only look, or mark it @comitia.command"
+            "members differ by that; make it read-only, or mark it @comitia.command"
         )

@@ -1,4 +1,4 @@
-"""The object that `comitia.open` returns: it looks like yours, and calls reach all members."""
+"""The proxy that `comitia.open` returns: it sends method calls to the replicated object."""
 
 from __future__ import annotations
 
@@ -23,82 +23,87 @@ from comitia.embedded.timeouts import left_s
 from comitia.machines.reply import Reply
 
 ReopenCall = tuple[Callable[..., Any], tuple[Any, ...]]
-"""A function and its arguments that return the same object in another process."""
+"""A function and its arguments, which reopen the same object in another process."""
 
 
 class MethodProxy(BoundQuery[Any, Any]):
-    """A marked method of the replicated object."""
+    """A command or query of the proxy: it serializes the arguments and waits for the result."""
 
     def __init__(
         self,
         access: MemberAccess,
-        values: Serializer,
+        serializer: Serializer,
         name: str,
-        mark: ReplicatedMethod[..., Any],
-        again: ReopenCall | None,
+        method: ReplicatedMethod[..., Any],
+        reopen: ReopenCall | None,
     ) -> None:
-        self._access, self._values, self._name, self._again = access, values, name, again
+        self._access, self._serializer, self._name, self._reopen = access, serializer, name, reopen
         self._word = b"." + name.encode()
-        self._way: CallKind = "command" if isinstance(mark, CommandMethod) else "query"
-        self._signature = inspect.signature(mark.function)
+        self._kind: CallKind = "command" if isinstance(method, CommandMethod) else "query"
+        self._signature = inspect.signature(method.function)
         kinds = [parameter.kind for parameter in self._signature.parameters.values()]
         plain = all(kind == inspect.Parameter.POSITIONAL_OR_KEYWORD for kind in kinds)
         self._count = len(kinds) - 1 if plain else -1
-        update_wrapper(self, mark.function)
+        update_wrapper(self, method.function)
         shown = self._signature.replace(parameters=[*self._signature.parameters.values()][1:])
         self.__signature__ = shown
         for name in ("aio", "local"):  # each shows its parameters, as the method itself does
-            way: Any = partial(getattr(self, name))
-            way.__signature__ = shown
-            self.__dict__[name] = way
+            variant: Any = partial(getattr(self, name))
+            variant.__signature__ = shown
+            self.__dict__[name] = variant
 
     def __call__(self, *args: Any, **kwargs: Any) -> Any:
-        return self._wait(self._way, args, kwargs)
+        return self._wait(self._kind, args, kwargs)
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return _method, (_require_reopen(self._again), self._name)
+        return _method, (_require_reopen(self._reopen), self._name)
 
     async def aio(self, *args: Any, **kwargs: Any) -> Any:
         within_s = left_s()
         try:
             reply = await await_reply(
-                lambda tell: self._ask(self._way, args, kwargs, within_s, tell)
+                lambda on_reply: self._submit(self._kind, args, kwargs, within_s, on_reply)
             )
         except CallTimeout as late:
-            raise self._access.given_up(late.ask) from late
+            raise self._access.timeout_error(late.call) from late
         return self._result(reply)
 
     def local(self, *args: Any, **kwargs: Any) -> Any:
-        if self._way == "command":
+        if self._kind == "command":
             raise AttributeError(f"{self._name} is a command: only queries have .local")
         return self._wait("local", args, kwargs)
 
-    def _wait(self, way: CallKind, args: Any, kwargs: Any) -> Any:
+    def _wait(self, kind: CallKind, args: Any, kwargs: Any) -> Any:
         try:
-            reply = self._ask(way, args, kwargs, left_s()).wait()
+            reply = self._submit(kind, args, kwargs, left_s()).wait()
         except CallTimeout as late:
-            raise self._access.given_up(late.ask) from late
+            raise self._access.timeout_error(late.call) from late
         return self._result(reply)
 
-    def _ask(
-        self, way: CallKind, args: Any, kwargs: Any, within_s: float, tell: OnReply | None = None
+    def _submit(
+        self,
+        kind: CallKind,
+        args: Any,
+        kwargs: Any,
+        within_s: float,
+        on_reply: OnReply | None = None,
     ) -> PendingCall:
-        if in_replicated_method() or self._access.is_here:
+        if in_replicated_method() or self._access.in_member_thread:
             raise RuntimeError(
                 f"{self._name} was called on the replicated object by one of its own methods, "
                 f"which would wait for itself: write self.{self._name}(...) there"
             )
         if kwargs or len(args) != self._count:
             self._signature.bind(None, *args, **kwargs)  # raises TypeError, as Python does
-        words = [self._word, self._values.pack(args), self._values.pack(kwargs or None)]
+        words = [self._word, self._serializer.pack(args), self._serializer.pack(kwargs or None)]
         if (size := sum(map(len, words))) > MAX_BYTES:
             raise ValueError(f"{self._name}: arguments of {size:,} bytes; at most {MAX_BYTES:,}")
-        return self._access.ask(way, words, within_s, tell)
+        return self._access.submit(kind, words, within_s, on_reply)
 
     def _result(self, reply: Reply) -> Any:
         assert isinstance(reply, bytes)
         try:
-            value = self._values.unpack(reply[1:])
+            value = self._serializer.unpack(reply[1:])
         except (LookupError, TypeError, ValueError, AttributeError) as error:
             raise TypeError(
                 f"{self._name} was executed, but this process does not know its result: {error}"
@@ -108,29 +113,29 @@ class MethodProxy(BoundQuery[Any, Any]):
         return value
 
 
-def _method(again: ReopenCall, name: str) -> Any:
-    """In another process: return a method of the object."""
-    open, arguments = again
+def _method(reopen: ReopenCall, name: str) -> Any:
+    """Unpickle a `MethodProxy`: reopen the object and return its method `name`."""
+    open, arguments = reopen
     return getattr(open(*arguments), name)
 
 
-def _require_reopen(again: ReopenCall | None) -> ReopenCall:
-    """Return the data that represent the object among the arguments for another process."""
-    if again is None:
+def _require_reopen(reopen: ReopenCall | None) -> ReopenCall:
+    """Return `reopen`; raise TypeError for a test replica, which has none and cannot be pickled."""
+    if reopen is None:
         raise TypeError("a replica of a test cannot be passed to another process")
-    return again
+    return reopen
 
 
 class ObjectProxy:
-    """Represents the replicated object: it has the commands and queries, and nothing else."""
+    """Stands in for the replicated object, and exposes only its commands and queries."""
 
-    def __init__(self, access: MemberAccess, kind: type, again: ReopenCall | None = None) -> None:
-        """`again` creates the handle in another process when this one is passed there."""
-        own, values = self.__dict__, Serializer(kind)
-        own["_comitia"] = access, kind, again
+    def __init__(self, access: MemberAccess, kind: type, reopen: ReopenCall | None = None) -> None:
+        """`reopen` recreates the proxy in a process that unpickles it."""
+        own, serializer = self.__dict__, Serializer(kind)
+        own["_comitia"] = access, kind, reopen
         access.users.add(self)
-        for name, mark in replicated_methods(kind).items():
-            own[name] = MethodProxy(access, values, name, mark, again)
+        for name, method in replicated_methods(kind).items():
+            own[name] = MethodProxy(access, serializer, name, method, reopen)
 
     def __reduce__(self) -> tuple[Any, ...]:
         return _require_reopen(self.__dict__["_comitia"][2])
@@ -140,7 +145,7 @@ class ObjectProxy:
         if not name.startswith("__") and callable(getattr(kind, name, None)):
             raise AttributeError(
                 f"{kind.__qualname__}.{name} is not replicated: mark it @comitia.command if it "
-                "changes the object, @comitia.query if it only looks"
+                "changes the object, @comitia.query if it only reads"
             )
         raise AttributeError(
             f"a replicated {kind.__qualname__} shows no {name!r}, only its commands and queries: "

@@ -1,8 +1,7 @@
 """The declared fields of a class: dataclasses, attrs, pydantic, NamedTuple and msgspec have them.
 
-Values are saved with the names of their fields, so that another version of the class can assign
-them: a new field gets its default, and the class's `__upgrade__` handles renamed and removed
-fields.
+Values are serialized with their field names, so that another version of the class can read them.  A
+new field gets its default, and the class's `__upgrade__` handles renamed and removed fields.
 """
 
 from __future__ import annotations
@@ -18,7 +17,7 @@ from typing import Any
 import msgspec
 
 Default = Callable[[Any], Any]
-"""Returns the default value of a field."""
+"""A function that returns a field's default value for the object being built."""
 
 
 @cache
@@ -43,12 +42,12 @@ def fields(kind: Any) -> Mapping[str, Default | None]:
     if issubclass(kind, tuple) and hasattr(kind, "_field_defaults"):
         defaults = kind._field_defaults
         return {
-            name: (lambda made, value=defaults[name]: value) if name in defaults else None
+            name: (lambda instance, value=defaults[name]: value) if name in defaults else None
             for name in kind._fields
         }
     if "pydantic" in sys.modules and isinstance(found := getattr(kind, "__fields__", None), dict):
-        return {  # of the first version
-            name: None if field.required else (lambda made, field=field: field.get_default())
+        return {  # pydantic 1
+            name: None if field.required else (lambda instance, field=field: field.get_default())
             for name, field in found.items()
         }
     return {}
@@ -56,8 +55,8 @@ def fields(kind: Any) -> Mapping[str, Default | None]:
 
 def _made_by(default: Any, factory: Any, missing: Any) -> Default | None:
     if factory is not missing:
-        return lambda made: factory()
-    return None if default is missing else lambda made: default
+        return lambda instance: factory()
+    return None if default is missing else lambda instance: default
 
 
 def _of_attrs(default: Any) -> Default | None:
@@ -65,30 +64,29 @@ def _of_attrs(default: Any) -> Default | None:
     if default is attr.NOTHING:
         return None
     if isinstance(default, attr.Factory):
-        return default.factory if default.takes_self else lambda made: default.factory()
-    return lambda made: default
+        return default.factory if default.takes_self else lambda instance: default.factory()
+    return lambda instance: default
 
 
 def _of_pydantic(field: Any) -> Default | None:
     if field.is_required():
         return None
     if getattr(field, "default_factory_takes_validated_data", False):
-        return lambda made: field.default_factory(vars(made))
-    return lambda made: field.get_default(call_default_factory=True)
+        return lambda instance: field.default_factory(vars(instance))
+    return lambda instance: field.get_default(call_default_factory=True)
 
 
-def fill_defaults(made: Any, kind: type) -> None:
-    """Add the fields to `made` that its class did not have when the object was saved."""
+def fill_defaults(instance: Any, kind: type) -> None:
+    """Give `instance` the defaults of fields that were added after it was serialized."""
     for name, default in fields(kind).items():
-        if default is not None and not hasattr(made, name):
-            object.__setattr__(made, name, default(made))
+        if default is not None and not hasattr(instance, name):
+            object.__setattr__(instance, name, default(instance))
 
 
 def fields_by_position(kind: type, values: Sequence[Any]) -> dict[str, Any]:
-    """Return the fields of `kind` for `values` that were saved without names.
+    """Match `values`, which an older version serialized without names, to the fields of `kind`.
 
-    Released versions saved some values so.  Raises LookupError if a value seems to belong to
-    another field.
+    Raises LookupError if their number or types suggest that the fields have changed since.
     """
     names, hints = list(fields(kind)), _hints(kind)
     given = dict(zip(names, values, strict=False))
@@ -111,7 +109,7 @@ def _hints(kind: type) -> dict[str, Any]:
 
 
 def _fits(value: Any, hint: Any) -> bool:
-    """Return whether `value` fits a field with this `hint`.  In doubt it does."""
+    """Return whether `value` matches the type `hint`; true if that cannot be decided."""
     if value is None:
         return True
     origin = typing.get_origin(hint) or hint

@@ -1,10 +1,11 @@
-"""Threads that call in a loop get their answers one after the other.
+"""Wakes threads that call in a tight loop one after another, instead of all at once.
 
-Threads that wake together can only queue for the interpreter, and the system has to wake each of
-them a second time.  That costs more than the messages between two processes do.  So one thread is
-woken, and wakes the next when it has made its next call and is about to sleep again.
+Threads that wake together only queue for the GIL, and the kernel has to wake each of them a second
+time.  That costs more than the messages between the processes.  So one thread is woken, and it
+wakes the next when it has made its next call and is about to sleep.
 
-Other threads may go on to do anything: they are woken at once, and nobody waits for them.
+A thread that is not in such a loop may not call again soon.  It is woken immediately, and no other
+thread waits for it.
 """
 
 from __future__ import annotations
@@ -24,41 +25,44 @@ STREAK = 4
 
 
 class CallPace(threading.local):
-    """How the present thread has called."""
+    """Per thread: when it got its last reply, and how many prompt calls it has made in a row."""
 
-    heard_s = -math.inf
+    last_reply_s = -math.inf
     streak = 0
 
 
 class ReplyChain:
-    """Holds back answers until it is the turn of their threads."""
+    """Delays replies so that each calling thread wakes the next one."""
 
     def __init__(self) -> None:
         self._pace = CallPace()
         self.held: deque[tuple[PendingCall, Reply | Exception]] = deque()
-        """The answers for calls that are `in_turn`.  Whoever adds some calls `wake_next`, and
-        `wake_all` if they stay: any loop may end."""
+        """The delayed replies of `chained` calls.
 
-    def loops(self) -> bool:
-        """This thread makes a call: return whether it seems to do so in a loop."""
+        After adding some, call `wake_next`.  Call `wake_all` if they remain for long, because a
+        thread may leave its loop at any time.
+        """
+
+    def is_looping(self) -> bool:
+        """Count a call by this thread, and return whether the thread seems to call in a loop."""
         pace = self._pace
-        streak = pace.streak = pace.streak + 1 if monotonic() - pace.heard_s < PROMPT_S else 0
+        streak = pace.streak = pace.streak + 1 if monotonic() - pace.last_reply_s < PROMPT_S else 0
         return streak >= STREAK
 
-    def wait(self, ask: PendingCall) -> None:
-        """Let the next thread run, and wait for the answer to `ask` as long as its caller does."""
+    def wait(self, call: PendingCall) -> None:
+        """Wake the next thread, then block until `call` is done or has timed out."""
         self.wake_next()
-        ask.hear()
-        self._pace.heard_s = monotonic()
+        call.block()
+        self._pace.last_reply_s = monotonic()
 
     def wake_next(self) -> None:
         """Deliver the oldest answer, if there is one."""
         if self.held:
             try:
-                ask, reply = self.held.popleft()
+                call, reply = self.held.popleft()
             except IndexError:  # another thread was quicker
                 return
-            ask.end(reply)
+            call.complete(reply)
 
     def wake_all(self) -> None:
         """Deliver all answers."""

@@ -1,13 +1,12 @@
-"""Checks that all members know a call: its method, and the classes, fields and enum values it
-passes.
+"""Checks that all members know a call's method and its arguments' classes, fields and enums.
 
-While members are replaced one after the other, some run older code.  So the first call that
-contains anything new is sent to the others, which read it but do not execute it.  If one of them
-cannot read it, or lacks a field that has a value, the call is refused; a field with its default
-value is left out, and each member that has the field fills it in.
+During a rolling upgrade some members run older code.  The first call that uses anything new is
+therefore sent to the others, which deserialize it without executing it.  The call is rejected if
+one of them cannot, or lacks a field whose value is not the default.  A missing field with its
+default value is left out, and the members that have the field fill it in.
 
-Members that cannot be reached are not waited for, if a majority knows the call.  A member that
-comes back with code that is too old stops, and the others go on.
+Unreachable members are not waited for, as long as a majority knows the call.  A member that returns
+with code that is too old stops, and the others continue.
 """
 
 from __future__ import annotations
@@ -36,33 +35,34 @@ _decode_answer = msgspec.msgpack.Decoder(tuple[int, str, set[Field]]).decode
 
 
 class SchemaCheck:
-    """The classes, fields and values that all members know, as far as this member has heard."""
+    """Asks the other members whether they can read a call, and caches what they all know."""
 
     def __init__(
         self,
         machine: ObjectMachine,
         service: ReplicatedService,
-        back: Callable[[PendingCall], None],
+        resubmit: Callable[[PendingCall], None],
         refuse: Callable[[PendingCall, Exception], None],
     ) -> None:
-        """`back` takes a call again after the others were asked, unless they `refuse` it."""
-        self._machine, self._service, self._back, self._refuse = machine, service, back, refuse
+        """After a check, each call is passed to `resubmit`, or to `refuse` with an error."""
+        self._machine, self._service = machine, service
+        self._resubmit, self._refuse = resubmit, refuse
         self._known: set[tuple[str, ...]] = set()
         self.lacking: set[Field] = set()
         """Fields that some members lack."""
-        self._arrivals = 0
+        self._connections_made = 0
         self._waiting: dict[SchemaNames, list[PendingCall]] = {}
-        self.comparing = DivergenceCheck(machine, service)
+        self.divergence = DivergenceCheck(machine, service)
         service.peer_queries.answer = self._answer
 
-    def covers(self, look: SchemaUsage) -> bool:
-        """Return whether the others could read everything that `look` found."""
+    def covers(self, usage: SchemaUsage) -> bool:
+        """Return whether the other members are known to understand everything in `usage`."""
         host = self._host
-        if self._arrivals != host.connections_made:  # a member may run other code than before
-            self._arrivals = host.connections_made
+        if self._connections_made != host.connections_made:  # a member may have new code
+            self._connections_made = host.connections_made
             self._known.clear()
             self.lacking.clear()
-        return look.met <= self._known or not self._others
+        return usage.names <= self._known or not self._others
 
     @property
     def _host(self) -> HostAPI:
@@ -73,37 +73,39 @@ class SchemaCheck:
         view = self._host.view
         return {*view.voters, *view.learners} - {self._host.id}
 
-    def ask(self, ask: PendingCall, look: SchemaUsage) -> None:
-        """Let the others read the call of `ask`, in which `look` found new names."""
-        met = frozenset(look.met)
-        if met in self._waiting:
-            self._waiting[met].append(ask)
+    def check(self, call: PendingCall, usage: SchemaUsage) -> None:
+        """Ask the other members to deserialize `call`, whose `usage` has unconfirmed names."""
+        names = frozenset(usage.names)
+        if names in self._waiting:
+            self._waiting[names].append(call)
             return
-        self._waiting[met] = [ask]
-        question = _encode(list(ask.command))
-        self._service.peer_queries.ask(question, partial(self._told, met, look.strange))
+        self._waiting[names] = [call]
+        question = _encode(list(call.command))
+        self._service.peer_queries.ask(
+            question, partial(self._on_answers, names, usage.unknown_fields)
+        )
 
     def _answer(self, question: bytes) -> bytes:
-        words, look = _decode_question(question), SchemaUsage()
+        words, usage = _decode_question(question), SchemaUsage()
         if words[0] == COMPARE:
-            return self.comparing.answer(self._host, words)
-        refusal = self._machine.unread(words, look)
-        return _encode((self._host.id, refusal, look.strange))
+            return self.divergence.answer(self._host, words)
+        refusal = self._machine.unreadable_reason(words, usage)
+        return _encode((self._host.id, refusal, usage.unknown_fields))
 
-    def _told(self, met: SchemaNames, own: set[Field], answers: list[bytes]) -> None:
-        """Evaluate the `answers` of the others; released versions give empty ones."""
-        told = [_decode_answer(answer) for answer in answers if answer]
-        waiting = self._waiting.pop(met)
-        refusals = [f"n{id} runs other code: {refusal}" for id, refusal, _ in told if refusal]
+    def _on_answers(self, names: SchemaNames, own: set[Field], answers: list[bytes]) -> None:
+        """Resubmit or refuse the waiting calls.  Older versions send empty `answers`."""
+        replies = [_decode_answer(answer) for answer in answers if answer]
+        waiting = self._waiting.pop(names)
+        refusals = [f"n{id} runs other code: {refusal}" for id, refusal, _ in replies if refusal]
         if refusals:
-            for ask in waiting:
+            for call in waiting:
                 why = f"{refusals[0]}; repeat the call when all members run the same code"
-                self._refuse(ask, NotExecuted(why))
+                self._refuse(call, NotExecuted(why))
             return
         pause_s = RETRY_S
         if 2 * (1 + len(answers)) > len(self._host.view.voters):
-            self._known |= met
-            self.lacking.update(*(strange - own for _, _, strange in told))
+            self._known |= names
+            self.lacking.update(*(unknown - own for _, _, unknown in replies))
             pause_s = 0
-        for ask in waiting:
-            asyncio.get_running_loop().call_later(pause_s, self._back, ask)
+        for call in waiting:
+            asyncio.get_running_loop().call_later(pause_s, self._resubmit, call)

@@ -1,4 +1,4 @@
-"""Python values as bytes, and back: the result behaves like the original.
+"""Serializes Python values so that the copy behaves exactly like the original.
 
 MessagePack alone would turn tuples into lists, and an object that is referenced twice into two
 objects: a restored member would then behave differently from the others.  So every value other than
@@ -8,8 +8,8 @@ object as a reference to the first.  Objects are taken apart in the same way as 
 Fields are saved with their names, even where Python keeps them by position, as in a `NamedTuple`:
 see `record_fields.py`.
 
-Bytes from elsewhere build values and run no other code: only classes are called, and only those of
-the program itself and the standard library's value types.
+Deserialization calls only classes, never arbitrary functions, and only the program's own classes,
+enums, msgspec structs and the standard library's value types.
 """
 
 from __future__ import annotations
@@ -44,15 +44,15 @@ _decode = msgspec.msgpack.Decoder().decode
 
 
 UNREADABLE = (LookupError, TypeError, ValueError, AttributeError)
-"""Reading raises these if the classes of this program differ from those of the saved value."""
+"""The exceptions of deserialization when this program's classes do not match the data."""
 
 
 class SerializationError(TypeError):
-    """A value cannot be saved; the text names its type."""
+    """A value cannot be serialized; the message names its type."""
 
 
 class TooManyEntries(Exception):
-    """A value has more entries than allowed."""
+    """A value has more entries than the limit that was passed to `Serializer.pack`."""
 
 
 Field = tuple[str, str]
@@ -60,23 +60,23 @@ Field = tuple[str, str]
 
 
 class SchemaUsage:
-    """Collects the names found in a value while it is read."""
+    """Collects the classes, fields and enum members that a value uses, while it is deserialized."""
 
     def __init__(self) -> None:
-        self.met: set[tuple[str, ...]] = set()
-        """Classes with their fields, and enum values."""
-        self.strange: set[Field] = set()
-        """Fields that the classes lack here."""
+        self.names: set[tuple[str, ...]] = set()
+        """Each class with its fields, and each enum with the member used."""
+        self.unknown_fields: set[Field] = set()
+        """The fields in the data that this program's classes do not have."""
 
 
 class Serializer:
-    """Writes and reads the values of one program."""
+    """Serializes and deserializes the state, arguments and results of one replicated class."""
 
     def __init__(self, root: type) -> None:
         """`root` is the replicated class.
 
-        Its name may change, and its module differs in other processes, as with `__main__`: so
-        neither is saved.
+        Neither its name nor its module is stored, because the class may be renamed, and the
+        module's name may differ between processes, as `__main__` does.
         """
         self._root, self._home = root, root.__module__
         self._inner: dict[str, type] = {}  # exceptions defined in functions, as in tests
@@ -88,10 +88,10 @@ class Serializer:
         without: Collection[Field] = (),
         by_value: bool = False,
     ) -> bytes:
-        """Return `value` as bytes, `without` some fields, which must have their defaults.
+        """Serialize `value`, omitting the fields in `without`, which must have their defaults.
 
-        Written `by_value`, equal values on two members give equal bytes, even if only one of the
-        members has been restored.  Raises Unkept, and Large if the value has more than `entries`.
+        With `by_value`, equal values give equal bytes even if only one of them was restored from a
+        snapshot.  Raises SerializationError, and TooManyEntries if the value exceeds `entries`.
         """
         ways = entries, without, by_value
         as_is = type(value) in _PLAIN
@@ -100,17 +100,17 @@ class Serializer:
         except (OverflowError, UnicodeEncodeError):  # large numbers, invalid Unicode
             return _encode(_Encoder(self, *ways, careful=True).plain(value))
 
-    def unpack(self, data: bytes, look: SchemaUsage | None = None) -> Any:
-        """Return the value in `data`.
+    def unpack(self, data: bytes, usage: SchemaUsage | None = None) -> Any:
+        """Deserialize `data`.
 
-        Raises `UNREADABLE` if this program lacks a class or a field; with a `look`, a missing field
-        is left out.
+        Raises `UNREADABLE` if this program lacks a class or a field.  If `usage` is given, an
+        unknown field is recorded there instead of raising.
         """
         plain = _decode(data)
-        return _Decoder(self, look).value(plain) if type(plain) is list else plain
+        return _Decoder(self, usage).value(plain) if type(plain) is list else plain
 
     def name(self, kind: type) -> str:
-        """Return the name of `kind` in every process of this program.  Raises Unkept."""
+        """Return the name under which the class `kind` is stored.  Raises SerializationError."""
         if kind is self._root:
             return ":"
         module, name = kind.__module__, kind.__qualname__
@@ -124,7 +124,7 @@ class Serializer:
         return f"{'' if module == self._home else module}:{name}"
 
     def named(self, name: str) -> type:
-        """Return the class with this `name`.  Raises LookupError."""
+        """Return the class that is stored under `name`.  Raises LookupError."""
         if name == ":":
             return self._root
         module, _, path = name.partition(":")
@@ -153,20 +153,20 @@ class Serializer:
 
 
 class _Encoder:
-    """One value on its way to bytes."""
+    """Converts one value to MessagePack's types, and tracks the objects that occur twice."""
 
     def __init__(
         self,
-        values: Serializer,
+        serializer: Serializer,
         entries: float,
         without: Collection[Field],
         by_value: bool,
         careful: bool = False,
     ) -> None:
-        """If `careful`, each number and text is checked."""
-        self._values, self._left, self._without = values, entries, without
+        """With `careful`, huge integers and invalid Unicode are escaped, which is slower."""
+        self._serializer, self._left, self._without = serializer, entries, without
         self._by_value = by_value
-        self._places: dict[int, int] = {}  # by id
+        self._refs: dict[int, int] = {}  # by id
         self._held: list[Any] = []  # keeps the objects alive, so that no id is used twice
         self._shapes: dict[tuple[type, tuple[str, ...]], int] = {}
         self._notes: dict[tuple[str, ...], int] = {}
@@ -185,10 +185,10 @@ class _Encoder:
             return [_TUPLE, self._each(value)]
         if kind is frozenset:
             return [_FROZEN, self._sorted(value)]
-        place = self._places.get(id(value))
+        place = self._refs.get(id(value))
         if place is not None and not (self._by_value and _is_constant(kind)):
             return [_REF, place]
-        self._places[id(value)] = len(self._held)
+        self._refs[id(value)] = len(self._held)
         self._held.append(value)
         if kind is list:
             return [_LIST, self._each(value)]
@@ -204,7 +204,7 @@ class _Encoder:
         if kind is set:
             return [_SET, self._sorted(value)]
         if isinstance(value, type):
-            return [_CLASS, self._values.name(value)]
+            return [_CLASS, self._serializer.name(value)]
         return [_MADE, *self._parts(value)]
 
     def _count(self, entries: int) -> None:
@@ -219,22 +219,22 @@ class _Encoder:
             return values  # written in one go, without checking each
         plainly = not self._without and not self._by_value
         if len(kinds) == 1 and plainly and _is_simple(kind := kinds.pop()):
-            return self._alike(kind, values)
+            return self._same_class(kind, values)
         plain = self.plain
         return [plain(value) for value in values]
 
-    def _alike(self, kind: type, values: Any) -> list[Any]:
-        """Do the same as `plain` for many objects of one class, in half the time."""
-        places, held, shapes, as_is = self._places, self._held, self._shapes, self._as_is
+    def _same_class(self, kind: type, values: Any) -> list[Any]:
+        """Like `plain` for each of many objects of one class, but twice as fast."""
+        refs, held, shapes, as_is = self._refs, self._held, self._shapes, self._as_is
         found = []
         for value in values:
             attributes = value.__dict__
             row = list(attributes.values())
             number = shapes.get((kind, tuple(attributes)))
-            if number is None or id(value) in places or not set(map(type, row)) <= as_is:
+            if number is None or id(value) in refs or not set(map(type, row)) <= as_is:
                 found.append(self.plain(value))
             else:
-                places[id(value)] = len(held)
+                refs[id(value)] = len(held)
                 held.append(value)
                 self._count(len(row))
                 found.append([_OBJECT, number, row])
@@ -247,29 +247,29 @@ class _Encoder:
         kinds = set(map(type, values))
         if len(kinds) == 1 and kinds <= {int, str, bytes}:
             return self._each(sorted(values))
-        return self._each(sorted(values, key=self._values.pack))
+        return self._each(sorted(values, key=self._serializer.pack))
 
     def _object(self, kind: type, attributes: dict[str, Any]) -> Any:
-        """Write an object; the attributes that most objects of its class share are named once."""
+        """Encode an object; the names of its attributes are written only once for each shape."""
         shape = kind, tuple(attributes)
         if (number := self._shapes.get(shape)) is not None:
             return [_OBJECT, number, self._each(list(attributes.values()))]
         self._shapes[shape] = len(self._shapes)
-        name = self._values.name(kind)
+        name = self._serializer.name(kind)
         return [_SHAPE, name, shape[1], self._each(list(attributes.values()))]
 
     def _parts(self, value: Any) -> list[Any]:
-        """Return how to make `value` again: the way, the class, arguments, state, items, pairs."""
+        """Encode `value` by `__reduce_ex__`: constructor, class, arguments, state, items, pairs."""
         kind: Any = type(value)
         try:
-            told = value.__reduce_ex__(4)
+            reduced = value.__reduce_ex__(4)
         except Exception as error:  # any exception of its own methods
             raise _unserializable(kind, error) from error
-        if isinstance(told, str):
+        if isinstance(reduced, str):
             raise _unserializable(kind)
         function: Any
         arguments: Any
-        function, arguments, state, items, pairs = (*told, None, None, None)[:5]
+        function, arguments, state, items, pairs = (*reduced, None, None, None)[:5]
         way, name = _CALL, getattr(function, "__name__", "")
         names: tuple[str, ...] = ()
         if name == "__newobj__":
@@ -283,7 +283,9 @@ class _Encoder:
             function, arguments = kind, (value.value,)
         elif name == "_unpickle" and kind.__module__ == "zoneinfo":
             function, arguments = kind, arguments[:1]
-        if not isinstance(function, type) or (way != _NEW and not self._values.may_call(function)):
+        if not isinstance(function, type) or (
+            way != _NEW and not self._serializer.may_call(function)
+        ):
             raise _unserializable(kind)
         if way != _NAMED and _is_row(kind) and len(arguments) == len(fields(kind)):
             names, arguments = self._row(value, arguments)
@@ -292,11 +294,11 @@ class _Encoder:
         elif state is not None and fields(kind):
             state = self._kept_state(value, state)
         arguments = arguments if isinstance(arguments, dict) else list(arguments)
-        parts = [way, self._values.name(function), self.plain(arguments)]
+        parts = [way, self._serializer.name(function), self.plain(arguments)]
         if state is not None or items or pairs or names:
             parts.append(self.plain(state))
         if names:
-            parts += self._noted(names), b""
+            parts += self._encode_names(names), b""
         elif items or pairs:
             parts += self.plain(list(items or ())), self.plain(list(pairs or ()))
         return parts
@@ -307,11 +309,11 @@ class _Encoder:
         kept = self._kept(value, dict(zip(fields(kind), row, strict=True)))
         return tuple(kept), list(kept.values())
 
-    def _noted(self, names: tuple[str, ...]) -> Any:
-        """Return a note that the values have these `names`, in place of the items of a list.
+    def _encode_names(self, names: tuple[str, ...]) -> Any:
+        """Encode the field `names` of a positional record, in the place of its list items.
 
-        Released versions, which know values by position only, find no items there: a deque of the
-        names with room for none.
+        They are disguised as `deque(names, maxlen=0)`, so that older versions, which read records
+        by position, see no items.
         """
         if (place := self._notes.get(names)) is not None:
             return [_REF, place]
@@ -320,11 +322,11 @@ class _Encoder:
         return [_MADE, _CALL, "collections:deque", [_LIST, [[_LIST, list(names)], 0]]]
 
     def _kept(self, value: Any, given: dict[str, Any]) -> dict[str, Any]:
-        """Return the fields of `value` to write, out of those `given`."""
+        """Return the `given` fields of `value`, except those that `without` omits."""
         if not self._without:
             return given
         kind: Any = type(value)
-        name, kept = self._values.name(kind), {}
+        name, kept = self._serializer.name(kind), {}
         for field, each in given.items():
             if (name, field) not in self._without:
                 kept[field] = each
@@ -333,21 +335,21 @@ class _Encoder:
         return kept
 
     def _kept_state(self, value: Any, state: Any) -> Any:
-        """Do the same for fields in a `state`, as slots, attrs and pydantic store them."""
+        """Like `_kept`, for a pickle `state` as slots, attrs and pydantic produce it."""
         if not self._without:
             return state
         if isinstance(state, tuple):
             return tuple(each and self._kept(value, each) for each in state)
         if isinstance(own := state.get("__dict__"), dict):
             kept = self._kept(value, own)
-            told = {name: each for name, each in state.items() if name.endswith("fields_set__")}
-            told = {name: {field for field in each if field in kept} for name, each in told.items()}
-            return {**state, **told, "__dict__": kept}
+            sets = {name: each for name, each in state.items() if name.endswith("fields_set__")}
+            sets = {name: {field for field in each if field in kept} for name, each in sets.items()}
+            return {**state, **sets, "__dict__": kept}
         return self._kept(value, state)
 
 
 _NOTE_PLACES = 3
-"""The deque, its arguments and the names: this many objects that others may refer to."""
+"""The number of reference slots that field names take: the deque, its arguments and the names."""
 
 
 @cache
@@ -399,7 +401,7 @@ def _complete(value: Any) -> dict[str, Any]:
 
 @cache
 def _is_constant(kind: Any) -> bool:
-    """Return whether references to one object of `kind` or to two equal ones make no difference."""
+    """Return whether `kind` is immutable, so that the identity of its objects does not matter."""
     frozen = getattr(getattr(kind, "__dataclass_params__", None), "frozen", False)
     frozen |= getattr(getattr(kind, "__struct_config__", None), "frozen", False)
     library = kind.__module__ in _LIBRARY and kind.__module__ != "collections"
@@ -414,11 +416,11 @@ def _unserializable(kind: type, why: Exception | None = None) -> SerializationEr
 
 
 class _Decoder:
-    """Bytes on their way to one value."""
+    """Rebuilds one value from the output of `_Encoder`."""
 
-    def __init__(self, values: Serializer, look: SchemaUsage | None) -> None:
-        self._values, self._look = values, look
-        self._places: list[Any] = []
+    def __init__(self, serializer: Serializer, usage: SchemaUsage | None) -> None:
+        self._serializer, self._usage = serializer, usage
+        self._refs: list[Any] = []
         self._shapes: list[tuple[str, Any, list[str], bool]] = []
 
     def value(self, plain: Any) -> Any:
@@ -434,11 +436,11 @@ class _Decoder:
         return plain
 
     def _keep(self, value: Any) -> Any:
-        self._places.append(value)
+        self._refs.append(value)
         return value
 
     def _ref(self, place: int) -> Any:
-        return self._places[place]
+        return self._refs[place]
 
     def _list(self, plain: list[Any]) -> list[Any]:
         made: list[Any] = self._keep([])
@@ -461,9 +463,9 @@ class _Decoder:
         return made
 
     def _shape(self, name: str, attributes: list[str], plain: list[Any]) -> Any:
-        kind = self._values.named(name)
-        if self._look is not None:
-            self._look.met.add((name, *attributes))
+        kind = self._serializer.named(name)
+        if self._usage is not None:
+            self._usage.names.add((name, *attributes))
         same = not (declared := fields(kind)) or declared.keys() == set(attributes)
         self._shapes.append((name, kind, attributes, same))
         return self._object(len(self._shapes) - 1, plain)
@@ -482,25 +484,25 @@ class _Decoder:
     def _adapted(
         self, name: str, kind: Any, given: dict[str, Any], keeps: bool = True
     ) -> dict[str, Any]:
-        """Return the `given` fields in the form of this version of `kind`.
+        """Adapt the `given` fields to this version of `kind`, using its `__upgrade__` if needed.
 
-        A class that `keeps` unknown fields has a place for any attribute.  Raises LookupError.
+        Fields that remain unknown are kept if `keeps` is set; otherwise they raise LookupError.
         """
         declared = fields(kind)
         if given.keys() <= declared.keys():
             return given
         if (upgrade := getattr(kind, "__upgrade__", None)) is not None:
             given = upgrade(dict(given))
-        if strange := given.keys() - declared.keys():
-            if self._look is not None:
-                self._look.strange.update((name, field) for field in strange)
+        if unknown := given.keys() - declared.keys():
+            if self._usage is not None:
+                self._usage.unknown_fields.update((name, field) for field in unknown)
             elif not keeps:
                 raise LookupError(
-                    f"{kind.__qualname__} has no field {min(strange)!r}; if it was renamed or "
+                    f"{kind.__qualname__} has no field {min(unknown)!r}; if it was renamed or "
                     f"removed, let {kind.__qualname__}.__upgrade__ say what becomes of it"
                 )
             if not keeps:
-                return {field: value for field, value in given.items() if field not in strange}
+                return {field: value for field, value in given.items() if field not in unknown}
         return given
 
     def _dict(self, keys: list[Any], values: list[Any]) -> dict[Any, Any]:
@@ -510,7 +512,7 @@ class _Decoder:
         return made
 
     def _class(self, name: str) -> type:
-        found: type = self._keep(self._values.named(name))
+        found: type = self._keep(self._serializer.named(name))
         return found
 
     def _int(self, text: str) -> int:
@@ -528,10 +530,10 @@ class _Decoder:
         items: Any = None,
         pairs: Any = None,
     ) -> Any:
-        place = len(self._places)
-        self._places.append(None)
-        kind, arguments = self._values.named(name), self.value(plain)
-        if way != _NEW and not self._values.may_call(kind):
+        place = len(self._refs)
+        self._refs.append(None)
+        kind, arguments = self._serializer.named(name), self.value(plain)
+        if way != _NEW and not self._serializer.may_call(kind):
             raise LookupError(f"{kind.__qualname__} is no class of values")
         names = self._names(items) if pairs == b"" else None
         make: Callable[..., Any] = kind
@@ -543,10 +545,10 @@ class _Decoder:
             made = kind.__new__(kind, *arguments)
         else:
             made = make(**arguments) if way == _NAMED else make(*arguments)
-        self._places[place] = made
-        if self._look is not None:
-            told = (made.name or "",) if isinstance(made, enum.Enum) else names or ()
-            self._look.met.add((name, *told))
+        self._refs[place] = made
+        if self._usage is not None:
+            used = (made.name or "",) if isinstance(made, enum.Enum) else names or ()
+            self._usage.names.add((name, *used))
         if state is not None:
             state = self.value(state)
             if isinstance(state, list | tuple) and _lists_fields(kind):
@@ -556,7 +558,7 @@ class _Decoder:
             else:
                 _set_state(made, self._adapted_state(name, kind, state))
         if names is not None:
-            self._note(items, names)
+            self._register_names(items, names)
         elif items is not None:
             for item in self.value(items):
                 made.append(item)
@@ -571,22 +573,22 @@ class _Decoder:
             fields_by_position(kind, row) if names is None else dict(zip(names, row, strict=True))
         )
 
-    def _names(self, noted: list[Any]) -> Sequence[str]:
-        """Return the names that `_Encoder._noted` has written."""
-        if noted[0] == _REF:
-            names: Sequence[str] = self._places[noted[1]]
+    def _names(self, encoded: list[Any]) -> Sequence[str]:
+        """Return the field names that `_Encoder._encode_names` has written."""
+        if encoded[0] == _REF:
+            names: Sequence[str] = self._refs[encoded[1]]
         else:
-            names = noted[3][1][0][1]
+            names = encoded[3][1][0][1]
         return names
 
-    def _note(self, noted: list[Any], names: Sequence[str]) -> None:
-        if noted[0] != _REF:
-            self._places += [names] * _NOTE_PLACES
+    def _register_names(self, encoded: list[Any], names: Sequence[str]) -> None:
+        if encoded[0] != _REF:
+            self._refs += [names] * _NOTE_PLACES
 
     def _adapted_state(self, name: str, kind: Any, state: Any) -> Any:
-        """Return the `state` of an object in the form of `kind`: see `_Encoder._kept_state`."""
-        if self._look is not None:
-            self._look.met.add((name, *_names_in(state)))
+        """Like `_adapted`, for a pickle `state` as slots, attrs and pydantic produce it."""
+        if self._usage is not None:
+            self._usage.names.add((name, *_names_in(state)))
         if not fields(kind):
             return state
         if isinstance(state, tuple):

@@ -1,4 +1,4 @@
-"""The addresses of an object's members: arguments of `comitia.open`, or variables."""
+"""Builds a member's configuration from the arguments of `comitia.open` and the environment."""
 
 from __future__ import annotations
 
@@ -17,20 +17,19 @@ NAMES = ("members", "node", "peer", "advertise", "http", "tls", "unprotected")
 
 
 def settings(name: str, directory: Path, given: Mapping[str, object]) -> tuple[Config, bool]:
-    """Return the settings of the member in `directory`, and whether operators may reach it.
+    """Return the configuration of the member in `directory`, and whether it serves operators.
 
-    Without members it is alone.
-
-    Raises ConfigError, and ValueError if the folder holds the data of another object or member.
+    Without `members`, it forms a cluster of one.  Raises ConfigError, and ValueError if the
+    directory holds the data of another object or member.
     """
     chosen = {key: value for key in NAMES if (value := _chosen(key, given)) is not None}
     members = chosen.get("members")
     if not members:
         chosen = {"http": chosen.get("http"), "cluster": name, "data": str(directory)}
     else:
-        founders = pairs(members) if isinstance(members, str) else members
-        assert isinstance(founders, Mapping)
-        named = {str(number): at for number, at in founders.items()}
+        initial = pairs(members) if isinstance(members, str) else members
+        assert isinstance(initial, Mapping)
+        named = {str(number): at for number, at in initial.items()}
         node = str(chosen.setdefault("node", next(iter(named)) if len(named) == 1 else ""))
         if not node:
             raise ConfigError(
@@ -40,7 +39,7 @@ def settings(name: str, directory: Path, given: Mapping[str, object]) -> tuple[C
         chosen.setdefault("peer", own)
         chosen |= {"members": named, "cluster": name, "data": str(directory)}
     config = load(None, {}, chosen)
-    check_protected(config, password="")  # of a single member, which needs none
+    check_protected(config, password="")  # an embedded member has no password
     if not config.address("http", config.http).here_only:
         raise ConfigError(
             f"http: {config.http}: other machines would reach it, and no password is asked for"
@@ -61,13 +60,13 @@ def _check(config: Config, directory: Path) -> None:
         return
     if held.cluster != config.cluster:
         raise ValueError(
-            f"{directory} holds a {held.cluster!r}, not a {config.cluster!r}: open another folder, "
-            f"or with name={held.cluster!r} if the class was renamed"
+            f"{directory} holds a {held.cluster!r}, not a {config.cluster!r}: open another "
+            f"directory, or with name={held.cluster!r} if the class was renamed"
         )
-    papers = read(directory)
-    founders = [] if papers is None else [id for id, _ in papers.founders]
-    if not config.members and (held.node != 1 or len(founders) > 1):
-        others = ", ".join(f"n{id}" for id in founders if id != held.node) or "others"
+    identity = read(directory)
+    initial = [] if identity is None else [id for id, _ in identity.founders]
+    if not config.members and (held.node != 1 or len(initial) > 1):
+        others = ", ".join(f"n{id}" for id in initial if id != held.node) or "others"
         raise ValueError(
             f"{directory} belongs to n{held.node}, a member beside {others}: set COMITIA_MEMBERS "
             f"as before, and COMITIA_NODE={held.node}"

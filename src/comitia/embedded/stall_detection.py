@@ -1,7 +1,7 @@
-"""Finds the threads and methods that keep a member from its work.
+"""Warns when the member's event loop stalls, and names the method or thread responsible.
 
-A method may take long, or C code in another thread may keep Python blocked: meanwhile this member
-answers nobody, and after some time the others elect another leader.
+A method may run for long, or C code in another thread may hold the GIL.  The member answers nobody
+meanwhile, and the others eventually elect a new leader.
 """
 
 from __future__ import annotations
@@ -17,40 +17,40 @@ from comitia.system.logging import Logger
 
 CHECK_INTERVAL_S = 0.25
 CHECKS_PER_SAMPLE = 8
-"""After this many checks, the processor time of each thread is noted."""
+"""The CPU time of each thread is sampled once per this many checks."""
 STALL_S = 0.5
-"""A standstill of this length is reported."""
+"""A longer stall than this is logged."""
 
 log = Logger("comitia.embedded")
 
 
 class StallDetector:
-    """Checks often whether its own thread was delayed."""
+    """Sets a periodic timer, and logs a warning with the likely cause when it fires late."""
 
     def __init__(self, machine: ObjectMachine) -> None:
-        """Begin, in the running event loop."""
+        """Start the timer in the running event loop."""
         self._machine = machine
         self._loop = asyncio.get_running_loop()
-        self._looks = 0
+        self._checks = 0
         self._used_s: dict[int, float] = {}
-        self._look_later()
+        self._schedule()
 
-    def _look_later(self) -> None:
-        self._machine.longest = (0.0, "")
-        if self._looks % CHECKS_PER_SAMPLE == 0:
+    def _schedule(self) -> None:
+        self._machine.slowest = (0.0, "")
+        if self._checks % CHECKS_PER_SAMPLE == 0:
             self._used_s = _cpu_times_s()
-        self._looks += 1
+        self._checks += 1
         self._due_s = self._loop.time() + CHECK_INTERVAL_S
-        self._loop.call_later(CHECK_INTERVAL_S, self._look)
+        self._loop.call_later(CHECK_INTERVAL_S, self._check)
 
-    def _look(self) -> None:
+    def _check(self) -> None:
         late_s = self._loop.time() - self._due_s
         if late_s > STALL_S:
-            log.warning(f"the member stood still for {late_s:.1f} s: {self._why(late_s)}")
-        self._look_later()
+            log.warning(f"the member stood still for {late_s:.1f} s: {self._cause(late_s)}")
+        self._schedule()
 
-    def _why(self, late_s: float) -> str:
-        took_s, method = self._machine.longest
+    def _cause(self, late_s: float) -> str:
+        took_s, method = self._machine.slowest
         if took_s > late_s / 2:
             return f"{method} took {took_s:.1f} s, during which nobody else is served"
         used_s = {id: used_s - self._used_s.get(id, 0.0) for id, used_s in _cpu_times_s().items()}
@@ -76,7 +76,7 @@ def _where(frame: FrameType | None) -> str:
 
 
 def _cpu_times_s() -> dict[int, float]:
-    """Return how long each thread of this process has worked, if the system shows it."""
+    """Return the CPU seconds of each thread by native ID; empty outside Linux."""
     found = {}
     for thread in threading.enumerate():
         try:

@@ -1,10 +1,10 @@
-"""Members of an object without ports, disks or threads, for tests of its class.
+"""In-memory replicas for testing a replicated class, without sockets, disks or threads.
 
-Each call runs on all of them at once.  The test fails for everything that would make real members
-differ: a clock, random numbers, `id()`, a file; an order that depends on the history of a set or on
-hashes; a value that cannot be saved; a query that changes the object; a command that raises
-half-way.  One member is restored from a snapshot after each command, and one lives in a process
-with other hashes.
+Each command runs on all replicas, and the test fails on anything that would make real members
+diverge: the clock, random numbers, `id()`, files, or an order that depends on hashes or on a set's
+history.  It also fails if a value cannot be serialized, a query changes the object, or a command
+raises after a change.  One replica is restored from a snapshot after each command, and one runs in
+a process with another hash seed.
 """
 
 from __future__ import annotations
@@ -34,24 +34,24 @@ T = TypeVar("T")
 
 
 class ManualClock:
-    """The time that replicated objects see."""
+    """The clock behind `comitia.now()` in tests; it moves only when the test advances it."""
 
     def __init__(self) -> None:
         self.time_ms = 1_800_000_000_000
 
     def advance(self, seconds: float) -> None:
-        """Let this much time pass."""
+        """Move the clock forward by `seconds`."""
         self.time_ms += round(1000 * seconds)
 
 
 class DivergenceError(AssertionError):
-    """Members would not stay equal, or a method breaks a rule; the text names the cause."""
+    """Replicas would diverge, or a method breaks a rule; the message names the cause."""
 
 
 class InMemoryCluster:
-    """All members of one object; takes the place of `Access` with real members."""
+    """All replicas of one object in a test; a stand-in for `MemberAccess`."""
 
-    is_here = False
+    in_member_thread = False
 
     def __init__(self, make: Callable[[], Any], members: int, clock: ManualClock) -> None:
         """Raises TypeError if such an object cannot be replicated."""
@@ -61,47 +61,49 @@ class InMemoryCluster:
         self._machines = [ObjectMachine(made), *(ObjectMachine(make()) for _ in range(members - 1))]
         self._restored = ObjectMachine(make())
         self.users: WeakSet[object] = WeakSet()
-        self._guard = threading.Lock()
+        self._mutex = threading.Lock()
         self.log: list[tuple[int, list[bytes]]] = []
         """The executed commands, with their times."""
         self.after: list[bytes] = []
-        """The reply and the object after each command, for the process that repeats them."""
+        """The reply and the serialized object after each command, to compare with the replay."""
         first = self._machines[0]
         version = b"%d" % first.supported_level
-        self._execute([b"LEVEL", version, version, first.begin_with()], "the object as it was made")
+        self._execute(
+            [b"LEVEL", version, version, first.pack_object()], "the object as it was made"
+        )
 
     @property
     def kind(self) -> type:
-        """Return the class of the object."""
+        """The class of the object."""
         return self._machines[0].kind
 
-    def ask(
-        self, way: CallKind, command: Command, within_s: float, tell: OnReply | None = None
+    def submit(
+        self, kind: CallKind, command: Command, within_s: float, on_reply: OnReply | None = None
     ) -> PendingCall:
-        """Let all members execute `command`, and compare them.  Raises Differs."""
-        with self._guard:  # sessions make calls from threads of their own
-            return self._asked(PendingCall(way, command, within_s, tell))
+        """Execute a command on all replicas, or a query on one.  Raises DivergenceError."""
+        with self._mutex:  # sessions make calls from threads of their own
+            return self._dispatch(PendingCall(kind, command, within_s, on_reply))
 
-    def _asked(self, ask: PendingCall) -> PendingCall:
-        way, command = ask.way, ask.command
+    def _dispatch(self, call: PendingCall) -> PendingCall:
+        kind, command = call.kind, call.command
         name = f"{self.kind.__qualname__}{command[0].decode()}"
-        if way == "command":
+        if kind == "command":
             first = self._machines[0]
             method = command[0].startswith(b".")
             reply = self._execute(
-                first.written(command, 0, first.level) if method else command, name
+                first.to_log_command(command, 0, first.level) if method else command, name
             )
         else:
-            reply = self._look(command, name)
+            reply = self._query(command, name)
         if isinstance(reply, bytes) and reply.startswith(NOT_EXECUTED):
-            ask.end(NotExecuted(reply.removeprefix(NOT_EXECUTED).decode()))
+            call.complete(NotExecuted(reply.removeprefix(NOT_EXECUTED).decode()))
         else:
-            ask.end(reply)
-        return ask
+            call.complete(reply)
+        return call
 
     def _execute(self, command: Command, name: str) -> Reply:
         machines, time_ms = [*self._machines, self._restored], self._clock.time_ms
-        before = machines[0].begin_with()
+        before = machines[0].pack_object()
         replies = [machine.apply([command], time_ms)[0] for machine in machines]
         states = [self._state(machine, name) for machine in machines]
         for reply, state, machine in zip(replies, states, machines, strict=True):
@@ -114,8 +116,8 @@ class InMemoryCluster:
                 raise DivergenceError(f"{name} returns something else on {who}")
         if isinstance(replies[0], bytes) and replies[0].startswith(b"!") and before != states[0]:
             raise DivergenceError(
-                f"{name} raised {machines[0].values.unpack(replies[0][1:])!r} after it had changed "
-                "the object: check first, change later"
+                f"{name} raised {machines[0].serializer.unpack(replies[0][1:])!r} after it had "
+                "changed the object: check first, change later"
             )
         self.log.append((time_ms, list(command)))
         self.after.append(_outcome(replies[0], states[0]))
@@ -125,15 +127,15 @@ class InMemoryCluster:
 
     def _state(self, machine: ObjectMachine, name: str) -> bytes:
         try:
-            return machine.begin_with()
+            return machine.pack_object()
         except TypeError as error:
             raise DivergenceError(f"after {name} the object cannot be kept: {error}") from error
 
-    def _look(self, command: Command, name: str) -> Reply:
+    def _query(self, command: Command, name: str) -> Reply:
         machine = self._machines[0]
-        before = machine.begin_with()
+        before = machine.pack_object()
         reply = machine.read([command], self._clock.time_ms)[0]
-        if machine.begin_with() != before:
+        if machine.pack_object() != before:
             raise DivergenceError(
                 f"{name} is a query, and changed the object: mark it @comitia.command"
             )
@@ -148,40 +150,40 @@ def _outcome(reply: Reply, state: bytes) -> bytes:
 
 
 def _difference(one: ObjectMachine, other: ObjectMachine) -> str:
-    """Return the name of the first attribute that differs."""
+    """Describe the first attribute in which the two objects differ."""
     mine, theirs = getattr(one.object, "__dict__", {}), getattr(other.object, "__dict__", {})
     for name in {**mine, **theirs}:
         here, there = mine.get(name), theirs.get(name)
-        if one.values.pack(here) != one.values.pack(there):
+        if one.serializer.pack(here) != one.serializer.pack(there):
             return f"another {name}: {here!r} and {there!r}"
     return "other attributes, or the same in another order"
 
 
 class Replicas:
-    """The type of the fixture `replicas`."""
+    """The pytest fixture `replicas`, which creates in-memory replicas of a class."""
 
     def __init__(self) -> None:
         self.clock = ManualClock()
-        self._rehearsals: list[InMemoryCluster] = []
+        self._clusters: list[InMemoryCluster] = []
 
     def __call__(self, make: Callable[[], T], members: int = 2) -> list[T]:
-        """Return a new object of class `make`, once for each of the members."""
-        rehearsal = InMemoryCluster(make, members, self.clock)
-        self._rehearsals.append(rehearsal)
-        return [cast(T, ObjectProxy(cast(Any, rehearsal), rehearsal.kind)) for _ in range(members)]
+        """Create an object with `make`, and return a proxy for each of its `members` replicas."""
+        cluster = InMemoryCluster(make, members, self.clock)
+        self._clusters.append(cluster)
+        return [cast(T, ObjectProxy(cast(Any, cluster), cluster.kind)) for _ in range(members)]
 
     def finish(self) -> None:
-        """Repeat everything in a process where strings have other hashes.  Raises Differs."""
-        for rehearsal in self._rehearsals:
-            if (difference := replay_difference(rehearsal)) is not None:
+        """Replay all commands in a process with another hash seed.  Raises DivergenceError."""
+        for cluster in self._clusters:
+            if (difference := replay_difference(cluster)) is not None:
                 raise DivergenceError(difference)
 
 
-# The process with other hashes.
+# The replay process, which has another hash seed.
 
 
 class ReplayLog(msgspec.Struct, array_like=True):
-    """All executed commands, for the process that repeats them."""
+    """The class and the commands that the replay process is to execute."""
 
     module: str
     kind: str
@@ -190,7 +192,7 @@ class ReplayLog(msgspec.Struct, array_like=True):
 
 @cache
 def _replay_process(process: int) -> subprocess.Popen[bytes]:
-    """Return the process with other hashes that belongs to this `process`."""
+    """Start the replay process; the cache keeps one for each parent `process` ID."""
     seed = "1" if os.environ.get("PYTHONHASHSEED") != "1" else "2"
     other = subprocess.Popen(
         [
@@ -213,19 +215,19 @@ def _stdin(other: subprocess.Popen[bytes]) -> IO[bytes]:
     return other.stdin
 
 
-def replay_difference(rehearsal: InMemoryCluster) -> str | None:
-    """Return the command whose result differs where strings have other hashes, or None.
+def replay_difference(cluster: InMemoryCluster) -> str | None:
+    """Replay the log under another hash seed, and describe the first difference, if any.
 
     Classes that another process cannot import, such as those defined in functions, are skipped.
     """
-    kind = rehearsal.kind
+    kind = cluster.kind
     if "<locals>" in kind.__qualname__:
         return None
     other = _replay_process(os.getpid())
-    _write(_stdin(other), ReplayLog(kind.__module__, kind.__qualname__, rehearsal.log))
+    _write(_stdin(other), ReplayLog(kind.__module__, kind.__qualname__, cluster.log))
     assert other.stdout is not None
     after = msgspec.msgpack.decode(_read(other.stdout), type=list[bytes] | None)
-    for (_, command), here, there in zip(rehearsal.log, rehearsal.after, after or (), strict=False):
+    for (_, command), here, there in zip(cluster.log, cluster.after, after or (), strict=False):
         if here != there:
             name = f"{kind.__qualname__}{command[0].decode()}"
             return f"{name} does something else where strings have other hashes: does it sort sets?"
@@ -233,25 +235,25 @@ def replay_difference(rehearsal: InMemoryCluster) -> str | None:
 
 
 def serve_replays() -> None:
-    """Repeat the commands of another process, and report the results, until that process ends."""
+    """Run the replay process: execute each `ReplayLog` from stdin, and write its results."""
     answers = os.fdopen(os.dup(1), "wb")
     os.dup2(2, 1)  # text that modules print during their import is no answer
     while data := _read(sys.stdin.buffer):
         _write(answers, _replay(msgspec.msgpack.decode(data, type=ReplayLog)))
 
 
-def _replay(script: ReplayLog) -> list[bytes] | None:
+def _replay(replay: ReplayLog) -> list[bytes] | None:
     try:
-        kind: Any = import_module(script.module)
-        for part in script.kind.split("."):
+        kind: Any = import_module(replay.module)
+        for part in replay.kind.split("."):
             kind = getattr(kind, part)
     except (ImportError, AttributeError):
         return None
     machine = ObjectMachine(kind.__new__(kind))
     after = []
-    for time_ms, command in script.log:
+    for time_ms, command in replay.log:
         reply = machine.apply([command], time_ms)[0]
-        after.append(_outcome(reply, machine.begin_with()))
+        after.append(_outcome(reply, machine.pack_object()))
     return after
 
 

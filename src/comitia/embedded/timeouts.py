@@ -15,9 +15,10 @@ _until_s: ContextVar[float | None] = ContextVar("comitia_until", default=None)
 
 @contextmanager
 def within(seconds: float) -> Iterator[None]:
-    """Limit the time of all calls in this block together to this many seconds from its start.
+    """Give all calls of replicated objects in this block one deadline, `seconds` from now.
 
-    Otherwise each call waits for 10 s.  After that, calls raise NotExecuted or OutcomeUnknown.
+    Without it, each call waits for up to 10 s.  A call that times out raises NotExecuted or
+    OutcomeUnknown.
     """
     until_s, outer_s = time.monotonic() + seconds, _until_s.get()
     token = _until_s.set(until_s if outer_s is None else min(until_s, outer_s))

@@ -1,7 +1,7 @@
-"""Sessions that a Comitia cluster keeps: see `comitia.machines.locks` for the commands.
+"""The lock backend for a Comitia cluster; `comitia.machines.locks` describes the commands.
 
-Any member accepts any command, and each command may be repeated.  So the client sends an unanswered
-command to the next member, for as long as the session's time to live.
+Any member accepts any command, and every command is safe to retry.  The client therefore resends an
+unanswered command to the next member, for up to the session's time to live.
 """
 
 from __future__ import annotations
@@ -22,113 +22,116 @@ from comitia.coordination.lease import Lease, SingleFlight, elapsed_s
 from comitia.wire.redis.outcomes import outcome_of
 
 LONG_POLL_S = 2
-"""How long a member is asked to wait for news before the client asks again."""
+"""How long a member may hold an AWAIT request before the client sends a new one."""
 RETRY_S = 0.05
-"""The pause after all members were asked without success."""
+"""The delay before a retry, after a command has failed at every member."""
 
 
 class MemberClient(Protocol):
-    """A member that answers commands."""
+    """A client that sends commands to one member of the cluster."""
 
     async def call(self, name: str, *args: str | int) -> Any:
-        """Return the reply to a command.  Raises NoAnswer, Refused."""
+        """Send a command and return its reply.  Raises NoAnswer or ErrorReply."""
 
     async def close(self) -> None:
         """Disconnect."""
 
 
 class ClusterSession:
-    """One session of the cluster."""
+    """The client's state of one session on the cluster."""
 
     def __init__(self, lease: Lease) -> None:
         self.name = secrets.token_hex(8)
         self.lease = lease
         self.renewal = 0
-        """The number of the last renewal, as the cluster counts them."""
+        """The sequence number that the cluster gave the last renewal."""
         self.requests = 0
         self.waiting: dict[int, asyncio.Future[int]] = {}
         self.numbers: dict[int, int] = {}
-        """The numbers of all claims, as the cluster reported them last."""
-        self.astray: set[int] = set()
-        """Requests made more than once: a member may still execute one of the copies later."""
+        """The last reported number of each request: its fencing token, or a watch's version."""
+        self.resent: set[int] = set()
+        """Requests that were resent, so that a member may still execute a duplicate."""
         self.refused: set[int] = set()
-        """Requests that were refused for good: the cluster need not remember their drops."""
-        self.listens = False
+        """Requests that the cluster definitely rejected, which therefore need no DROP."""
+        self.polling = False
 
-    def next(self) -> int:
-        """Return the number of a new request."""
+    def next_request(self) -> int:
+        """Allocate the ID of a new request."""
         self.requests += 1
         return self.requests
 
     def check(self) -> None:
-        """Raise Lost if the session has ended; a doubt does not matter to a program that waits."""
-        if self.lease.why:
+        """Raise Lost if the session has ended.  A lease in doubt is no reason to stop waiting."""
+        if self.lease.end_reason:
             self.lease.check("the session")
 
     def fail(self) -> None:
-        """The session has ended: notify everyone who waits."""
+        """Raise Lost in every waiting request, because the session has ended."""
         for waiter in self.waiting.values():
             if not waiter.done():
-                why = f"the session ended while this was waiting: {self.lease.why}"
+                why = f"the session ended while this was waiting: {self.lease.end_reason}"
                 waiter.set_exception(Lost(why))
 
 
 class ClusterBackend(LockBackend):
-    """A Comitia cluster, by the Redis ports of its members or from within one."""
+    """Stores locks in a Comitia cluster, through its Redis listeners or an embedded member."""
 
     name = "a Comitia cluster"
 
-    def __init__(self, reach: Callable[[float], Sequence[MemberClient]], ttl_s: float, title: str):
-        """`reach` returns the members, each with the longest time that its answer may take."""
+    def __init__(
+        self, make_clients: Callable[[float], Sequence[MemberClient]], ttl_s: float, title: str
+    ):
+        """`make_clients(timeout_s)` returns a client with that timeout for each member."""
         self._ttl_s, self._title = ttl_s, title
-        patience_s = max(0.25, min(ttl_s / 5, 3.0))
-        self._members, self._listened = reach(patience_s), reach(patience_s + LONG_POLL_S)
-        self._at = 0  # the member that answered last
+        timeout_s = max(0.25, min(ttl_s / 5, 3.0))
+        self._members = make_clients(timeout_s)
+        self._pollers = make_clients(timeout_s + LONG_POLL_S)
+        self._preferred = 0  # the member that answered last
         self._refused_s = 0.0  # when a member last said that the cluster cannot serve
-        self._opened: ClusterSession | None = None
-        self._opening = SingleFlight(self._begin)
+        self._current: ClusterSession | None = None
+        self._opening = SingleFlight(self._open)
         self._tasks: set[asyncio.Task[None]] = set()
 
-    # -- asking --
+    # -- requests and sessions --
 
-    async def _ask(
+    async def _request(
         self,
         name: str,
         *args: str | int,
         among: Sequence[MemberClient] = (),
-        again: Callable[[], object] = lambda: None,
+        on_retry: Callable[[], object] = lambda: None,
     ) -> Any:
-        """Return the reply of any member.  Raises Unreachable, Refused.
+        """Send a command to one member after another, and return the first reply.
 
-        `again` is called before another member is asked, if the last one may still execute the
-        command.
+        `on_retry` is called after each failed attempt, which may still take effect.  Raises
+        Unreachable after the session's time to live, and CoordinationError for an error reply.
         """
         members = among or self._members
         until_s = elapsed_s() + self._ttl_s
         problems: dict[str, str] = {}
         while True:
             for _ in members:
-                member = members[self._at % len(members)]
+                member = members[self._preferred % len(members)]
                 try:
                     reply = await member.call(f"COORDINATION.{name}", *args)
                 except NoAnswer as error:
                     problems[str(member)] = str(error)
                 except ErrorReply as error:
                     if outcome_of(str(error)) is None:  # an error is an answer, too
-                        raise self._explained(error) from error
+                        raise self._translate_error(error) from error
                     problems[str(member)], self._refused_s = str(error), elapsed_s()
                 else:
-                    self.problem = ""
+                    self.last_error = ""
                     return reply
-                again()
-                self._at += 1
-            told = "; ".join(f"{member}: {problem}" for member, problem in problems.items())
-            self.problem = f"no member of the cluster could be asked: {told}"
+                on_retry()
+                self._preferred += 1
+            details = "; ".join(f"{member}: {problem}" for member, problem in problems.items())
+            self.last_error = f"no member of the cluster could be asked: {details}"
             if elapsed_s() + RETRY_S > until_s:
-                raise Unreachable(self.problem)
+                raise Unreachable(self.last_error)
             await asyncio.sleep(RETRY_S)
 
-    def _explained(self, error: ErrorReply) -> CoordinationError:
+    def _translate_error(self, error: ErrorReply) -> CoordinationError:
         text = str(error)
         if text.startswith("NOSESSION"):
             return Lost("the cluster has ended this session: it was not renewed in time")
@@ -144,225 +147,236 @@ class ClusterBackend(LockBackend):
         return CoordinationError(re.sub("^[A-Z]+ ", "", text))
 
     async def _session(self) -> ClusterSession:
-        """Return the session, a new one if there is none or it has ended."""
-        if (opened := self._opened) is not None:
-            await opened.lease.resolved(self._ttl_s)
-            if opened.lease.in_doubt:  # the session's locks may still last
-                raise Unreachable(self.problem or "no member of the cluster renews the session")
-        return await self._opening.result() if opened is None or opened.lease.over else opened
+        """Return the current session; open a new one if there is none or it has ended."""
+        if (session := self._current) is not None:
+            await session.lease.wait_while_in_doubt(self._ttl_s)
+            if session.lease.in_doubt:  # the session's locks may still last
+                raise Unreachable(self.last_error or "no member of the cluster renews the session")
+        return await self._opening.result() if session is None or session.lease.ended else session
 
-    async def _begin(self) -> ClusterSession:
+    async def _open(self) -> ClusterSession:
         ttl_ms = round(self._ttl_s * 1000)
         while True:
-            opened = ClusterSession(Lease(self._ttl_s, elapsed_s(), resumable=True))
-            await self._ask("DO", "OPEN", opened.name, ttl_ms, self._title)
-            if not opened.lease.over:  # the answer may arrive too late
+            session = ClusterSession(Lease(self._ttl_s, elapsed_s(), resumable=True))
+            await self._request("DO", "OPEN", session.name, ttl_ms, self._title)
+            if not session.lease.ended:  # the answer may arrive too late
                 break
-        self._opened = opened
-        self._spawn(self._keep(opened))
-        return opened
+        self._current = session
+        self._spawn(self._keep_alive(session))
+        return session
 
-    async def _keep(self, opened: ClusterSession) -> None:
+    async def _keep_alive(self, session: ClusterSession) -> None:
         async def renew() -> None:
-            number = await self._ask("DO", "RENEW", opened.name)
-            if number <= opened.renewal:  # that state lacks all later changes
+            number = await self._request("DO", "RENEW", session.name)
+            if number <= session.renewal:  # the cluster has lost acknowledged changes
                 raise Lost("the cluster was taken back to an earlier state, as by a backup")
-            opened.renewal = number
+            session.renewal = number
 
-        opened.lease.on_end(opened, opened.fail)
-        await opened.lease.keep(renew)
-        await self._abandon(opened)
+        session.lease.on_end(session, session.fail)
+        await session.lease.keep_alive(renew)
+        await self._abandon(session)
 
-    async def _abandon(self, opened: ClusterSession) -> None:
-        """End a session that the program has given up: the cluster keeps it through an outage."""
-        # Holders get as long to stop as if the cluster had ended the session by itself.
-        await asyncio.sleep(opened.lease.deadline_s + self._ttl_s / 8 - elapsed_s())
-        while self._opened is not None:  # until the backend is closed
+    async def _abandon(self, session: ClusterSession) -> None:
+        """Close a session whose lease has ended here: the cluster keeps it through an outage."""
+        # Give holders as much time to stop as they get when the cluster expires a session.
+        await asyncio.sleep(session.lease.deadline_s + self._ttl_s / 8 - elapsed_s())
+        while self._current is not None:  # until the backend is closed
             try:
-                await self._ask("DO", "CLOSE", opened.name)
+                await self._request("DO", "CLOSE", session.name)
             except Unreachable:
                 continue
-            except CoordinationError as error:  # the session's time to live ends it
-                self.problem = str(error)
+            except CoordinationError as error:  # the session will expire by itself
+                self.last_error = str(error)
             return
 
-    async def stand_still(self, seconds: float) -> None:
-        """Simulate a program that stands still for this long; for tests."""
-        opened = self._opened
-        if opened is not None and seconds > self._ttl_s:
-            opened.lease.end(f"it was not renewed for {seconds:g} s")
-            await self._ask("DO", "CLOSE", opened.name)
+    async def simulate_pause(self, seconds: float) -> None:
+        """For tests: act as if this program had been paused for `seconds`."""
+        session = self._current
+        if session is not None and seconds > self._ttl_s:
+            session.lease.end(f"it was not renewed for {seconds:g} s")
+            await self._request("DO", "CLOSE", session.name)
 
     def _spawn(self, coroutine: Any) -> None:
         task = asyncio.get_running_loop().create_task(coroutine)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
-    # -- waiting for numbers --
+    # -- waiting for grants and changes --
 
-    async def _number(self, opened: ClusterSession, request: int, above: int = 0) -> int:
-        """Wait until the claim of `request` has a number above the given one."""
-        if (number := opened.numbers.get(request, 0)) > above:
+    async def _await_number(self, session: ClusterSession, request: int, above: int = 0) -> int:
+        """Wait until the cluster reports a number greater than `above` for `request`."""
+        if (number := session.numbers.get(request, 0)) > above:
             return number  # the number arrived before anybody here waited for it
-        opened.check()
+        session.check()
         waiter: asyncio.Future[int] = asyncio.get_running_loop().create_future()
-        opened.waiting[request] = waiter
-        if not opened.listens:
-            opened.listens = True
-            self._spawn(self._listen(opened))
+        session.waiting[request] = waiter
+        if not session.polling:
+            session.polling = True
+            self._spawn(self._poll(session))
         try:
             while (number := await waiter) <= above:
-                opened.check()  # its end passes over a waiter that is done
-                waiter = opened.waiting[request] = asyncio.get_running_loop().create_future()
+                session.check()  # `fail` skips a waiter that is already done
+                waiter = session.waiting[request] = asyncio.get_running_loop().create_future()
             return number
         finally:
-            del opened.waiting[request]
+            del session.waiting[request]
 
-    async def _listen(self, opened: ClusterSession) -> None:
-        """Distribute numbers as long as anybody waits for one."""
+    async def _poll(self, session: ClusterSession) -> None:
+        """Long-poll the cluster and wake the waiting requests, for as long as there are any."""
         since = 0
-        while opened.waiting and not opened.lease.why:
+        while session.waiting and not session.lease.end_reason:
             try:
-                rows = await self._ask(
-                    "AWAIT", opened.name, since, LONG_POLL_S, among=self._listened
+                rows = await self._request(
+                    "AWAIT", session.name, since, LONG_POLL_S, among=self._pollers
                 )
             except Unreachable:
-                # A program waits through an outage that members report, but not in silence.
-                if elapsed_s() > self._refused_s + self._ttl_s and opened.lease.over:
-                    opened.lease.end(opened.lease.why)
+                # Keep waiting while members report an outage, but not if none of them replies.
+                if elapsed_s() > self._refused_s + self._ttl_s and session.lease.ended:
+                    session.lease.end(session.lease.end_reason)
                 continue
             except CoordinationError as error:
-                opened.lease.end(str(error))
+                session.lease.end(str(error))
                 break
             if not rows:
                 continue
-            numbers = opened.numbers = dict(cast(list[tuple[int, int]], rows))
+            numbers = session.numbers = dict(cast(list[tuple[int, int]], rows))
             since = max([since, *numbers.values()])
-            for request, waiter in opened.waiting.items():
+            for request, waiter in session.waiting.items():
                 if numbers.get(request) and not waiter.done():
                     waiter.set_result(numbers[request])
-        opened.listens = False
+        session.polling = False
 
     # -- see `LockBackend` --
 
     async def _claim(
-        self, opened: ClusterSession, word: str, request: int, *args: str | int
+        self, session: ClusterSession, word: str, request: int, *args: str | int
     ) -> Any:
-        """Make a claim, and return its number; `_drop` ends it, whatever the outcome."""
+        """Send a HOLD, WATCH or MEET request, and return the cluster's reply.
+
+        The caller must call `_drop` later, whatever the outcome.
+        """
         number = refusal = None
         try:
-            number = await self._ask(
-                "DO", word, opened.name, request, *args, again=lambda: opened.astray.add(request)
+            number = await self._request(
+                "DO",
+                word,
+                session.name,
+                request,
+                *args,
+                on_retry=lambda: session.resent.add(request),
             )
         except Lost as error:
-            opened.lease.end(str(error))  # with all its claims; the next claim gets another session
+            session.lease.end(str(error))  # the next claim opens a new session
             raise
         except CoordinationError as error:
             refusal = error
-        if number is None and request not in opened.astray:
-            opened.refused.add(request)
+        if number is None and request not in session.resent:
+            session.refused.add(request)
         if refusal is not None:
             raise refusal
         return number
 
-    async def hold(self, claim: Claim, now: bool) -> bool:
-        opened = await self._session()
-        claim.lease, request = opened.lease, opened.next()
-        claim.key = opened, request
+    async def acquire(self, claim: Claim, no_wait: bool) -> bool:
+        session = await self._session()
+        claim.lease, request = session.lease, session.next_request()
+        claim.state = session, request
         words = (claim.place, claim.size, claim.value)
-        number = await self._claim(opened, "HOLD", request, *words, *(["NOW"] if now else []))
+        number = await self._claim(session, "HOLD", request, *words, *(["NOW"] if no_wait else []))
         if number is None:
             return False
-        claim.taken = not number
-        claim.token = number or await self._number(opened, request)
-        await opened.lease.resolved(self._ttl_s)  # after an outage, its turn may come first
+        claim.contended = not number
+        claim.token = number or await self._await_number(session, request)
+        # After an outage, the grant may arrive before the next renewal is confirmed.
+        await session.lease.wait_while_in_doubt(self._ttl_s)
         return True
 
-    async def drop(self, claim: Claim) -> None:
-        opened, request = cast(tuple[ClusterSession, int], claim.key)
-        await self._drop(opened, request)
+    async def release(self, claim: Claim) -> None:
+        session, request = cast(tuple[ClusterSession, int], claim.state)
+        await self._drop(session, request)
 
-    async def _drop(self, opened: ClusterSession, request: int) -> None:
-        """End a claim.  If it was requested more than once, a late copy could begin it anew without
-        anybody knowing; this is impossible once the cluster has said that there is nothing to drop.
+    async def _drop(self, session: ClusterSession, request: int) -> None:
+        """Release or withdraw `request`.
+
+        If the request was resent, a delayed duplicate could create the claim again unnoticed.  DROP
+        is then repeated until the cluster finds nothing to drop, after which it rejects duplicates.
         """
-        if request in opened.refused:
-            opened.refused.remove(request)
+        if request in session.refused:
+            session.refused.remove(request)
             return
-        with contextlib.suppress(Lost):  # and all its claims with it
-            while await self._ask("DO", "DROP", opened.name, request):
-                if request not in opened.astray:
+        with contextlib.suppress(Lost):  # an ended session has no claims
+            while await self._request("DO", "DROP", session.name, request):
+                if request not in session.resent:
                     break
-        opened.astray.discard(request)
+        session.resent.discard(request)
 
     async def holders(self, place: str) -> list[Holder]:
-        rows = cast(list[tuple[int, bytes, bytes]], await self._ask("ASK", "AT", place))
+        rows = cast(list[tuple[int, bytes, bytes]], await self._request("ASK", "AT", place))
         return [Holder(token, _text(value)) for token, value, _ in rows]
 
-    async def changed(self, place: str, seen: Sequence[Holder] | None) -> list[Holder]:
-        opened = await self._session()
-        request = opened.next()
+    async def wait_for_change(self, place: str, seen: Sequence[Holder] | None) -> list[Holder]:
+        session = await self._session()
+        request = session.next_request()
         try:
-            number = await self._claim(opened, "WATCH", request, place)
+            number = await self._claim(session, "WATCH", request, place)
             while (found := await self.holders(place)) == seen:
-                number = await self._number(opened, request, above=number)
+                number = await self._await_number(session, request, above=number)
             return found
         finally:
-            self._spawn(self._forget(opened, request))
+            self._spawn(self._drop_with_retries(session, request))
 
-    async def meet(self, name: str, parties: int) -> None:
-        opened = await self._session()
-        request = opened.next()
+    async def wait_at_barrier(self, name: str, parties: int) -> None:
+        session = await self._session()
+        request = session.next_request()
         try:
-            if not await self._claim(opened, "MEET", request, f"barrier:{name}", parties):
-                await self._number(opened, request)
+            if not await self._claim(session, "MEET", request, f"barrier:{name}", parties):
+                await self._await_number(session, request)
         finally:
-            self._spawn(self._forget(opened, request))
+            self._spawn(self._drop_with_retries(session, request))
 
-    async def _forget(self, opened: ClusterSession, request: int) -> None:
-        while not opened.lease.why:
+    async def _drop_with_retries(self, session: ClusterSession, request: int) -> None:
+        while not session.lease.end_reason:
             try:
-                await self._drop(opened, request)
+                await self._drop(session, request)
             except Unreachable:
                 await asyncio.sleep(RETRY_S)
             else:
                 break
 
-    async def count(self, name: str, by: int) -> int:
-        return cast(int, await self._ask("DO", "COUNT", f"counter:{name}", by))
+    async def increment(self, name: str, by: int) -> int:
+        return cast(int, await self._request("DO", "COUNT", f"counter:{name}", by))
 
     async def places(self) -> list[Place]:
         found = []
-        for place, _, waiting, holders in await self._ask("ASK", "PLACES"):
+        for place, _, waiting, holders in await self._request("ASK", "PLACES"):
             kind, _, name = _text(place).partition(":")
-            told = [(token, _text(value), _text(title)) for token, value, title in holders]
-            found.append(Place(kind, name, told, waiting))
+            decoded = [(token, _text(value), _text(title)) for token, value, title in holders]
+            found.append(Place(kind, name, decoded, waiting))
         return found
 
     async def close(self) -> None:
-        opened, self._opened = self._opened, None
+        session, self._current = self._current, None
         try:
-            if opened is not None and not opened.lease.over:
-                opened.lease.end("the session was closed")
-                await self._ask("DO", "CLOSE", opened.name)
+            if session is not None and not session.lease.ended:
+                session.lease.end("the session was closed")
+                await self._request("DO", "CLOSE", session.name)
         finally:
-            for master in (*self._members, *self._listened):
-                await master.close()
+            for client in (*self._members, *self._pollers):
+                await client.close()
 
-    def will(self) -> Callable[[], object] | None:
+    def exit_cleanup(self) -> Callable[[], object] | None:
         servers = [each.server for each in self._members if isinstance(each, RedisConnectionPool)]
-        if self._opened is None or not servers:
+        if self._current is None or not servers:
             return None
-        return partial(_end, servers, self._opened.name)
+        return partial(_end, servers, self._current.name)
 
 
 def _end(servers: Sequence[Endpoint], name: str) -> None:
     async def end() -> None:
         with contextlib.suppress(CoordinationError):
             cluster = ClusterBackend(
-                lambda patience_s: [RedisConnectionPool(at, patience_s) for at in servers], 1, ""
+                lambda timeout_s: [RedisConnectionPool(at, timeout_s) for at in servers], 1, ""
             )
-            await cluster._ask("DO", "CLOSE", name)
+            await cluster._request("DO", "CLOSE", name)
 
     asyncio.run(end())
 

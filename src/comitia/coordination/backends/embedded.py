@@ -1,4 +1,4 @@
-"""Sessions kept by the cluster of an object of this program, see `comitia.open`."""
+"""Stores locks in the cluster of a replicated object that `comitia.open` has returned."""
 
 from __future__ import annotations
 
@@ -12,41 +12,40 @@ from comitia.embedded.proxy import access_to
 from comitia.machines.reply import Failure
 
 POLL_S = 0.02
-"""How often a waiting program checks whether it is its turn: this costs no message."""
+"""How often a waiting program polls the embedded member for a grant."""
 
 
 class EmbeddedClient:
-    """See `comitia.coordination.backends.redis_client.RedisConnectionPool`: the only member, in
-    this process."""
+    """A `MemberClient` that sends lock commands to the embedded member of a replicated object."""
 
-    def __init__(self, handle: object, patience_s: float) -> None:
+    def __init__(self, handle: object, timeout_s: float) -> None:
         """Raises TypeError unless `comitia.open` has returned `handle`."""
-        self._access, self._patience_s = access_to(handle), patience_s
+        self._access, self._timeout_s = access_to(handle), timeout_s
 
     def __str__(self) -> str:
         return "the object"
 
     async def call(self, name: str, *args: str | int) -> Any:
-        """Return the reply to a command.  Raises NoAnswer, Refused."""
+        """Send a command and return its reply.  Raises NoAnswer or ErrorReply."""
         if name != "COORDINATION.AWAIT":
-            return await self._ask(name.partition(".")[2], *args)
+            return await self._request(name.partition(".")[2], *args)
         session, since, _ = args
-        for _ in range(round(self._patience_s / POLL_S)):
-            rows = cast(list[tuple[int, int]], await self._ask("ASK", "CLAIMS", session))
+        for _ in range(round(self._timeout_s / POLL_S)):
+            rows = cast(list[tuple[int, int]], await self._request("ASK", "CLAIMS", session))
             if any(number > int(since) for _, number in rows):
                 return rows
             await asyncio.sleep(POLL_S)
         return None
 
-    async def _ask(self, word: str, *args: str | int) -> Any:
+    async def _request(self, word: str, *args: str | int) -> Any:
         command = [word.encode(), *(str(arg).encode() for arg in args)]
-        way: CallKind = "command" if word == "DO" else "query"
+        kind: CallKind = "command" if word == "DO" else "query"
         try:
             reply = await await_reply(
-                lambda tell: self._access.ask(way, command, self._patience_s, tell)
+                lambda on_reply: self._access.submit(kind, command, self._timeout_s, on_reply)
             )
         except CallTimeout as late:
-            raise NoAnswer(str(self._access.given_up(late.ask))) from late
+            raise NoAnswer(str(self._access.timeout_error(late.call))) from late
         except (NotExecuted, OutcomeUnknown) as error:
             raise NoAnswer(str(error)) from error
         if isinstance(reply, Failure):

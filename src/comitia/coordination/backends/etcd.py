@@ -1,15 +1,14 @@
-"""A session with etcd: a lease, and keys that end with it.  Tokens are the revisions that created
-the keys.
+"""Locks on etcd: keys attached to a lease, whose create revisions are the fencing tokens.
 
-`pip install 'comitia[etcd]'`.  Restoring a backup sets revisions back, unless etcd is configured to
-raise them (`etcdutl snapshot restore --bump-revision`).
+Needs `pip install 'comitia[etcd]'`.  Restoring a backup makes revisions go backwards, unless it is
+restored with `etcdutl snapshot restore --bump-revision`.
 
-**Renewals.**  The leader of etcd answers a keep-alive alone.  If its disk hangs, it continues so
-after the others have replaced it and have ended the lease.  So a renewal counts only once a read
-that takes a quorum was answered in the same term: that of the last entry which the answering member
-has applied.  The leader of that term has renewed the lease, then, and was the leader afterwards.
-To find the lease or one of its keys would say less: a new leader keeps both until the time of the
-lease is over, however little of it the holder may still count on.
+**Renewals.** etcd's leader answers a keep-alive without a quorum.  If its disk hangs, it keeps
+answering even after the others have replaced it and revoked the lease.  A renewal therefore counts
+only if a subsequent quorum read reports the same term, which is that of the last entry that the
+answering member has applied.  This proves that the leader that renewed the lease still led
+afterwards.  Finding the lease or one of its keys would prove less: a new leader keeps both until
+the lease expires, however little time the holder may still rely on.
 """
 
 from __future__ import annotations
@@ -32,12 +31,12 @@ from comitia.coordination.errors import CoordinationError, Lost, Unreachable
 
 PREFIX = "comitia/"
 TOMBSTONE_PREFIX = f"{PREFIX}given up\0"
-"""Prefix for the names of entries that must not be added during the rest of the session."""
+"""The prefix of keys that stop a delayed request from adding an entry that was already removed."""
 REVOKE_TIMEOUT_S = 0.6
-"""How long each member may take to end the session of a process that is gone."""
+"""The timeout, per member, for revoking the lease of a process that has exited."""
 ENDED = "etcd has ended this session: it was not renewed in time"
 INVALID, NOT_PERMITTED, NOT_AUTHENTICATED = 3, 7, 16
-"""Codes of gRPC for errors that are the same at every member."""
+"""gRPC status codes of errors that a retry at another member would only repeat."""
 
 
 class ErrorResponse(msgspec.Struct):
@@ -49,27 +48,27 @@ class ErrorResponse(msgspec.Struct):
 
 
 class EtcdSession:
-    """See `comitia.coordination.backends.queue_locks.QueueSession`."""
+    """A `QueueSession` on etcd: one lease, used through etcd's JSON gateway."""
 
     longest_pause_s = 0.4
 
     def __init__(self, servers: Sequence[Endpoint], ttl_s: float) -> None:
         self.ttl_s = ttl_s
-        patience_s = max(0.25, min(ttl_s / 5, 3.0))
-        self._members = [(each, _client(each, patience_s)) for each in servers]
-        self._at = 0  # the member that answered last
+        timeout_s = max(0.25, min(ttl_s / 5, 3.0))
+        self._members = [(each, _client(each, timeout_s)) for each in servers]
+        self._preferred = 0  # the member that answered last
         self._revision = 0
-        self._astray: set[str] = set()
-        """Names whose addition was requested without an answer: etcd may still add them later."""
+        self._unconfirmed: set[str] = set()
+        """Entries whose `add` request got no reply, so that etcd may still create them."""
         # A lease whose grant was not answered may be left over: it expires by itself.
-        self._lease = int(self._ask("/lease/grant", {"TTL": ceil(ttl_s) + 1, "ID": 0})["ID"])
+        self._lease = int(self._request("/lease/grant", {"TTL": ceil(ttl_s) + 1, "ID": 0})["ID"])
 
-    def _ask(
-        self, path: str, body: dict[str, Any], unanswered: Callable[[], object] = lambda: None
+    def _request(
+        self, path: str, body: dict[str, Any], on_no_reply: Callable[[], object] = lambda: None
     ) -> Any:
         problems = []
         for _ in self._members:
-            server, client = self._members[self._at % len(self._members)]
+            server, client = self._members[self._preferred % len(self._members)]
             try:
                 return _post(server, client, path, body)
             except (Etcd3Exception, OSError, ValueError) as error:
@@ -79,15 +78,15 @@ class EtcdSession:
                 if code in (INVALID, NOT_PERMITTED, NOT_AUTHENTICATED):
                     raise CoordinationError(f"etcd refuses it: {text}") from error
                 problems.append(f"{server}: {text}")
-                unanswered()
-            self._at += 1
+                on_no_reply()
+            self._preferred += 1
         raise Unreachable(f"no member of etcd answers: {'; '.join(problems)}")
 
     def renew(self) -> None:
-        renewed = self._ask("/lease/keepalive", {"ID": self._lease})["result"]
+        renewed = self._request("/lease/keepalive", {"ID": self._lease})["result"]
         if int(renewed.get("TTL", 0)) <= 0:
             raise Lost(ENDED)
-        read = self._ask("/kv/range", {"key": _bytes(PREFIX), "count_only": True})["header"]
+        read = self._request("/kv/range", {"key": _bytes(PREFIX), "count_only": True})["header"]
         if read["raft_term"] != renewed["header"]["raft_term"]:
             raise Unreachable("etcd has another leader than the one that renewed the session")
         if (revision := int(read["revision"])) < self._revision:
@@ -101,14 +100,14 @@ class EtcdSession:
             for each in (key, _bytes(TOMBSTONE_PREFIX + name))
         ]
         put = {"key": key, "value": _bytes(value), "lease": self._lease}
-        self._ask(
+        self._request(
             "/kv/txn",
             {"compare": absent, "success": [{"request_put": put}]},
-            lambda: self._astray.add(name),
+            lambda: self._unconfirmed.add(name),
         )
 
-    def turn(self, place: str, name: str, size: int, tell: Callable[..., object]) -> int:
-        # The answer has at most as many entries as there are places, however many programs wait.
+    def poll(self, place: str, name: str, size: int, notify: Callable[..., object]) -> int:
+        # Fetch only the first `size` entries, however many programs are waiting.
         first = self._entries(place, {"limit": size, "keys_only": True} if size else {})
         for entry in first:
             if entry.name == name:
@@ -121,7 +120,7 @@ class EtcdSession:
         return self._entries(place, {})
 
     def _entries(self, place: str, more: dict[str, Any]) -> Sequence[QueueEntry]:
-        found = self._ask(
+        found = self._request(
             "/kv/range",
             {
                 "key": _bytes(f"{PREFIX}{place}\0"),
@@ -144,20 +143,20 @@ class EtcdSession:
         steps: list[dict[str, Any]] = [
             {"request_delete_range": {"key": _bytes(f"{PREFIX}{place}\0{name}")}}
         ]
-        if name in self._astray:
+        if name in self._unconfirmed:
             mark = {"key": _bytes(TOMBSTONE_PREFIX + name), "lease": self._lease}
             steps.append({"request_put": mark})
-        with suppress(Lost):  # and all entries with it
-            self._ask("/kv/txn", {"success": steps})
-        self._astray.discard(name)
+        with suppress(Lost):  # an ended session has no entries
+            self._request("/kv/txn", {"success": steps})
+        self._unconfirmed.discard(name)
 
     def end(self) -> None:
         with suppress(CoordinationError):
-            self._ask("/kv/lease/revoke", {"ID": self._lease})
+            self._request("/kv/lease/revoke", {"ID": self._lease})
         for _, client in self._members:
             client.session.close()
 
-    def will(self) -> Callable[[], object]:
+    def exit_cleanup(self) -> Callable[[], object]:
         return partial(_revoke, [server for server, _ in self._members], self._lease)
 
 
@@ -168,10 +167,10 @@ def _revoke(servers: Sequence[Endpoint], lease: int) -> None:
             break
 
 
-def _client(server: Endpoint, patience_s: float) -> Etcd3Client:
+def _client(server: Endpoint, timeout_s: float) -> Etcd3Client:
     encrypted = server.authority is not None
     client = Etcd3Client(
-        server.host, server.port, "https" if encrypted else "http", timeout=patience_s
+        server.host, server.port, "https" if encrypted else "http", timeout=timeout_s
     )
     client.session.trust_env = False  # an HTTP proxy does not lead to etcd
     client.session.verify = server.authority_file or True
@@ -181,7 +180,7 @@ def _client(server: Endpoint, patience_s: float) -> Etcd3Client:
 
 
 def _post(server: Endpoint, client: Etcd3Client, path: str, body: dict[str, Any]) -> Any:
-    """Return the answer of one member, and authenticate when it asks for that."""
+    """Send a request to one member and return its reply; log in and retry if it asks for that."""
     try:
         return client.post(client.get_url(path), json=body)
     except Etcd3Exception as error:
@@ -195,7 +194,7 @@ def _post(server: Endpoint, client: Etcd3Client, path: str, body: dict[str, Any]
 
 
 def _parse_error(error: Exception) -> tuple[str, int]:
-    """Return the error message of a member or of the system, and its code, 0 if there is none."""
+    """Return the message of an etcd or network error, and its gRPC code (0 if it has none)."""
     text = getattr(error, "detail_text", None) or str(error) or type(error).__name__
     try:
         refusal = msgspec.json.decode(text, type=ErrorResponse)
@@ -214,5 +213,5 @@ def _text(data: str) -> str:
 
 
 def backend(servers: Sequence[Endpoint], ttl_s: float) -> QueueBackend:
-    """Return locks on the etcd cluster of `servers`."""
+    """Return a backend that stores locks in the etcd cluster at `servers`."""
     return QueueBackend("etcd", lambda: EtcdSession(servers, ttl_s), ttl_s)

@@ -16,26 +16,26 @@ PlaceKind = Literal["lock", "leader", "semaphore", "member"]
 
 
 class Holder(NamedTuple):
-    """A program that holds a place."""
+    """The holder of a lock, a leadership, a semaphore slot or a group membership."""
 
     token: int
     """The holder's fencing token."""
     value: str
-    """Information for other programs, such as an address."""
+    """The text that the holder has published for other programs, such as its address."""
 
 
 class Place(NamedTuple):
-    """A name that programs hold or wait for."""
+    """A lock, election, semaphore, group or barrier in use, as `session.places()` lists it."""
 
     kind: str
     name: str
     holders: list[tuple[int, str, str]]
-    """Token, value and program of each holder."""
+    """The fencing token, the value and the session title of each holder."""
     waiting: int
 
 
 class Claim:
-    """One wish to hold a place, from before it is sent until after it is dropped."""
+    """One request for a lock or another place, from before it is sent until it is released."""
 
     def __init__(self, kind: PlaceKind, name: str, size: int = 1, value: str = "") -> None:
         self.kind, self.name = kind, name
@@ -43,20 +43,20 @@ class Claim:
         """How many programs may hold the place at a time; 0 for any number."""
         self.value = value
         self.token = 0
-        """Set by the backend once the claim is held."""
+        """The fencing token; the backend sets it when the claim is granted."""
         self.lease: Lease | None = None
-        """Set by the backend before there may be anything to drop."""
-        self.taken = False
-        """Set by the backend once the servers have said that others hold the place."""
-        self.key: object = None
-        """The backend's own data."""
+        """The lease that covers the claim; the backend sets it before it sends the request."""
+        self.contended = False
+        """Whether the servers have reported that others hold the place."""
+        self.state: object = None
+        """The backend's private state for this claim."""
         self.wanted = True
-        self.holding: asyncio.Future[bool] | None = None
-        """The task that waits until the claim is held."""
+        self.acquiring: asyncio.Future[bool] | None = None
+        """The task that runs `LockBackend.acquire` for this claim."""
 
     @property
     def place(self) -> str:
-        """Return the name that the servers use for the place: each kind has names of its own."""
+        """The name of the place on the servers; the prefix gives each kind its own namespace."""
         return f"{self.kind}:{self.name}"
 
     def __str__(self) -> str:
@@ -64,60 +64,62 @@ class Claim:
 
 
 class LockBackend:
-    """All calls are made in the session's loop.  By default, a method refuses the call."""
+    """The base class of clients for the servers that store locks.
+
+    All methods run in the session's event loop.  Optional features raise Unsupported by default.
+    """
 
     name = "this backend"
-    problem = ""
-    """The reason why the servers do not answer at present, if they do not."""
+    last_error = ""
+    """Why the servers are unreachable at present; empty if they are reachable."""
 
-    async def hold(self, claim: Claim, now: bool) -> bool:
-        """Wait until `claim` is held, or with `now` return False if others hold it.
+    async def acquire(self, claim: Claim, no_wait: bool) -> bool:
+        """Wait until `claim` is granted; with `no_wait`, return False if others hold the place.
 
-        Raises Lost when the session ended meanwhile: the program then waits in a new one.  Raises
-        Unreachable when the servers do not answer.  When the call is cancelled or raises, the
-        session calls `drop`.
+        Raises Lost if the session ends during the wait; the caller then retries in a new session.
+        Raises Unreachable if the servers do not answer.  If the call raises or is cancelled, the
+        caller must call `release`.
         """
         raise NotImplementedError
 
-    async def drop(self, claim: Claim) -> None:
-        """Give `claim` back, even if it is not held yet, or the servers never heard of it.
+    async def release(self, claim: Claim) -> None:
+        """Release `claim`, even if it is still waiting or has never reached the servers.
 
-        Raises Unreachable: then the session calls it again.
+        Raises Unreachable, after which the caller retries.
         """
         raise NotImplementedError
 
     async def holders(self, place: str) -> list[Holder]:
-        """Return the holders of `place`, in the order in which they came."""
-        raise self._cannot("tell who holds what")
+        """Return the holders of `place`, oldest first."""
+        raise self._unsupported("list holders")
 
-    async def changed(self, place: str, seen: Sequence[Holder] | None) -> list[Holder]:
+    async def wait_for_change(self, place: str, seen: Sequence[Holder] | None) -> list[Holder]:
         """Wait until the holders of `place` differ from `seen`, and return them."""
         while (found := await self.holders(place)) == seen:
             await asyncio.sleep(POLL_S)
         return found
 
-    async def meet(self, name: str, parties: int) -> None:
-        """Wait until as many programs as required have come to barrier `name`."""
-        raise self._cannot("keep barriers")
+    async def wait_at_barrier(self, name: str, parties: int) -> None:
+        """Wait until `parties` callers have arrived at the barrier `name`."""
+        raise self._unsupported("keep barriers")
 
-    async def count(self, name: str, by: int) -> int:
-        """Add `by` to a counter and return it."""
-        raise self._cannot("keep counters")
+    async def increment(self, name: str, by: int) -> int:
+        """Add `by` to the counter `name`, and return its new value."""
+        raise self._unsupported("keep counters")
 
     async def places(self) -> list[Place]:
         """Return all places that programs hold or wait for."""
-        raise self._cannot("list what is held")
+        raise self._unsupported("list what is held")
 
     async def close(self) -> None:
-        """Give everything back, and disconnect."""
+        """Release all claims and disconnect."""
 
-    def will(self) -> Callable[[], object] | None:
-        """Return an object that gives everything back in another process, after the end of this
-        one.
+    def exit_cleanup(self) -> Callable[[], object] | None:
+        """Return a picklable function that releases all claims after this program has exited.
 
-        The object is pickled.  None if only this process can do it.
+        Return None if no other program can release them.  See `comitia.coordination.shutdown`.
         """
         return None
 
-    def _cannot(self, what: str) -> Unsupported:
+    def _unsupported(self, what: str) -> Unsupported:
         return Unsupported(f"{self.name} cannot {what}: use a Comitia cluster, comitia://...")

@@ -1,7 +1,7 @@
-"""Locks on servers that keep entries in the order in which they came: ZooKeeper and etcd.
+"""Queue-based locks, for servers that order entries by creation: ZooKeeper and etcd.
 
-A program that wants a lock adds an entry that ends with its session; the programs with the first
-entries hold the lock.  The clients of these servers block, so each call runs in a thread.
+A program that wants a lock appends an ephemeral entry to the lock's queue, and holds the lock once
+its entry is among the first.  The client libraries block, so each call runs in a thread.
 """
 
 from __future__ import annotations
@@ -20,14 +20,14 @@ from comitia.system.io_thread import IOThread
 R = TypeVar("R")
 
 POLL_S = 0.1
-"""The first pause between two checks whose turn it is; each pause is longer than the one before."""
+"""The first interval at which a waiter polls its position; later intervals grow."""
 BACKOFF_FACTOR = 1.5
 MAX_IN_FLIGHT = 16
-"""At most this many requests may be under way at a time, besides renewals."""
+"""The maximum number of requests in flight, not counting renewals."""
 
 
 class QueueEntry(NamedTuple):
-    """The entry of a program that holds a place or waits for it."""
+    """An entry in a lock's queue: a holder or a waiter."""
 
     name: str
     token: int
@@ -35,28 +35,28 @@ class QueueEntry(NamedTuple):
 
 
 class QueueSession(Protocol):
-    """One session with the servers.  All calls block, and raise Unreachable or Lost."""
+    """A session on ZooKeeper or etcd.  All methods block, and may raise Unreachable or Lost."""
 
     ttl_s: float
-    """The servers end the session after at least this time without a renewal."""
+    """The minimum time for which the servers keep the session without a renewal."""
     longest_pause_s: float
-    """The longest pause between two checks of a waiting program."""
+    """The longest interval at which a waiter polls its position."""
 
     def renew(self) -> None:
-        """Renew the session: return once a quorum has confirmed it.
+        """Renew the session, and return once a quorum has confirmed it.
 
-        The answer of a single server proves little: it may have been replaced without knowing it.
+        One server's reply is not enough: it may be a deposed leader that does not know it yet.
         """
 
     def add(self, place: str, name: str, value: str) -> None:
-        """Add an entry called `name` at the end of `place`, unless it is there."""
+        """Append an entry called `name` to the queue `place`, unless it is already there."""
 
-    def turn(self, place: str, name: str, size: int, tell: Callable[..., object]) -> int:
+    def poll(self, place: str, name: str, size: int, notify: Callable[..., object]) -> int:
         """Return the token of the entry called `name` if it is among the first `size`, or else 0.
 
-        Otherwise `tell` is called, from any thread, when another check is worthwhile; not every
-        server supports this.  The cost does not depend on the number of waiting programs.  Raises
-        Lost if the entry is gone.
+        After a result of 0, servers with watches call `notify`, from any thread, when the queue has
+        changed.  The number of requests does not depend on the number of waiters.  Raises Lost if
+        the entry is gone.
         """
 
     def entries(self, place: str) -> Sequence[QueueEntry]:
@@ -66,93 +66,97 @@ class QueueSession(Protocol):
         """Remove the entry called `name`, if there is one."""
 
     def end(self) -> None:
-        """End the session, and its entries with it."""
+        """End the session, which deletes its entries."""
 
-    def will(self) -> Callable[[], object]:
-        """Return an object that ends the session in another process, after the end of this one."""
+    def exit_cleanup(self) -> Callable[[], object]:
+        """Return a picklable function that ends the session after this program has exited."""
 
 
 class LeasedSession:
-    """A line, and the time for which it can be relied on."""
+    """A session on the servers, and the lease that says how long the client may rely on it."""
 
-    def __init__(self, line: QueueSession, lease: Lease) -> None:
-        self.line, self.lease = line, lease
+    def __init__(self, session: QueueSession, lease: Lease) -> None:
+        self.session, self.lease = session, lease
 
 
 class ThreadPool:
-    """Threads for blocking calls.  Those of asyncio accept no work once the main thread has ended,
-    though other threads may continue under their locks.
+    """A pool of threads for blocking calls.
+
+    asyncio's executor refuses work once the main thread has ended, but other threads may still hold
+    locks then.
     """
 
     def __init__(self) -> None:
         self._idle: list[IOThread] = []
-        self._places = asyncio.Semaphore(MAX_IN_FLIGHT)
+        self._slots = asyncio.Semaphore(MAX_IN_FLIGHT)
 
     async def call(self, work: Callable[[], R]) -> R:
-        """Return the result of `work`; if this is cancelled, the work continues by itself."""
-        async with self._places:
-            return await self.call_at_once(work)
+        """Run `work` in a thread and return its result; cancellation does not stop `work`."""
+        async with self._slots:
+            return await self.call_unlimited(work)
 
-    async def call_at_once(self, work: Callable[[], R]) -> R:
-        """Do the same, however many other calls are under way."""
+    async def call_unlimited(self, work: Callable[[], R]) -> R:
+        """Like `call`, but without the limit on calls in flight."""
         loop, ended = asyncio.get_running_loop(), asyncio.Event()
-        beside = self._idle.pop() if self._idle else IOThread("comitia servers")
+        thread = self._idle.pop() if self._idle else IOThread("comitia servers")
 
-        def over() -> None:
+        def on_done() -> None:
             if not ended.is_set():
                 ended.set()
-                self._idle.append(beside)
+                self._idle.append(thread)
 
-        def tell() -> None:
+        def notify() -> None:
             with contextlib.suppress(RuntimeError):  # the session was closed
-                loop.call_soon_threadsafe(over)
+                loop.call_soon_threadsafe(on_done)
 
-        piece = beside.submit(work)
-        piece.then(tell)
+        job = thread.submit(work)
+        job.then(notify)
         await ended.wait()
-        return piece.result()
+        return job.result()
 
 
 class ClaimState:
-    """The entry of a claim."""
+    """The session and the name of the queue entry that belongs to a claim."""
 
-    def __init__(self, opened: LeasedSession) -> None:
-        self.opened, self.name = opened, secrets.token_hex(12)
+    def __init__(self, leased: LeasedSession) -> None:
+        self.leased, self.name = leased, secrets.token_hex(12)
         self.call: asyncio.Future[None] | None = None
-        """The call under way for this entry, in a thread that nobody can stop."""
+        """The `add` request for this entry; it runs in a thread and cannot be cancelled."""
 
 
 class QueueBackend(LockBackend):
-    """Keeps one session at a time, and opens a new one when it has ended."""
+    """A lock backend on top of a `QueueSession`, which it replaces whenever it ends."""
 
     def __init__(self, name: str, connect: Callable[[], QueueSession], ttl_s: float) -> None:
         self.name, self._connect, self._ttl_s = name, connect, ttl_s
-        self._opened: LeasedSession | None = None
-        self._opening = SingleFlight(self._begin)
+        self._current: LeasedSession | None = None
+        self._opening = SingleFlight(self._start)
         self._tasks: set[asyncio.Future[None]] = set()
         self._threads = ThreadPool()
 
     async def _session(self) -> LeasedSession:
-        opened = self._opened
-        return await self._opening.result() if opened is None or opened.lease.over else opened
+        leased = self._current
+        return await self._opening.result() if leased is None or leased.lease.ended else leased
 
-    async def _begin(self) -> LeasedSession:
-        opened = self._opened = await self._retry(self._open)
-        self._spawn(self._keep(opened))
-        return opened
+    async def _start(self) -> LeasedSession:
+        leased = self._current = await self._retry(self._open)
+        self._spawn(self._keep_alive(leased))
+        return leased
 
     def _open(self) -> LeasedSession:
-        line, begin_s = self._connect(), elapsed_s()
+        session, begin_s = self._connect(), elapsed_s()
         try:
-            line.renew()
+            session.renew()
         except (Unreachable, Lost):
-            line.end()
+            session.end()
             raise
-        return LeasedSession(line, Lease(min(self._ttl_s, line.ttl_s), begin_s, resumable=True))
+        return LeasedSession(
+            session, Lease(min(self._ttl_s, session.ttl_s), begin_s, resumable=True)
+        )
 
-    async def _keep(self, opened: LeasedSession) -> None:
-        await opened.lease.keep(lambda: self._threads.call_at_once(opened.line.renew))
-        await _end_session(opened.line)
+    async def _keep_alive(self, leased: LeasedSession) -> None:
+        await leased.lease.keep_alive(lambda: self._threads.call_unlimited(leased.session.renew))
+        await _end_session(leased.session)
 
     def _spawn(self, coroutine: object) -> None:
         task = asyncio.ensure_future(cast("asyncio.Future[None]", coroutine))
@@ -160,79 +164,79 @@ class QueueBackend(LockBackend):
         task.add_done_callback(self._tasks.discard)
 
     async def _retry(self, call: Callable[[], R]) -> R:
-        """Return the result of `call`, run in a thread; repeat it as long as a session lasts."""
+        """Run `call` in a thread; retry it for up to one time to live while it is Unreachable."""
         until_s = elapsed_s() + self._ttl_s
         while True:
             try:
                 found = await self._threads.call(call)
             except Unreachable as error:
-                self.problem = str(error)
+                self.last_error = str(error)
                 if elapsed_s() > until_s:
                     raise
                 await asyncio.sleep(POLL_S)
             else:
-                self.problem = ""
+                self.last_error = ""
                 return found
 
-    async def hold(self, claim: Claim, now: bool) -> bool:
-        opened = await self._session()
-        line, place = opened.line, claim.place
-        mine = ClaimState(opened)
-        claim.lease, claim.key = opened.lease, mine
-        mine.call = asyncio.ensure_future(
-            self._retry(lambda: line.add(place, mine.name, claim.value))
+    async def acquire(self, claim: Claim, no_wait: bool) -> bool:
+        leased = await self._session()
+        session, place = leased.session, claim.place
+        state = ClaimState(leased)
+        claim.lease, claim.state = leased.lease, state
+        state.call = asyncio.ensure_future(
+            self._retry(lambda: session.add(place, state.name, claim.value))
         )
-        # If this is cancelled, nobody else collects the result.
-        mine.call.add_done_callback(lambda call: call.cancelled() or call.exception())
-        await asyncio.shield(mine.call)
-        loop, news, pause_s = asyncio.get_running_loop(), asyncio.Event(), POLL_S
+        # Retrieve the exception even if this coroutine is cancelled, or asyncio logs it.
+        state.call.add_done_callback(lambda call: call.cancelled() or call.exception())
+        await asyncio.shield(state.call)
+        loop, changed, pause_s = asyncio.get_running_loop(), asyncio.Event(), POLL_S
 
-        def tell(*event: object) -> None:
+        def notify(*event: object) -> None:
             with contextlib.suppress(RuntimeError):  # the session was closed
-                loop.call_soon_threadsafe(news.set)
+                loop.call_soon_threadsafe(changed.set)
 
         while True:
-            news.clear()
-            token = await self._retry(lambda: line.turn(place, mine.name, claim.size, tell))
-            opened.lease.check("the session")
+            changed.clear()
+            token = await self._retry(lambda: session.poll(place, state.name, claim.size, notify))
+            leased.lease.check("the session")
             if token:
                 claim.token = token
                 return True
-            claim.taken = True
-            if now:
-                await self._retry(lambda: line.remove(place, mine.name))
+            claim.contended = True
+            if no_wait:
+                await self._retry(lambda: session.remove(place, state.name))
                 claim.lease = None  # there is nothing to drop
                 return False
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(pause_s):
-                    await news.wait()
-            pause_s = min(BACKOFF_FACTOR * pause_s, line.longest_pause_s)
+                    await changed.wait()
+            pause_s = min(BACKOFF_FACTOR * pause_s, session.longest_pause_s)
 
-    async def drop(self, claim: Claim) -> None:
-        mine = claim.key
-        assert isinstance(mine, ClaimState)
-        if mine.call is not None:
-            await wait_done(mine.call)  # otherwise the request might arrive after the end
-        line = mine.opened.line
-        await self._threads.call(lambda: line.remove(claim.place, mine.name))
+    async def release(self, claim: Claim) -> None:
+        state = claim.state
+        assert isinstance(state, ClaimState)
+        if state.call is not None:
+            await wait_done(state.call)  # otherwise `add` might overtake the removal
+        session = state.leased.session
+        await self._threads.call(lambda: session.remove(claim.place, state.name))
 
     async def holders(self, place: str) -> list[Holder]:
-        opened = await self._session()
-        entries = await self._retry(lambda: opened.line.entries(place))
+        leased = await self._session()
+        entries = await self._retry(lambda: leased.session.entries(place))
         if not place.startswith("member:"):
             entries = entries[:1]
         return [Holder(entry.token, entry.value) for entry in entries]
 
     async def close(self) -> None:
-        opened, self._opened = self._opened, None
-        if opened is not None and not opened.lease.over:
-            opened.lease.end("the session was closed")
-            await _end_session(opened.line)
+        leased, self._current = self._current, None
+        if leased is not None and not leased.lease.ended:
+            leased.lease.end("the session was closed")
+            await _end_session(leased.session)
 
-    def will(self) -> Callable[[], object] | None:
-        return None if self._opened is None else self._opened.line.will()
+    def exit_cleanup(self) -> Callable[[], object] | None:
+        return None if self._current is None else self._current.session.exit_cleanup()
 
 
-async def _end_session(line: QueueSession) -> None:
-    """End `line` in a separate thread: when a program ends, those of asyncio are gone."""
-    await IOThread("session end").run_async(line.end)
+async def _end_session(session: QueueSession) -> None:
+    """End `session` in a new thread, because asyncio's executor is gone at interpreter exit."""
+    await IOThread("session end").run_async(session.end)

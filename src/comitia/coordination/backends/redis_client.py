@@ -1,4 +1,4 @@
-"""One server that speaks Redis' protocol, asked once: the caller decides about repetitions."""
+"""A client for one server that speaks the Redis protocol.  It never retries: its caller does."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from comitia.coordination.endpoints import Endpoint
 
 
 class NoAnswer(Exception):
-    """It is unknown whether the command was executed, or will be."""
+    """No reply arrived: the command may have been executed, or may still be."""
 
 
 class ErrorReply(Exception):
@@ -21,9 +21,9 @@ class ErrorReply(Exception):
 
 
 class RedisConnectionPool:
-    """Connections to one server, as many as are needed at a time."""
+    """A pool of connections to one server, which grows on demand."""
 
-    def __init__(self, server: Endpoint, patience_s: float) -> None:
+    def __init__(self, server: Endpoint, timeout_s: float) -> None:
         self.server = server
         self._client: Any = redis.asyncio.Redis(
             host=server.host,
@@ -34,8 +34,8 @@ class RedisConnectionPool:
             ssl_ca_certs=server.authority_file,
             ssl_certfile=server.certificate,
             ssl_keyfile=server.key,
-            socket_timeout=patience_s,
-            socket_connect_timeout=patience_s,
+            socket_timeout=timeout_s,
+            socket_connect_timeout=timeout_s,
             retry=Retry(NoBackoff(), 0),
         )
 
@@ -43,7 +43,7 @@ class RedisConnectionPool:
         return str(self.server)
 
     async def call(self, *args: str | int) -> Any:
-        """Return the reply to a command.  Raises NoAnswer, Refused."""
+        """Send a command and return its reply.  Raises NoAnswer or ErrorReply."""
         try:
             return await self._client.execute_command(*args)
         except ResponseError as error:

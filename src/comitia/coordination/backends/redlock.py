@@ -1,30 +1,29 @@
-"""Locks on N independent Redis masters: the algorithm of Redis' page "Distributed Locks with
-Redis", with a fencing token for each lock, which that page leaves out.
+"""Redlock with fencing tokens: locks on N independent Redis masters.
 
-The page's steps, partly in its own words:
+The algorithm is that of Redis' page "Distributed Locks with Redis", which has no tokens.
 
-1. It gets the current time.
-2. It tries to acquire the lock in all the N instances, with the same key name and random value, and
-   a time-out that is small against the time the lock is released by itself; here all at once.
-3. The lock is acquired if a majority of the instances gave it, and the time that passed is less
-   than the lock validity time.
-4. The validity time is the initial one minus the time elapsed, and minus a little for clock drift.
-5. If it failed to acquire the lock, it will try to unlock all the instances, also those it believes
-   it could not lock, and tries again after a random delay.
+1. The client reads its clock.
+2. It asks all masters at once to set the lock's key to one random value, with a request timeout
+   that is short compared with the lock's time to live.
+3. It holds the lock if a majority has set the key before that time to live has passed.
+4. It relies on the lock until the time to live, counted from step 1, less a margin for clock drift.
+5. Otherwise it unlocks every master, even those that seemed to refuse, and retries after a random
+   delay.
 
 Only a client that knows the random value releases or extends a lock; it extends the lock on a
 majority and within the validity time.
 
 **Tokens** take a second round.  With the lock, each master returns its counter.  The client writes
 the highest one of a majority, plus 1, to a majority that still holds the lock: only then is the
-number a token.  A master accepts no number twice, and no lower one: a lock may reach it late, after
-another client had it.  Counting in the first round (`INCR`) would give two clients one number.
-`comitia.protocols.redlock` is this algorithm for the model checker, which finds both mistakes.
+number a token.  A master accepts no number twice, and no lower one: a lock request may reach it
+late, after another client has held the lock.  Counting in the first round (`INCR`) would give two
+clients one number.  `comitia.protocols.redlock` is this algorithm for the model checker, which
+finds both mistakes.
 
-**Differs**: masters that may remove keys to make room for others are not counted.  **Left out**:
-keeping a lock when a master forgets it, by a restart without `appendfsync always`, or lets it go
-too early, by a jump of its clock.  Then two programs hold it, and so they do when one is paused for
-longer than the lock lasts: docs/locks.md.
+**Differs**: masters that may evict keys do not count towards the majority. **Left out**: protection
+against a master that forgets a lock (a restart without `appendfsync always`) or expires it early (a
+clock jump).  Two programs then hold the lock, as they do when a holder is paused for longer than
+its lock lasts: see docs/locks.md.
 """
 
 from __future__ import annotations
@@ -45,12 +44,12 @@ from comitia.coordination.errors import Lost, Unreachable, Unsupported
 from comitia.coordination.lease import Lease, elapsed_s, wait_done
 
 DRIFT, DRIFT_S = 0.01, 0.002
-"""Subtracted from the validity time, a part of it and some ms, since clocks run differently."""
+"""The allowance for clock drift: this fraction of the validity time, plus this many seconds."""
 RETRY_DELAYS_S = 0.01, 0.1
-"""The shortest and the longest pause before another attempt."""
+"""The range of the random delay before another attempt."""
 
 UNLOCK_TIMEOUT_S = 1.0
-"""How long each master may take to unlock the locks of a process that is gone."""
+"""The timeout for releasing the locks of a process that has exited."""
 
 LOCK = """
 if not redis.call('SET', KEYS[1], ARGV[1], 'NX', 'PX', ARGV[2]) then return false end
@@ -72,21 +71,21 @@ UNLOCK = (
 
 
 class EvictionEnabled(Exception):
-    """A master may remove keys with a time to live, as locks have, or any keys."""
+    """A master's `maxmemory-policy` allows it to evict locks."""
 
 
 class RedlockState:
-    """The data that only the holder of a lock knows."""
+    """The secret value of a claim, and the tasks that acquire and renew its lock."""
 
     def __init__(self, value: str) -> None:
         self.secret = f"{secrets.token_hex(20)} {value}"
-        """The random value, and the information that others may have about its owner."""
+        """The value of the lock's key: a random ID, followed by the holder's published value."""
         self.attempt: asyncio.Task[bool] | None = None
         self.renewing: asyncio.Task[None] | None = None
 
 
 class RedlockBackend(LockBackend):
-    """Independent masters: none of them copies another."""
+    """Stores locks on three or more Redis masters that do not replicate each other."""
 
     name = "Redlock"
 
@@ -101,35 +100,33 @@ class RedlockBackend(LockBackend):
         self._masters = [RedisConnectionPool(server, max(0.05, ttl_s / 20)) for server in servers]
         self._majority = len(servers) // 2 + 1
         self._held: set[Claim] = set()
-        self._keeping: set[RedisConnectionPool] = set()
-        """The masters that remove no key to make room for others."""
+        self._checked: set[RedisConnectionPool] = set()
+        """The masters that have passed the check of their eviction policy."""
 
     async def _call(self, master: RedisConnectionPool, *words: str | int) -> Any:
-        """Send a command to one master, unless it might remove locks.  Raises NoAnswer, Refused."""
-        if master not in self._keeping:
-            with contextlib.suppress(
-                ErrorReply
-            ):  # some hosting providers do not allow this question
+        """Send a command to one master.  Raises EvictionEnabled, NoAnswer or ErrorReply."""
+        if master not in self._checked:
+            with contextlib.suppress(ErrorReply):  # some hosting providers forbid INFO
                 memory = await master.call("INFO", "memory")
                 policy = memory.get("maxmemory_policy", "noeviction")
                 if memory.get("maxmemory") and policy != "noeviction":
                     raise EvictionEnabled(
                         f"it removes locks when it is full: maxmemory-policy is {policy}"
                     )
-            self._keeping.add(master)
+            self._checked.add(master)
         return await master.call(*words)
 
-    async def _all(self, script: str, claim: Claim, *args: str | int) -> list[Any]:
+    async def _run_script(self, script: str, claim: Claim, *args: str | int) -> list[Any]:
         """Run `script` for a lock on every master; return the replies of the masters that answer.
 
         Raises Unreachable if fewer than a majority answer.
         """
-        mine = claim.key
-        assert isinstance(mine, RedlockState)
+        state = claim.state
+        assert isinstance(state, RedlockState)
         keys = claim.place, f"token:{claim.place}"
-        return await self._ask("EVAL", script, 2, *keys, mine.secret, *args)
+        return await self._broadcast("EVAL", script, 2, *keys, state.secret, *args)
 
-    async def _ask(self, *words: str | int) -> list[Any]:
+    async def _broadcast(self, *words: str | int) -> list[Any]:
         replies = await asyncio.gather(
             *(self._call(master, *words) for master in self._masters), return_exceptions=True
         )
@@ -137,60 +134,60 @@ class RedlockBackend(LockBackend):
         for error in failed:
             if not isinstance(error, NoAnswer | ErrorReply | EvictionEnabled):
                 raise error
-        forgetful = sum(isinstance(error, EvictionEnabled) for error in failed)
-        if len(replies) - forgetful < self._majority:
+        evicting = sum(isinstance(error, EvictionEnabled) for error in failed)
+        if len(replies) - evicting < self._majority:
             raise Unsupported(
                 "most of these Redis masters remove locks when they are full: say "
                 "`maxmemory-policy noeviction` in their configuration"
             )
         if len(replies) - len(failed) < self._majority:
-            told = "; ".join(
+            details = "; ".join(
                 f"{master}: {reply}"
                 for master, reply in zip(self._masters, replies, strict=True)
                 if isinstance(reply, BaseException)
             )
-            raise Unreachable(f"no majority of the Redis masters answers: {told}")
+            raise Unreachable(f"no majority of the Redis masters answers: {details}")
         return [reply for reply in replies if not isinstance(reply, BaseException)]
 
-    async def hold(self, claim: Claim, now: bool) -> bool:
+    async def acquire(self, claim: Claim, no_wait: bool) -> bool:
         if claim.size != 1:
-            raise self._cannot(f"keep a {claim.kind}")
+            raise self._unsupported(f"keep a {claim.kind}")
         until_s = elapsed_s() + self._ttl_s
         while True:
-            mine = claim.key = RedlockState(claim.value)
-            mine.attempt = asyncio.get_running_loop().create_task(self._attempt(claim))
+            state = claim.state = RedlockState(claim.value)
+            state.attempt = asyncio.get_running_loop().create_task(self._attempt(claim))
             try:
-                if await asyncio.shield(mine.attempt):
+                if await asyncio.shield(state.attempt):
                     break
             except Unreachable as error:
-                self.problem = str(error)
+                self.last_error = str(error)
                 if elapsed_s() > until_s:
                     raise
             else:
-                self.problem, until_s = "", elapsed_s() + self._ttl_s
-                claim.taken = True
-                if now:
+                self.last_error, until_s = "", elapsed_s() + self._ttl_s
+                claim.contended = True
+                if no_wait:
                     claim.lease = None  # there is nothing to drop
                     return False
             await asyncio.sleep(random.uniform(*RETRY_DELAYS_S))
         assert claim.lease is not None
         self._held.add(claim)
-        claim.lease.on_end(mine, lambda: self._held.discard(claim))
-        renewing = claim.lease.keep(lambda: self._extend(claim))
-        mine.renewing = asyncio.get_running_loop().create_task(renewing)
+        claim.lease.on_end(state, lambda: self._held.discard(claim))
+        renewing = claim.lease.keep_alive(lambda: self._extend(claim))
+        state.renewing = asyncio.get_running_loop().create_task(renewing)
         return True
 
     async def _attempt(self, claim: Claim) -> bool:
-        """Take the lock and a token, or leave nothing behind."""
+        """Try once to acquire the lock and a token; after a failure, unlock all masters."""
         ttl_ms = round(self._ttl_s * 1000)
         lease = claim.lease = Lease(self._ttl_s * (1 - DRIFT) - DRIFT_S, elapsed_s())
         try:
-            replies = await self._all(LOCK, claim, ttl_ms)
+            replies = await self._run_script(LOCK, claim, ttl_ms)
             counts = [int(reply) for reply in replies if reply is not None]
             if len(counts) >= self._majority:
                 token = max(counts) + 1
-                written = await self._all(TOKEN, claim, token)
-                if sum(written) >= self._majority and not lease.over:
+                written = await self._run_script(TOKEN, claim, token)
+                if sum(written) >= self._majority and not lease.ended:
                     claim.token = token
                     return True
         except Unreachable:
@@ -200,7 +197,7 @@ class RedlockBackend(LockBackend):
         return False
 
     async def _extend(self, claim: Claim) -> None:
-        replies = await self._all(EXTEND, claim, round(self._ttl_s * 1000))
+        replies = await self._run_script(EXTEND, claim, round(self._ttl_s * 1000))
         if sum(replies) >= self._majority:
             return
         if replies.count(0) > len(self._masters) - self._majority:
@@ -208,24 +205,24 @@ class RedlockBackend(LockBackend):
         raise Unreachable("some Redis masters do not answer, others have lost the lock")
 
     async def _unlock(self, claim: Claim) -> None:
-        """Unlock on all masters that answer; elsewhere the lock's time to live ends it."""
+        """Unlock on all masters that answer; on the others, the lock expires."""
         with contextlib.suppress(Unreachable, Unsupported):
-            await self._all(UNLOCK, claim)
+            await self._run_script(UNLOCK, claim)
 
-    async def drop(self, claim: Claim) -> None:
-        mine = claim.key
-        assert isinstance(mine, RedlockState)
+    async def release(self, claim: Claim) -> None:
+        state = claim.state
+        assert isinstance(state, RedlockState)
         self._held.discard(claim)
-        if mine.renewing is not None:
-            mine.renewing.cancel()
-        if mine.attempt is not None:
-            await wait_done(mine.attempt)  # otherwise it might lock again after the unlock
+        if state.renewing is not None:
+            state.renewing.cancel()
+        if state.attempt is not None:
+            await wait_done(state.attempt)  # otherwise it might lock again after the unlock
         await self._unlock(claim)
 
     async def holders(self, place: str) -> list[Holder]:
         if not place.startswith(("lock:", "leader:")):
-            raise self._cannot("keep a registry")
-        replies = await self._ask("MGET", place, f"token:{place}")
+            raise self._unsupported("keep a registry")
+        replies = await self._broadcast("MGET", place, f"token:{place}")
         secret, count = Counter(secret for secret, _ in replies).most_common(1)[0]
         if secret is None or count < self._majority:
             return []
@@ -236,12 +233,12 @@ class RedlockBackend(LockBackend):
         for claim in list(self._held):
             assert claim.lease is not None
             claim.lease.end("the session was closed")
-            await self.drop(claim)
+            await self.release(claim)
         for master in self._masters:
             await master.close()
 
-    def will(self) -> Callable[[], object]:
-        held = [(claim.place, cast(RedlockState, claim.key).secret) for claim in self._held]
+    def exit_cleanup(self) -> Callable[[], object]:
+        held = [(claim.place, cast(RedlockState, claim.state).secret) for claim in self._held]
         return partial(_unlock, [master.server for master in self._masters], held)
 
 

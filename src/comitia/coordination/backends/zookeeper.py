@@ -1,7 +1,7 @@
-"""A session with ZooKeeper: nodes that end with it.  Tokens are the zxids that created them.
+"""Locks on ZooKeeper: ephemeral nodes, whose creation zxids are the fencing tokens.
 
-`pip install 'comitia[zookeeper]'`.  The sequence number in a node's name cannot be the token: it
-restarts after the parent was removed.
+Needs `pip install 'comitia[zookeeper]'`.  The sequence number in a node's name cannot be the token,
+because it restarts after the parent was removed.
 """
 
 from __future__ import annotations
@@ -34,19 +34,19 @@ from comitia.coordination.errors import CoordinationError, Lost, Unreachable
 
 ROOT = "/comitia"
 TIMEOUT_FACTOR = 2.0
-"""The session lasts this much longer than any program here relies on it.
+"""The session timeout is this many times the period for which the client relies on the session.
 
-ZooKeeper's leader counts from the last sign of life that another member has passed on, which
-happens twice a tick.  If that member is lost, the leader may only know the renewal before the last,
-a third of the time earlier, and no session is shorter than two ticks.
+ZooKeeper's leader counts from the last heartbeat that a follower has forwarded, which followers do
+twice per tick.  If that follower fails, the leader may know only the previous renewal, which is a
+third of the period older.  No session is shorter than two ticks.
 """
 SEQUENCE_NUMBERS = 1 << 32
-"""ZooKeeper has this many numbers for the nodes of a parent, and then restarts with the lowest."""
+"""The sequence numbers of a parent's children wrap around after this many."""
 ENDED = "ZooKeeper has ended this session: it was not renewed in time"
 
 
 class CreateContainer(Create2):  # type: ignore[misc]
-    """Creates a node that ZooKeeper removes some time after its last child.
+    """The request for a container node, which ZooKeeper deletes once its last child is gone.
 
     Otherwise one lock per invoice, say, would fill ZooKeeper. kazoo does not offer this request.
     """
@@ -56,99 +56,101 @@ class CreateContainer(Create2):  # type: ignore[misc]
 
 
 class KazooLogFilter(logging.Filter):
-    """Reads two facts from kazoo's log that kazoo reports nowhere else: how long the server keeps
-    the session, and why there is no connection.
+    """Extracts the negotiated session timeout and the last connection error from kazoo's log.
+
+    kazoo reports them nowhere else.
     """
 
     def __init__(self) -> None:
         super().__init__()
         self.ms = 0
-        self.problem = ""
+        self.connection_error = ""
 
     def filter(self, record: logging.LogRecord) -> bool:
-        """Let through errors only: callers learn by other means that a server is gone."""
+        """Record both values, and let only errors through: callers get exceptions for the rest."""
         if isinstance(record.args, tuple) and str(record.msg).startswith("Session created"):
             self.ms = int(str(record.args[2]))
         elif record.levelno == logging.WARNING:
             problem = record.getMessage().partition("connection error: ")[2]
-            self.problem = problem if problem not in ("", "None") else self.problem
+            self.connection_error = (
+                problem if problem not in ("", "None") else self.connection_error
+            )
         return record.levelno >= logging.ERROR
 
 
 class ShortTimeoutHandler(SequentialThreadingHandler):  # type: ignore[misc]
-    """Tries again soon if no answer comes.
+    """A kazoo handler with short timeouts, so that kazoo soon tries another server.
 
-    A member that is just starting may accept a connection and never answer, and a machine that is
-    off does not refuse connections. kazoo waits for as long as the session lasts, so that the
-    session ends meanwhile.
+    A server that is starting may accept a connection and never answer, and a host that is off does
+    not refuse connections.  By default kazoo would wait until the session has expired.
     """
 
-    def __init__(self, patience_s: float) -> None:
+    def __init__(self, timeout_s: float) -> None:
         super().__init__()
-        self._least_s = self._patience_s = patience_s
+        self._min_timeout_s = self._timeout_s = timeout_s
 
     def create_connection(self, *args: Any, timeout: float, **kwargs: Any) -> Any:
-        """Connect to one member."""
-        return super().create_connection(*args, timeout=min(timeout, self._least_s), **kwargs)
+        """Connect to one server, with the short timeout."""
+        return super().create_connection(*args, timeout=min(timeout, self._min_timeout_s), **kwargs)
 
     def select(self, reading: Any, writing: Any, failing: Any, timeout: float) -> Any:
-        """Wait for these sockets, only one while kazoo awaits an answer that must come."""
+        """Wait for sockets; shorten the timeout if there is only one, which awaits a reply."""
         if len(reading) != 1 or writing:
             return super().select(reading, writing, failing, timeout)
-        found = super().select(reading, writing, failing, min(timeout, self._patience_s))
+        found = super().select(reading, writing, failing, min(timeout, self._timeout_s))
         # Each attempt gives a slow member more time than the last.
-        self._patience_s = self._least_s if found[0] else 2 * self._patience_s
+        self._timeout_s = self._min_timeout_s if found[0] else 2 * self._timeout_s
         return found
 
 
 class ZooKeeperSession:
-    """See `comitia.coordination.backends.queue_locks.QueueSession`."""
+    """A `QueueSession` on ZooKeeper, through kazoo."""
 
     def __init__(self, servers: Sequence[Endpoint], ttl_s: float) -> None:
         self._servers = servers
-        self._patience_s = max(0.5, min(ttl_s / 3, 3.0))
+        self._timeout_s = max(0.5, min(ttl_s / 3, 3.0))
         self.longest_pause_s = min(ttl_s / 3, 2.0)
-        heard, logger = KazooLogFilter(), logging.Logger("comitia.zookeeper", BLATHER)
-        logger.addFilter(heard)
+        log_filter, logger = KazooLogFilter(), logging.Logger("comitia.zookeeper", BLATHER)
+        logger.addFilter(log_filter)
         logger.parent = logging.getLogger()
         hosts = ",".join(map(str, servers))
         self._client: Any = KazooClient(
             hosts,
             timeout=ttl_s * TIMEOUT_FACTOR,
             logger=logger,
-            handler=ShortTimeoutHandler(self._patience_s),
-            **_identity(servers[0]),
+            handler=ShortTimeoutHandler(self._timeout_s),
+            **_credentials(servers[0]),
         )
-        self._made: dict[str, str] = {}
+        self._nodes: dict[str, str] = {}
         """The node of each entry that this session has added."""
-        self._astray: set[str] = set()
-        """Names of entries that may have been added, though no answer came."""
-        self._known: dict[str, dict[str, QueueEntry]] = {}
-        """The entries read last, by parent and node: entries never change."""
+        self._unconfirmed: set[str] = set()
+        """Entries whose create request got no reply, so that they may exist."""
+        self._entry_cache: dict[str, dict[str, QueueEntry]] = {}
+        """A cache of entries, which never change, by parent and node."""
         try:
-            self._client.start(timeout=max(ttl_s, self._patience_s))
+            self._client.start(timeout=max(ttl_s, self._timeout_s))
         except KazooTimeoutError as error:
             self.end()
-            why = f": {heard.problem}" * bool(heard.problem)
+            why = f": {log_filter.connection_error}" * bool(log_filter.connection_error)
             raise Unreachable(f"no member of ZooKeeper answers at {hosts}{why}") from error
         self._session = self._client.client_id[0]
-        self.ttl_s = heard.ms / 1000 / TIMEOUT_FACTOR
-        if not heard.ms:
+        self.ttl_s = log_filter.ms / 1000 / TIMEOUT_FACTOR
+        if not log_filter.ms:
             self.end()
             raise Unreachable("kazoo does not tell for how long ZooKeeper keeps the session")
 
     def _wait(self, name: str, *args: Any, **kwargs: Any) -> Any:
-        """Return the result of kazoo's `name`, or None if there is no such node."""
+        """Call kazoo's method `name` and return its result, or None if the node does not exist."""
         try:
-            return self._answer(getattr(self._client, f"{name}_async")(*args, **kwargs))
+            return self._result(getattr(self._client, f"{name}_async")(*args, **kwargs))
         except NoNodeError:
             return None
 
-    def _answer(self, pending: Any, patience_s: float = 0) -> Any:
-        """Wait for an answer, but not for ever: kazoo waits as long as it is not connected."""
-        patience_s = patience_s or self._patience_s
+    def _result(self, pending: Any, timeout_s: float = 0) -> Any:
+        """Wait for a reply with a timeout: kazoo itself would wait while it is disconnected."""
+        timeout_s = timeout_s or self._timeout_s
         try:
-            found = pending.get(timeout=patience_s)
+            found = pending.get(timeout=timeout_s)
         except (NoNodeError, NodeExistsError, UnimplementedError):
             raise
         except SessionExpiredError as error:
@@ -158,7 +160,7 @@ class ZooKeeperSession:
                 f"ZooKeeper refuses it: {ROOT} or what is in it belongs to another user"
             ) from error
         except KazooTimeoutError as error:
-            raise Unreachable(f"ZooKeeper: no answer within {patience_s:g} s") from error
+            raise Unreachable(f"ZooKeeper: no answer within {timeout_s:g} s") from error
         except KazooException as error:
             raise Unreachable(f"ZooKeeper: {str(error) or type(error).__name__}") from error
         if self._client.client_id is None or self._client.client_id[0] != self._session:
@@ -170,35 +172,35 @@ class ZooKeeperSession:
         # quorum, even if it changes nothing and whatever its result.
         nothing = self._client.transaction()
         nothing.check("/", -1)
-        self._answer(nothing.commit_async(), self.ttl_s / 2)  # long enough for a slow disk
+        self._result(nothing.commit_async(), self.ttl_s / 2)  # long enough for a slow disk
 
     def add(self, place: str, name: str, value: str) -> None:
         parent = _path(place)
-        if name in self._astray and (added := self._named(parent, name)):
-            self._made[name] = added[0]
+        if name in self._unconfirmed and (added := self._named(parent, name)):
+            self._nodes[name] = added[0]
             return
-        self._astray.add(name)
+        self._unconfirmed.add(name)
         entry = f"{parent}/{name}_", value.encode()
         while (node := self._wait("create", *entry, ephemeral=True, sequence=True)) is None:
-            self._make(parent)
-        self._made[name] = node.rpartition("/")[2]
-        self._astray.discard(name)
+            self._create_parent(parent)
+        self._nodes[name] = node.rpartition("/")[2]
+        self._unconfirmed.discard(name)
 
-    def _make(self, parent: str) -> None:
+    def _create_parent(self, parent: str) -> None:
         acl = self._client.default_acl or OPEN_ACL_UNSAFE
         pending = self._client.handler.async_result()
         self._client._call(CreateContainer(parent, b"", acl, CreateContainer.FLAG), pending)
         try:
             with suppress(NodeExistsError):  # another program was quicker
-                self._answer(pending)
-        except NoNodeError:  # the first lock of all: the caller repeats the attempt
+                self._result(pending)
+        except NoNodeError:  # the root does not exist yet; the caller retries
             self._wait("ensure_path", ROOT)
         except UnimplementedError:  # before ZooKeeper 3.5.3
             self._wait("ensure_path", parent)
 
-    def _children(self, parent: str, tell: Callable[..., object] | None = None) -> list[str]:
-        """Return the nodes in `parent`, the oldest first.  A queue's numbers are close together."""
-        found = self._wait("get_children", parent, watch=tell) or ()
+    def _children(self, parent: str, notify: Callable[..., object] | None = None) -> list[str]:
+        """Return the children of `parent`, oldest first, even if their numbers wrap around."""
+        found = self._wait("get_children", parent, watch=notify) or ()
         numbers = {child: int(child.rpartition("_")[2]) for child in found}
         middle = next(iter(numbers.values()), 0) - SEQUENCE_NUMBERS // 2
         return sorted(found, key=lambda child: (numbers[child] - middle) % SEQUENCE_NUMBERS)
@@ -206,9 +208,9 @@ class ZooKeeperSession:
     def _named(self, parent: str, name: str) -> list[str]:
         return [each for each in self._children(parent) if each.startswith(f"{name}_")]
 
-    def turn(self, place: str, name: str, size: int, tell: Callable[..., object]) -> int:
-        parent, mine = _path(place), self._made[name]
-        children = self._children(parent, tell if size > 1 else None)
+    def poll(self, place: str, name: str, size: int, notify: Callable[..., object]) -> int:
+        parent, mine = _path(place), self._nodes[name]
+        children = self._children(parent, notify if size > 1 else None)
         position = children.index(mine) if mine in children else -1
         if position < 0:
             raise Lost(ENDED)
@@ -218,13 +220,13 @@ class ZooKeeperSession:
             return int(stat.czxid)
         # Each waiting program watches the entry before its own, so the end of an entry wakes only
         # one.
-        if size == 1 and not self._wait("get", f"{parent}/{children[position - 1]}", watch=tell):
-            tell()
+        if size == 1 and not self._wait("get", f"{parent}/{children[position - 1]}", watch=notify):
+            notify()
         return 0
 
     def entries(self, place: str) -> Sequence[QueueEntry]:
         parent = _path(place)
-        before, found = self._known.get(parent, {}), {}
+        before, found = self._entry_cache.get(parent, {}), {}
         for child in self._children(parent):
             if (entry := before.get(child)) is None:
                 node = self._wait("get", f"{parent}/{child}")
@@ -234,37 +236,37 @@ class ZooKeeperSession:
                 entry = QueueEntry(child.rpartition("_")[0], stat.czxid, value.decode())
             found[child] = entry
         if found:
-            self._known[parent] = found
+            self._entry_cache[parent] = found
         else:
-            self._known.pop(parent, None)
+            self._entry_cache.pop(parent, None)
         return list(found.values())
 
     def remove(self, place: str, name: str) -> None:
         parent = _path(place)
-        sure = name in self._made and name not in self._astray
-        for child in [self._made[name]] if sure else self._named(parent, name):
+        sure = name in self._nodes and name not in self._unconfirmed
+        for child in [self._nodes[name]] if sure else self._named(parent, name):
             self._wait("delete", f"{parent}/{child}")
-        self._made.pop(name, None)
-        self._astray.discard(name)
+        self._nodes.pop(name, None)
+        self._unconfirmed.discard(name)
 
     def end(self) -> None:
         with suppress(KazooException, KazooTimeoutError):
             self._client.stop()
             self._client.close()
 
-    def will(self) -> Callable[[], object]:
+    def exit_cleanup(self) -> Callable[[], object]:
         return partial(_end, self._servers, self._client.client_id)
 
 
 def _end(servers: Sequence[Endpoint], session: tuple[int, bytes]) -> None:
-    hosts, identity = ",".join(map(str, servers)), _identity(servers[0])
+    hosts, identity = ",".join(map(str, servers)), _credentials(servers[0])
     client = KazooClient(hosts, client_id=session, **identity)
     client.start()
     client.stop()
 
 
-def _identity(server: Endpoint) -> dict[str, Any]:
-    """Return our identity in kazoo's form.  Other users may not change what a user makes."""
+def _credentials(server: Endpoint) -> dict[str, Any]:
+    """Return kazoo's credential and TLS options.  A user's nodes are closed to other users."""
     found: dict[str, Any] = {}
     if server.user is not None:
         found["auth_data"] = [("digest", f"{server.user}:{server.password or ''}")]
@@ -280,5 +282,5 @@ def _path(place: str) -> str:
 
 
 def backend(servers: Sequence[Endpoint], ttl_s: float) -> QueueBackend:
-    """Return locks on the ZooKeeper ensemble of `servers`."""
+    """Return a backend that stores locks in the ZooKeeper ensemble at `servers`."""
     return QueueBackend("ZooKeeper", lambda: ZooKeeperSession(servers, ttl_s), ttl_s)

@@ -1,8 +1,8 @@
-"""Connections to the member's process that belong to one caller: a thread, or an event loop.
+"""Connections to the member's process that belong to one caller: a thread or an event loop.
 
-The caller sends its questions and reads the answers itself, so no other thread has to run for its
-calls.  If a signal handler, say, interrupts a thread, this only affects its own line, which is not
-used again.
+The caller sends its requests and reads the replies itself, which saves switching to another thread.
+If a signal handler interrupts a thread, only that thread's channel is affected, and it is not
+reused.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ from comitia.machines.reply import unpack_replies
 
 SEND_FLAGS = getattr(socket, "MSG_DONTWAIT", 0) | getattr(socket, "MSG_NOSIGNAL", 0)
 ATOMIC_SEND_BYTES = 16 << 10
-"""Up to this size, Linux accepts the bytes of one non-blocking call as a whole or not at all."""
+"""Up to this size, Linux accepts a non-blocking send either completely or not at all."""
 STEP_S = 0.1
 """Timeouts of a socket are multiples of this, so that most calls need not set a new one."""
 _TIMEVAL = struct.Struct("@ll")
@@ -41,10 +41,10 @@ _decode = msgspec.msgpack.Decoder(ReplyFrame).decode
 
 
 class Channel:
-    """A connection that nobody else uses."""
+    """A connection to the member's process that has one user at a time."""
 
     def __init__(self, directory: Path) -> None:
-        """Raises OSError if no process listens, or it is too busy."""
+        """Connect to the socket in `directory`.  Raises OSError if it is closed or too busy."""
         self._socket = socket.socket(socket.AF_UNIX)
         self._socket.setblocking(False)
         try:
@@ -53,73 +53,75 @@ class Channel:
         except OSError:
             self._socket.close()
             raise
-        self._arriving = FrameBuffer()
+        self._frames = FrameBuffer()
 
     def __del__(self) -> None:
         self._socket.close()
 
-    def hang_up(self, how: int) -> None:
-        """Send no more questions, or close the line."""
+    def shutdown(self, how: int) -> None:
+        """Shut down the socket for writing or in both directions, ignoring errors."""
         with suppress(OSError):
             self._socket.shutdown(how)
 
-    def let_go(self, nowhere: int) -> None:
-        """Forget the line in a child process: it belongs to the parent."""
-        os.dup2(nowhere, self._socket.fileno(), inheritable=False)
+    def close_inherited(self, devnull: int) -> None:
+        """In a forked child, replace the parent's socket with the descriptor `devnull`."""
+        os.dup2(devnull, self._socket.fileno(), inheritable=False)
 
 
 class ThreadChannel(Channel):
-    """A line that one thread at a time borrows for one question."""
+    """A blocking channel that a thread borrows for one call."""
 
     def __init__(self, directory: Path) -> None:
         super().__init__(directory)
         self._socket.setblocking(True)
         self._timeout_s = 0.0
         self.busy = False
-        """Whether an answer is still due: for ever, if the caller was interrupted."""
+        """Whether a reply is outstanding; this stays true if the caller was interrupted."""
 
-    def send(self, ask: PendingCall, data: bytes) -> bool:
-        """Send the question; return whether that was possible at once."""
-        self.busy = ask.handed_in = True
+    def send(self, call: PendingCall, data: bytes) -> bool:
+        """Send the encoded `call`, and return whether that succeeded without blocking."""
+        self.busy = call.submitted = True
         try:
             self._socket.send(data, SEND_FLAGS)
         except OSError:
-            ask.handed_in = False
+            call.submitted = False
             return False
         return True
 
-    def hear(self, ask: PendingCall, number: int) -> bool:
-        """Wait for the answer to `ask`, as long as its caller does.
+    def receive(self, call: PendingCall, number: int) -> bool:
+        """Wait for the reply to `call` until it times out.
 
-        Return False if there will be no answer: the process has ended.  If it ended cleanly, or the
-        question came too late for it, `ask` is no longer `handed_in`.
+        Return False if no reply will come because the member has stopped.  If the member is known
+        not to have accepted the call, `call.submitted` is reset.
         """
         while True:
-            left_s = ask.left_s + GRACE_S
+            left_s = call.left_s + GRACE_S
             if not left_s <= self._timeout_s < left_s + STEP_S:
-                self._wait_for(left_s)
+                self._set_timeout(left_s)
             try:
-                size = self._socket.recv_into(self._arriving.room())
+                size = self._socket.recv_into(self._frames.free_space())
             except BlockingIOError:
-                ask.late = True
+                call.timed_out = True
                 return True
             except OSError:
                 size = 0
             if not size:
                 return False
-            for data in self._arriving.came(size):
-                told, fate, reply = _decode(data)
-                if told == GOODBYE or fate == "again":
-                    # Questions without an earlier answer were not accepted, and never will be.
-                    ask.handed_in = False
+            for data in self._frames.take_frames(size):
+                answered, status, reply = _decode(data)
+                if answered == GOODBYE or status == "again":
+                    # A call that has no reply by now was not accepted, and never will be.
+                    call.submitted = False
                     return False
-                if told == number:
+                if answered == number:
                     self.busy = False
-                    ask.end(unpack_replies(reply) if fate == "done" else decode_error(fate, reply))
+                    call.complete(
+                        unpack_replies(reply) if status == "done" else decode_error(status, reply)
+                    )
                     return True
 
-    def _wait_for(self, seconds: float) -> None:
-        """Set the system's timeout for the socket."""
+    def _set_timeout(self, seconds: float) -> None:
+        """Set the socket's receive timeout to at least `seconds`."""
         steps = int(seconds / STEP_S) + 1
         self._timeout_s = steps * STEP_S
         whole, part_s = divmod(self._timeout_s, 1)
@@ -128,7 +130,7 @@ class ThreadChannel(Channel):
 
 
 class LoopChannel(Channel):
-    """The line of an event loop, whose coroutines ask many questions at a time."""
+    """The channel of an event loop, on which many calls can be in flight."""
 
     def __init__(
         self,
@@ -136,27 +138,27 @@ class LoopChannel(Channel):
         loop: asyncio.AbstractEventLoop,
         unanswered: Callable[[list[PendingCall]], None],
     ) -> None:
-        """`unanswered` receives the calls that the process does not take, or not answer.
+        """`unanswered` receives the calls that could not be sent or will get no reply.
 
-        Raises OSError as `Channel`, and NotImplementedError if `loop` cannot watch a socket.
+        Raises OSError like `Channel`, and NotImplementedError if `loop` cannot watch a socket.
         """
         super().__init__(directory)
         self._unanswered = unanswered
         self._numbers = itertools.count()
-        self._turn: list[PendingCall] = []  # of this turn of the loop
-        self._asked: dict[int, PendingCall] = {}
+        self._batch: list[PendingCall] = []  # the calls of this iteration of the loop
+        self._pending: dict[int, PendingCall] = {}
         self._alone = False  # whether the last answer came alone
         self._sends_soon = False
-        self.over = False
-        """Whether the process has ended."""
+        self.closed = False
+        """Whether the connection has ended."""
         loop.add_reader(self._socket, self._read)
 
-    def ask(self, ask: PendingCall) -> None:
-        """Send the question, together with those of other coroutines in this turn of the loop."""
-        self._turn.append(ask)
+    def submit(self, call: PendingCall) -> None:
+        """Send `call`, batched with the other calls of this iteration of the loop."""
+        self._batch.append(call)
         if self._sends_soon:
             return
-        if self._alone and not self._asked:  # one coroutine seems to call at a time
+        if self._alone and not self._pending:  # one coroutine seems to call at a time
             self._send()
         else:
             self._send_soon()
@@ -167,54 +169,54 @@ class LoopChannel(Channel):
             self._sends_soon = True
 
     def _send(self) -> None:
-        asks, self._turn, self._sends_soon = self._turn, [], False
-        if not asks:
+        calls, self._batch, self._sends_soon = self._batch, [], False
+        if not calls:
             return
         parts: list[bytes] = []
-        for ask, number in zip(asks, self._numbers, strict=False):
-            question = encode((number, ask.way, ask.command, ask.until_s))
-            parts += LENGTH.pack(len(question)), question
-            ask.handed_in = True
-            self._asked[number] = ask
+        for call, number in zip(calls, self._numbers, strict=False):
+            request = encode((number, call.kind, call.command, call.deadline_s))
+            parts += LENGTH.pack(len(request)), request
+            call.submitted = True
+            self._pending[number] = call
         data = b"".join(parts)
         if len(data) <= ATOMIC_SEND_BYTES:
             with suppress(OSError):  # it is full or closed
                 self._socket.send(data, SEND_FLAGS)
                 return
-        for _ in asks:
-            self._asked.popitem()[1].handed_in = False
-        self._unanswered(asks)
+        for _ in calls:
+            self._pending.popitem()[1].submitted = False
+        self._unanswered(calls)
 
     def _read(self) -> None:
         try:
-            size = self._socket.recv_into(self._arriving.room())
+            size = self._socket.recv_into(self._frames.free_space())
         except BlockingIOError:
             return
         except OSError:
             size = 0
-        answers = self._arriving.came(size)
+        answers = self._frames.take_frames(size)
         self._alone = len(answers) == 1
         for data in answers:
-            number, fate, reply = _decode(data)
-            if fate == "done":
-                self._asked.pop(number).end(unpack_replies(reply))
+            number, status, reply = _decode(data)
+            if status == "done":
+                self._pending.pop(number).complete(unpack_replies(reply))
             elif number == GOODBYE:
-                for ask in self._asked.values():
-                    ask.handed_in = False  # it was not accepted, and never will be
+                for call in self._pending.values():
+                    call.submitted = False  # it was not accepted, and never will be
                 size = 0
-            elif fate == "again":
-                self._asked[number].handed_in = False
-                self._unanswered([self._asked.pop(number)])
+            elif status == "again":
+                self._pending[number].submitted = False
+                self._unanswered([self._pending.pop(number)])
             else:
-                self._asked.pop(number).end(decode_error(fate, reply))
+                self._pending.pop(number).complete(decode_error(status, reply))
         if not size:
             self._end()
         elif len(answers) > 1:
-            self._send_soon()  # right behind the coroutines that go on now, in the same turn
+            self._send_soon()  # runs right after the coroutines that these replies wake
 
     def _end(self) -> None:
-        self.over = True
+        self.closed = True
         asyncio.get_running_loop().remove_reader(self._socket)
-        self.hang_up(socket.SHUT_RDWR)
-        asked, self._asked = self._asked, {}
-        self._unanswered(list(asked.values()))
+        self.shutdown(socket.SHUT_RDWR)
+        calls, self._pending = self._pending, {}
+        self._unanswered(list(calls.values()))

@@ -1,4 +1,4 @@
-"""The member runs in another process of the program: calls go through its folder's door."""
+"""The client that sends calls to a member in another process, over its Unix socket."""
 
 from __future__ import annotations
 
@@ -41,15 +41,15 @@ from comitia.embedded.reply_order import ReplyChain
 from comitia.machines.reply import unpack_replies
 
 DIRECT_SEND = sys.platform == "linux"
-"""Whether callers send their questions themselves."""
+"""Whether callers write to the socket themselves, which relies on `ATOMIC_SEND_BYTES`."""
 GATHER_MS = 1
-"""How long threads may take to call again, so that their calls go together."""
+"""How long a batch waits for the other threads to make their next calls."""
 TURNS_PER_MS = 8
-"""Threads that run one after the other get more time: a millisecond for this many."""
-ENDED = "the process with this folder's member ended meanwhile"
+"""A batch waits one more millisecond per this many threads that are yet to be woken."""
+ENDED = "the process that ran the member ended during the call"
 
 EncodedCall = tuple[int, PendingCall, bytes]
-"""The number of the question, the call, and the bytes to send."""
+"""A request's number, its call, and the bytes to send."""
 
 _decode = msgspec.msgpack.Decoder(ReplyFrame).decode
 
@@ -57,20 +57,21 @@ _decode = msgspec.msgpack.Decoder(ReplyFrame).decode
 class IPCClient:
     """A connection to the member's process.
 
-    Callers wait neither for that process nor for each other: the process may stand still, callers
-    may be coroutines, and a signal handler may interrupt them, or make a call itself.  So a caller
-    sends what the system accepts at once and as a whole, and a thread sends the rest.
+    Sending never blocks a caller: the other process may be paused, callers may be coroutines, and a
+    signal handler may interrupt them or make a call itself.  A caller therefore sends only what the
+    kernel accepts at once and completely, and a writer thread sends the rest.
 
-    An event loop, and a thread that calls while no other does, use lines of their own.  Threads
-    that call at the same time share the connection: those that got their answers together call
-    again together, in one write, and those that call in a loop take `ReplyChain`.
+    Each event loop has its own `Channel`, and so has a thread while no other thread is calling.
+    Concurrent threads share the main connection.  Those whose replies arrived together send their
+    next calls in one write, and a `ReplyChain` wakes those that call in a loop.
 
-    A question that was not sent may be asked elsewhere; one that was sent may not, unless the
-    member allows it.  While a caller sends a question, nobody else decides about it: see `_part`.
+    A call that was not sent may be retried at the next member.  A command that was sent may not,
+    unless the member says that it has not accepted it.  While a caller is sending a call, no other
+    thread decides its outcome: see `_fail_pending`.
     """
 
     def __init__(self, directory: Path, lost: Callable[[Collection[PendingCall]], None]) -> None:
-        """`lost` receives, after the end of that process, the calls that may be asked elsewhere.
+        """Connect; `lost` receives the calls that are safe to retry when the connection ends.
 
         Raises OSError if no process listens.
         """
@@ -82,263 +83,266 @@ class IPCClient:
             self._socket.close()
             raise
         self._directory, self._lost = directory, lost
-        self._lines: WeakSet[Channel] = WeakSet()
-        self._parting = False
-        self._calling: ThreadChannel | None = None  # the line used last
+        self._channels: WeakSet[Channel] = WeakSet()
+        self._closing = False
+        self._calling: ThreadChannel | None = None  # the channel used last
         self._numbers = itertools.count()
-        self._asked: dict[int, PendingCall] = {}
-        self._sending: set[int] = set()  # the questions that callers are sending
-        self._questions: SimpleQueue[list[EncodedCall] | None] = SimpleQueue()
-        self._writing = False  # whether only the thread sends
-        self._turn = threading.RLock()  # callers hold this while they send, which takes no time
-        self._gathered: deque[EncodedCall] = deque()  # of threads, for the next write
-        self._expected = 0  # a write waits for this many, but not for long: see `_hear`
-        self._turns = ReplyChain()
-        self._free: list[ThreadChannel] = []  # the lines that no thread uses now
+        self._pending: dict[int, PendingCall] = {}
+        self._sending: set[int] = set()  # the requests that callers are sending
+        self._queue: SimpleQueue[list[EncodedCall] | None] = SimpleQueue()
+        self._writing = False  # whether the writer thread has the socket to itself
+        self._send_lock = threading.RLock()  # held only during a non-blocking send
+        self._batch: deque[EncodedCall] = deque()  # sent together in the next write
+        self._expected = 0  # the batch size to wait for, briefly: see `_read_replies`
+        self._chain = ReplyChain()
+        self._free: list[ThreadChannel] = []  # idle channels
         self._loops: WeakKeyDictionary[asyncio.AbstractEventLoop, LoopChannel] = WeakKeyDictionary()
         self._last_loop: tuple[object, LoopChannel | None] = None, None  # quicker than `_loops`
         self._main = threading.main_thread().ident
-        self.over = False
-        """Whether that process has ended."""
-        self._reader = threading.Thread(target=self._read, name="comitia door", daemon=True)
+        self.closed = False
+        """Whether the connection has ended."""
+        self._reader = threading.Thread(target=self._read, name="comitia reader", daemon=True)
         self._reader.start()
-        threading.Thread(target=self._write, name="comitia asks", daemon=True).start()
+        threading.Thread(target=self._write, name="comitia writer", daemon=True).start()
 
-    def take(self, ask: PendingCall) -> None:
-        """Get an answer for `ask`."""
-        line = None
-        if ask.awaited and (loop := asyncio._get_running_loop()) is not None:
-            used, line = self._last_loop
-            if used is not loop or line is None or line.over:
-                line = self._loop_line(loop)
-        if line is None:
-            self._send([self._written(ask)], at_once=False)
+    def submit(self, call: PendingCall) -> None:
+        """Send `call` without blocking."""
+        channel = None
+        if call.has_callback and (loop := asyncio._get_running_loop()) is not None:
+            used, channel = self._last_loop
+            if used is not loop or channel is None or channel.closed:
+                channel = self._loop_channel(loop)
+        if channel is None:
+            self._send([self._encode(call)], at_once=False)
         else:
-            line.ask(ask)
+            channel.submit(call)
 
-    def take_here(self, ask: PendingCall) -> None:
-        """Get an answer for `ask`, for which this thread then waits."""
-        question = self._written(ask)
-        number, _, data = question
+    def submit_blocking(self, call: PendingCall) -> None:
+        """Send `call` for a blocking caller; where possible, also wait here for its reply."""
+        request = self._encode(call)
+        number, _, data = request
         # A signal handler may interrupt the main thread, which therefore sends nothing for others.
-        apart = threading.get_ident() == self._main or not (
-            self._expected or self._asked or (self._calling and self._calling.busy)
+        direct = threading.get_ident() == self._main or not (
+            self._expected or self._pending or (self._calling and self._calling.busy)
         )
-        if not apart:
-            ask.in_turn = self._turns.loops()
-            self._gathered.append(question)
-            if len(self._gathered) >= self._expected:
-                self._send_gathered()
-            self._turns.wait(ask)
-        elif DIRECT_SEND and len(data) <= ATOMIC_SEND_BYTES and (line := self._line()) is not None:
-            self._calling = line
-            if not (line.send(ask, data) and line.hear(ask, number)):
-                self._ask_elsewhere([ask])
-            elif not line.busy:
-                self._free.append(line)
+        if not direct:
+            call.chained = self._chain.is_looping()
+            self._batch.append(request)
+            if len(self._batch) >= self._expected:
+                self._send_batch()
+            self._chain.wait(call)
+        elif (
+            DIRECT_SEND
+            and len(data) <= ATOMIC_SEND_BYTES
+            and (channel := self._thread_channel()) is not None
+        ):
+            self._calling = channel
+            if not (channel.send(call, data) and channel.receive(call, number)):
+                self._resubmit([call])
+            elif not channel.busy:
+                self._free.append(channel)
         else:
-            self._send([question], at_once=False)
+            self._send([request], at_once=False)
 
-    def _line(self) -> ThreadChannel | None:
-        """Return a connection that no other thread uses; None if there can be none."""
+    def _thread_channel(self) -> ThreadChannel | None:
+        """Return an idle or new channel for this thread; None if none can be opened."""
         try:
             return self._free.pop()
         except IndexError:
-            if self._parting:
+            if self._closing:
                 return None
         try:
-            line = ThreadChannel(self._directory)
+            channel = ThreadChannel(self._directory)
         except OSError:
             return None
-        self._lines.add(line)
-        return line
+        self._channels.add(channel)
+        return channel
 
-    def _ask_elsewhere(self, asks: list[PendingCall]) -> None:
-        """A line has not taken `asks`, or the process has ended without answering them."""
+    def _resubmit(self, calls: list[PendingCall]) -> None:
+        """Resend the retryable `calls` of a failed channel; fail the others with OutcomeUnknown."""
         again = []
-        for ask in asks:
-            if ask.repeatable:
-                again.append(self._written(ask))
+        for call in calls:
+            if call.retryable:
+                again.append(self._encode(call))
             else:
-                ask.end(OutcomeUnknown(ENDED))
+                call.complete(OutcomeUnknown(ENDED))
         if again:
             self._send(again, at_once=False)  # which also finds the next process
 
-    def _written(self, ask: PendingCall) -> EncodedCall:
+    def _encode(self, call: PendingCall) -> EncodedCall:
         number = next(self._numbers)
-        data = encode((number, ask.way, ask.command, ask.until_s))
-        return number, ask, LENGTH.pack(len(data)) + data
+        data = encode((number, call.kind, call.command, call.deadline_s))
+        return number, call, LENGTH.pack(len(data)) + data
 
-    def _send_gathered(self) -> None:
-        """Send the questions of several threads together."""
-        questions: list[EncodedCall] = []
-        while self._gathered:
+    def _send_batch(self) -> None:
+        """Send the batched requests of several threads in one write."""
+        requests: list[EncodedCall] = []
+        while self._batch:
             try:
-                questions.append(self._gathered.popleft())
+                requests.append(self._batch.popleft())
             except IndexError:  # another thread sends them
                 break
-        if questions:
-            self._send(questions, at_once=DIRECT_SEND)
+        if requests:
+            self._send(requests, at_once=DIRECT_SEND)
 
-    def _loop_line(self, loop: asyncio.AbstractEventLoop) -> LoopChannel | None:
-        """Return the connection of `loop`, which runs in this thread; None if there can be none."""
-        line = self._loops.get(loop)
-        if DIRECT_SEND and (line is None or line.over) and not self._parting:
+    def _loop_channel(self, loop: asyncio.AbstractEventLoop) -> LoopChannel | None:
+        """Return the channel of the running event `loop`; None if none can be opened."""
+        channel = self._loops.get(loop)
+        if DIRECT_SEND and (channel is None or channel.closed) and not self._closing:
             try:
-                line = self._loops[loop] = LoopChannel(self._directory, loop, self._ask_elsewhere)
+                channel = self._loops[loop] = LoopChannel(self._directory, loop, self._resubmit)
             except (OSError, NotImplementedError):
                 return None
-            self._lines.add(line)
-        self._last_loop = loop, line
-        return line
+            self._channels.add(channel)
+        self._last_loop = loop, channel
+        return channel
 
-    def _send(self, questions: list[EncodedCall], at_once: bool) -> None:
-        """Send `questions` here, if the system accepts them `at_once`; else the thread does."""
-        numbers, asks, parts = zip(*questions, strict=True)
+    def _send(self, requests: list[EncodedCall], at_once: bool) -> None:
+        """Send `requests` directly if `at_once` and possible; else queue them for the writer."""
+        numbers, calls, parts = zip(*requests, strict=True)
         self._sending.update(numbers)
-        for number, ask, _ in questions:
-            self._asked[number] = ask
-            ask.handed_in = at_once  # before any answer could arrive
+        for number, call, _ in requests:
+            self._pending[number] = call
+            call.submitted = at_once  # before any answer could arrive
         if not (at_once and self._sent_at_once(b"".join(parts))):
-            for ask in asks:
-                ask.handed_in = False
-            self._questions.put(questions)
+            for call in calls:
+                call.submitted = False
+            self._queue.put(requests)
         self._sending.difference_update(numbers)
-        if self.over:  # last, so that either this caller or `_write` finds it
-            self._part()
+        if self.closed:  # last, so that either this caller or `_write` finds it
+            self._fail_pending()
 
     def _sent_at_once(self, data: bytes) -> bool:
         if len(data) > ATOMIC_SEND_BYTES:
             return False
         try:
-            with self._turn:
+            with self._send_lock:
                 return not self._writing and self._socket.send(data, SEND_FLAGS) > 0
         except OSError:  # the socket is full or closed
             return False
 
     def _write(self) -> None:
         more = True
-        while more and (questions := self._questions.get()) is not None:
+        while more and (requests := self._queue.get()) is not None:
             self._writing = True
-            with self._turn:  # every caller that had begun to send has finished
+            with self._send_lock:  # every caller that had begun to send has finished
                 pass
-            with suppress(Empty):  # all waiting questions are sent together
-                while more := (others := self._questions.get_nowait()) is not None:
-                    questions = questions + others
-            self._send_all(questions)
-            if self._questions.empty():
+            with suppress(Empty):  # all queued requests are sent together
+                while more := (others := self._queue.get_nowait()) is not None:
+                    requests = requests + others
+            self._send_all(requests)
+            if self._queue.empty():
                 self._writing = False
-        self._hang_up(socket.SHUT_WR)
-        self._reader.join()  # earlier questions have their answers
-        self.over = True
-        self._part()
+        self._shutdown(socket.SHUT_WR)
+        self._reader.join()  # wait for the replies to earlier requests
+        self.closed = True
+        self._fail_pending()
 
-    def _send_all(self, questions: list[EncodedCall]) -> None:
-        for _, ask, _ in questions:
-            ask.handed_in = True
-        data, sent = memoryview(b"".join([data for _, _, data in questions])), 0
+    def _send_all(self, requests: list[EncodedCall]) -> None:
+        for _, call, _ in requests:
+            call.submitted = True
+        data, sent = memoryview(b"".join([data for _, _, data in requests])), 0
         try:
             while sent < len(data):
                 sent += self._socket.send(data[sent:])
         except OSError:
-            self._hang_up(socket.SHUT_RDWR)
+            self._shutdown(socket.SHUT_RDWR)
             end = 0
-            for _, ask, question in questions:
-                end += len(question)
-                ask.handed_in = end <= sent  # half a question does not count
+            for _, call, request in requests:
+                end += len(request)
+                call.submitted = end <= sent  # the member ignores a partial request
 
     def _read(self) -> None:
         try:
-            self._hear()
+            self._read_replies()
         finally:
-            self._hang_up(socket.SHUT_RDWR)
-            self._questions.put(None)
-            self._wait_no_longer()
+            self._shutdown(socket.SHUT_RDWR)
+            self._queue.put(None)
+            self._flush()
 
-    def _hear(self) -> None:
-        arriving, poll = FrameBuffer(), select.poll()
+    def _read_replies(self) -> None:
+        frames, poll = FrameBuffer(), select.poll()
         poll.register(self._socket, select.POLLIN)
-        held, limit_ms = self._turns.held, GATHER_MS
+        held, limit_ms = self._chain.held, GATHER_MS
         while True:
-            # A caller may have seen the earlier `_expected`, and left its question to wait.
-            if (self._expected or self._gathered or held) and not poll.poll(limit_ms):
-                self._wait_no_longer()
-            if not (size := self._received(arriving.room())):
+            # A caller may have seen the earlier `_expected`, and left its request in the batch.
+            if (self._expected or self._batch or held) and not poll.poll(limit_ms):
+                self._flush()
+            if not (size := self._received(frames.free_space())):
                 break
-            answers = arriving.came(size)
-            together = len(answers) + len(self._gathered)
+            answers = frames.take_frames(size)
+            together = len(answers) + len(self._batch)
             self._expected = together if together > 1 else 0
             for data in answers:
                 self._answer(*_decode(data))
             limit_ms = GATHER_MS + len(held) // TURNS_PER_MS
-            self._turns.wake_next()
+            self._chain.wake_next()
 
-    def _wait_no_longer(self) -> None:
-        """Let no thread wait for another any more."""
+    def _flush(self) -> None:
+        """Send the incomplete batch, and deliver all delayed replies."""
         self._expected = 0  # first: later callers send by themselves
-        self._send_gathered()
-        self._turns.wake_all()
+        self._send_batch()
+        self._chain.wake_all()
 
-    def _answer(self, number: int, fate: CallStatus, reply: bytes) -> None:
+    def _answer(self, number: int, status: CallStatus, reply: bytes) -> None:
         if number == GOODBYE:
-            self._parting = True
-            for line in list(self._lines):
-                line.hang_up(socket.SHUT_WR)
-            self._questions.put(None)
-        elif fate == "again":
-            self._asked[number].handed_in = False  # and goes to the next process
+            self._closing = True
+            for channel in list(self._channels):
+                channel.shutdown(socket.SHUT_WR)
+            self._queue.put(None)
+        elif status == "again":
+            self._pending[number].submitted = False  # and goes to the next process
         else:
-            ask = self._asked.pop(number)
-            outcome = unpack_replies(reply) if fate == "done" else decode_error(fate, reply)
-            if ask.in_turn:
-                self._turns.held.append((ask, outcome))
+            call = self._pending.pop(number)
+            outcome = unpack_replies(reply) if status == "done" else decode_error(status, reply)
+            if call.chained:
+                self._chain.held.append((call, outcome))
             else:
-                ask.end(outcome)
+                call.complete(outcome)
 
-    def _received(self, room: memoryview) -> int:
+    def _received(self, buffer: memoryview) -> int:
         try:
-            return self._socket.recv_into(room)
+            return self._socket.recv_into(buffer)
         except OSError:
             return 0
 
-    def _part(self) -> None:
-        """Send nothing more, and expect no further answers.
+    def _fail_pending(self) -> None:
+        """After a disconnect, pass retryable calls to `lost` and fail the others.
 
-        A question that is just being sent is left to its caller, which comes here when it knows the
-        result.
+        A request that is being sent is left to its sender, which calls this method afterwards.
         """
         again = []
-        for number in list(self._asked):
+        for number in list(self._pending):
             if number in self._sending:
                 continue
-            if (ask := self._asked.pop(number, None)) is None:
+            if (call := self._pending.pop(number, None)) is None:
                 continue  # another thread was here, too
-            if ask.repeatable:
-                again.append(ask)
+            if call.retryable:
+                again.append(call)
             else:
-                ask.end(OutcomeUnknown(ENDED))
+                call.complete(OutcomeUnknown(ENDED))
         self._lost(again)
 
     @property
-    def is_here(self) -> bool:
-        """Return False: the member runs elsewhere."""
+    def in_member_thread(self) -> bool:
+        """Always false, because the member runs in another process."""
         return False
 
     def close(self) -> None:
-        """Close the connection; unanswered calls are `lost`."""
-        self._parting = True
-        self._hang_up(socket.SHUT_RDWR)
-        for line in list(self._lines):
-            line.hang_up(socket.SHUT_RDWR)
+        """Close all connections; pending calls are passed to `lost` if they are retryable."""
+        self._closing = True
+        self._shutdown(socket.SHUT_RDWR)
+        for channel in list(self._channels):
+            channel.shutdown(socket.SHUT_RDWR)
 
-    def _hang_up(self, how: int) -> None:
+    def _shutdown(self, how: int) -> None:
         with suppress(OSError):  # the other side closed first
             self._socket.shutdown(how)
 
-    def let_go(self) -> None:
-        """Forget the connection in a child process: it belongs to the parent."""
-        nowhere = os.open(os.devnull, os.O_RDWR | os.O_CLOEXEC)
-        os.dup2(nowhere, self._socket.fileno(), inheritable=False)
-        for line in list(self._lines):
-            line.let_go(nowhere)
-        os.close(nowhere)
+    def close_inherited(self) -> None:
+        """In a forked child, close the inherited sockets without disturbing the parent."""
+        devnull = os.open(os.devnull, os.O_RDWR | os.O_CLOEXEC)
+        os.dup2(devnull, self._socket.fileno(), inheritable=False)
+        for channel in list(self._channels):
+            channel.close_inherited(devnull)
+        os.close(devnull)

@@ -1,14 +1,13 @@
-"""The Unix socket in a data folder, through which other processes of the program reach its member.
+"""The Unix socket in a data directory, through which other processes reach its member.
 
-    length (4 bytes), then (number, way, command, until when the caller waits)
-    length (4 bytes), then (number, fate, reply)
+    request    length (4 bytes), then (number, kind, command, deadline)
+    reply      length (4 bytes), then (number, status, reply)
 
-An answer with the number `GOODBYE` asks the other process to send no more questions.  It then
-closes its side of the connection; its earlier questions are still answered, so no call is in doubt
-when a member ends.
+A reply with the number `GOODBYE` asks the client to send no more requests.  The client then shuts
+down its side of the connection.  Its earlier requests still get replies, so that a clean shutdown
+leaves no call in doubt.
 
-Deadlines use the clock that all processes of a machine share: `time.monotonic`.  The member's side
-is an asyncio protocol, the other side a thread that reads: `client.py`.
+Deadlines use `time.monotonic`, which all processes of a host share.  The client is in `client.py`.
 """
 
 from __future__ import annotations
@@ -36,9 +35,9 @@ GOODBYE = -1
 LENGTH = struct.Struct("<I")
 BUFFER_BYTES = 1 << 16
 LONGEST_PATH = 100
-"""In bytes: few systems accept longer paths for a socket."""
+"""The longest socket path, in bytes, that all systems accept."""
 OPEN_FILES = "/proc/self/fd"
-"""The folder in which Linux lists the open files of a process."""
+"""The directory in which Linux lists the open files of a process."""
 
 CallStatus = Literal["done", "not", "unknown", "again"]
 RequestFrame = tuple[int, CallKind, list[bytes], float]
@@ -69,7 +68,7 @@ def socket_path(directory: Path) -> Iterator[str]:
 
 
 def open_listener(directory: Path) -> socket.socket:
-    """Return the socket in `directory`, which this process has locked.  Raises OSError."""
+    """Listen on the socket in `directory`, which the caller must have locked.  Raises OSError."""
     (directory / datadir.SOCKET).unlink(missing_ok=True)  # the socket of a process that was killed
     sock = socket.socket(socket.AF_UNIX)
     try:
@@ -85,7 +84,7 @@ def open_listener(directory: Path) -> socket.socket:
 
 
 def encode_outcome(reply: Reply | Exception) -> tuple[CallStatus, bytes]:
-    """Return the outcome of a call, encoded for another process."""
+    """Encode the reply or the error of a call as a status and bytes."""
     if not isinstance(reply, Exception):
         return "done", pack_replies(reply)
     if isinstance(reply, OutcomeUnknown):
@@ -93,92 +92,96 @@ def encode_outcome(reply: Reply | Exception) -> tuple[CallStatus, bytes]:
     return "again" if isinstance(reply, MemberClosed) else "not", str(reply).encode()
 
 
-def decode_error(fate: CallStatus, data: bytes) -> Exception:
-    """Return the exception that another process has encoded."""
-    return (OutcomeUnknown if fate == "unknown" else NotExecuted)(data.decode())
+def decode_error(status: CallStatus, data: bytes) -> Exception:
+    """Decode an error from the member's process."""
+    return (OutcomeUnknown if status == "unknown" else NotExecuted)(data.decode())
 
 
 class MemberClosed(NotExecuted):
-    """The member ends; another process may take over."""
+    """The member is shutting down; the call can be retried once another process takes over."""
 
 
 class FrameBuffer:
-    """Bytes from a socket, in a reused buffer, split into messages by the `LENGTH` before each."""
+    """A reusable receive buffer that splits a byte stream into length-prefixed frames."""
 
     def __init__(self) -> None:
-        self._room = memoryview(bytearray(BUFFER_BYTES))
+        self._buffer = memoryview(bytearray(BUFFER_BYTES))
         self._filled = 0
 
-    def room(self) -> memoryview:
+    def free_space(self) -> memoryview:
         """Return the free part of the buffer."""
         if not self._filled:
-            return self._room
-        if len(self._room) - self._filled < BUFFER_BYTES // 2:
-            self._room = memoryview(bytearray(self._room) + bytes(len(self._room)))
-        return self._room[self._filled :]
+            return self._buffer
+        if len(self._buffer) - self._filled < BUFFER_BYTES // 2:
+            self._buffer = memoryview(bytearray(self._buffer) + bytes(len(self._buffer)))
+        return self._buffer[self._filled :]
 
-    def came(self, size: int) -> list[memoryview]:
-        """Take note of `size` new bytes there; return the complete messages.
+    def take_frames(self, size: int) -> list[memoryview]:
+        """Account for `size` bytes received into `free_space`, and return the complete frames.
 
-        They are valid until `room` is called again.
+        The frames are valid until the next call of `free_space`.
         """
-        room, start = self._room, 0
+        buffer, start = self._buffer, 0
         filled = self._filled + size
         found = []
         while (body := start + _HEAD) <= filled:
-            end = body + _length_at(room, start)[0]
+            end = body + _length_at(buffer, start)[0]
             if end > filled:
                 break
-            found.append(room[body:end])
+            found.append(buffer[body:end])
             start = end
         self._filled = rest = filled - start
-        if start and (rest or len(room) > BUFFER_BYTES):  # the messages keep the old buffer
-            self._room = memoryview(bytearray(rest + BUFFER_BYTES if rest else BUFFER_BYTES))
-            self._room[:rest] = room[start:filled]
+        if start and (rest or len(buffer) > BUFFER_BYTES):  # the frames keep the old buffer
+            self._buffer = memoryview(bytearray(rest + BUFFER_BYTES if rest else BUFFER_BYTES))
+            self._buffer[:rest] = buffer[start:filled]
         return found
 
 
 class IPCConnection(asyncio.BufferedProtocol):
-    """The connection of one other process."""
+    """The member's side of a connection from another process."""
 
-    def __init__(self, take: Callable[[list[PendingCall]], None], all: set[IPCConnection]) -> None:
-        """`all` are the present connections."""
-        self._take, self._all = take, all
+    def __init__(
+        self, submit: Callable[[list[PendingCall]], None], connections: set[IPCConnection]
+    ) -> None:
+        """`submit` receives the calls; `connections` contains this one while it is open."""
+        self._submit, self._connections = submit, connections
         self._loop = asyncio.get_running_loop()
-        self._arriving = FrameBuffer()
+        self._frames = FrameBuffer()
         self._answers: list[bytes] = []
         self._flushes_soon = False
-        self._due = 0  # the questions without an answer
+        self._due = 0  # the number of calls without a reply
         self._transport: asyncio.Transport | None = None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         assert isinstance(transport, asyncio.Transport)
         self._transport = transport
-        self._all.add(self)
+        self._connections.add(self)
 
     def connection_lost(self, error: Exception | None) -> None:
-        self._all.discard(self)
+        self._connections.discard(self)
 
     def get_buffer(self, sizehint: int) -> memoryview:
-        return self._arriving.room()
+        return self._frames.free_space()
 
     def buffer_updated(self, nbytes: int) -> None:
-        asked, now_s = [], time.monotonic()
-        for data in self._arriving.came(nbytes):
+        calls, now_s = [], time.monotonic()
+        for data in self._frames.take_frames(nbytes):
             try:
-                number, way, command, until_s = _decode(data)
+                number, kind, command, deadline_s = _decode(data)
             except msgspec.MsgspecError:  # another version of Comitia: it must connect anew
                 self.abort()
                 return
-            asked.append(PendingCall(way, command, until_s - now_s, partial(self._tell, number)))
-        if asked:
-            self._due += len(asked)
-            self._take(asked)
-        if len(asked) > 1 and way == "query":
-            self._flush_soon()  # right behind the step that answers queries, in the same turn
+            calls.append(
+                PendingCall(kind, command, deadline_s - now_s, partial(self._on_reply, number))
+            )
+        if calls:
+            self._due += len(calls)
+            self._submit(calls)
+        if len(calls) > 1 and kind == "query":
+            self._flush_soon()  # runs right after the step that answers the queries
 
-    def _tell(self, number: int, ask: PendingCall) -> None:
-        if type(reply := ask.reply) is bytes:  # as nearly always
+    def _on_reply(self, number: int, call: PendingCall) -> None:
+        if type(reply := call.reply) is bytes:  # as nearly always
             data = encode((number, "done", pack_replies(reply)))
         else:
             data = encode((number, *encode_outcome(reply)))
@@ -194,23 +197,23 @@ class IPCConnection(asyncio.BufferedProtocol):
         self._loop.call_soon(self._flush)
 
     def _flush(self) -> None:
-        """Write the answers so far at once: the last one that is due, or those of this turn."""
+        """Write all buffered replies in one system call."""
         self._flushes_soon = False
         if self._answers and self._transport is not None and not self._transport.is_closing():
             self._transport.write(b"".join(self._answers))
         self._answers.clear()
 
-    def part(self) -> None:
-        """Ask the process to leave when it has all its answers."""
+    def send_goodbye(self) -> None:
+        """Send `GOODBYE`, which asks the client to disconnect once it has all its replies."""
         data = encode((GOODBYE, "again", b""))
         self._answers += LENGTH.pack(len(data)), data
         self._flush()
 
     def eof_received(self) -> None:
-        """The process has no more questions: the connection ends once it has read its answers."""
+        """Flush the replies, because asyncio now closes the connection."""
         self._flush()
 
     def abort(self) -> None:
-        """Disconnect the process."""
+        """Close the connection immediately."""
         if self._transport is not None:
             self._transport.abort()
