@@ -24,6 +24,7 @@ from typing import Any
 
 import msgspec
 
+from comitia._deprecated.stored_names import CURRENT_NAMES, STORED_NAMES
 from comitia.embedded.record_fields import fields, fields_by_position, fill_defaults
 
 _REF, _LIST, _TUPLE, _SET, _FROZEN, _MAP, _DICT = range(7)
@@ -121,13 +122,14 @@ class Serializer:
                     "later does not find it: define it in a module"
                 )
             self._inner[name] = kind
-        return f"{'' if module == self._home else module}:{name}"
+        current = f"{'' if module == self._home else module}:{name}"
+        return STORED_NAMES.get(current, current)
 
     def named(self, name: str) -> type:
         """Return the class that is stored under `name`.  Raises LookupError."""
         if name == ":":
             return self._root
-        module, _, path = name.partition(":")
+        module, _, path = CURRENT_NAMES.get(name, name).partition(":")
         module = module or self._home
         if path in self._inner:
             return self._inner[path]

@@ -1,0 +1,64 @@
+"""Old and new members store Comitia's own classes in replicated objects under the same names."""
+
+from __future__ import annotations
+
+import pkgutil
+import subprocess
+import sys
+import tarfile
+import warnings
+from io import BytesIO
+from pathlib import Path
+
+import pytest
+from test_released import extract
+
+from comitia._deprecated.stored_names import CURRENT_NAMES
+from comitia.embedded.serialization import Serializer
+
+ROOT = Path(__file__).parents[2]
+RELEASE = "1dfa304"
+
+PACK = """
+import pkgutil, sys
+sys.path.insert(0, sys.argv[1])
+import comitia
+from comitia.coordination.backend import Holder, Place
+from comitia.embedded.values import Values
+
+errors = [getattr(comitia, name) for name in comitia.__all__ if name[0].isupper()]
+errors += [kind for kind in map(pkgutil.resolve_name, sys.argv[2:]) if issubclass(kind, Exception)]
+kept = [Holder(7, "host"), Place("lock", "x", [(7, "", "me")], 0)]
+kept += [kind.__new__(kind, "why") for kind in errors]
+data = Values(int).pack(kept)
+assert list(map(type, Values(int).unpack(data))) == list(map(type, kept))
+print(data.hex())
+"""
+
+
+@pytest.mark.parametrize("stored", CURRENT_NAMES)
+def test_a_moved_class_is_written_and_read_under_its_released_name(stored: str) -> None:
+    serializer = Serializer(int)
+    with warnings.catch_warnings(action="error"):  # the program has used no deprecated name
+        kind = pkgutil.resolve_name(CURRENT_NAMES[stored])
+        assert serializer.name(kind) == stored
+        assert serializer.named(stored) is kind
+
+
+@pytest.mark.slow
+def test_both_versions_write_holders_and_exceptions_as_the_same_bytes(tmp_path: Path) -> None:
+    archive = subprocess.run(["git", "archive", RELEASE, "src"], cwd=ROOT, capture_output=True)
+    if archive.returncode:
+        pytest.skip(f"the history of this copy does not reach back to {RELEASE}")
+    with tarfile.open(fileobj=BytesIO(archive.stdout)) as tar:
+        extract(tar, tmp_path)
+    old, new = (
+        subprocess.run(
+            [sys.executable, "-c", PACK, source, *CURRENT_NAMES],
+            stdout=subprocess.PIPE,
+            check=True,
+            env={},
+        ).stdout
+        for source in (tmp_path / "src", ROOT / "src")
+    )
+    assert old == new
