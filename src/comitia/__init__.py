@@ -1,6 +1,6 @@
-"""Comitia: every consensus protocol of the field, from its paper to production.
+"""Comitia: consensus protocols in Python, from the paper to production.
 
-What programs use is imported when they use it, so that `import comitia` is quick.
+The public names are imported on first use, so that `import comitia` is quick.
 """
 
 from __future__ import annotations
@@ -76,5 +76,5 @@ def __getattr__(name: str) -> Any:
 
 
 def __dir__() -> list[str]:
-    """Show what programs use, also before it is imported."""
+    """List the public names, including those that are not imported yet."""
     return [*__all__, "__version__"]

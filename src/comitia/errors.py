@@ -1,7 +1,9 @@
-"""The base of every exception that the library raises for reasons of its own."""
+"""The base class of Comitia's exceptions."""
 
 from __future__ import annotations
 
 
 class Error(Exception):
-    """Catch it where one handler serves for locks, calls and all else that comitia offers."""
+    """The base of Comitia's exceptions: catch it to handle errors of locks and calls in
+    one place.
+    """

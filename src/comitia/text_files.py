@@ -1,4 +1,4 @@
-"""Reads text files as people save them.
+"""Reads text files in any Unicode encoding, and with any line ends.
 
 The first bytes of a file determine its encoding: UTF-8, UTF-16 or UTF-32, each with or without a
 byte-order mark.  Legacy encodings such as Latin-1 and GBK cannot be told apart, so they are never
@@ -22,12 +22,14 @@ Errors = Literal["strict", "surrogateescape", "replace"]
 
 _MARK = "\ufeff"
 _MARKED = ("utf-32-le", "utf-32-be", "utf-16-le", "utf-16-be", "utf-8")
-"""The mark of UTF-32-LE begins with that of UTF-16-LE, so the order matters."""
+"""Encodings with a byte-order mark.  UTF-32-LE comes first, because its mark begins with that of
+UTF-16-LE.
+"""
 _KEPT = re.compile("[\udc80-\udcff]")
 
 
 class TextError(Error, ValueError):
-    """Bytes are no text; the message names the line."""
+    """A file cannot be decoded as text; the message names the line."""
 
 
 def text_in(data: bytes, errors: Errors = "strict") -> str:
@@ -37,7 +39,10 @@ def text_in(data: bytes, errors: Errors = "strict") -> str:
 
 
 def lines_in(file: IO[bytes]) -> Iterator[str]:
-    """Yield the lines of `text_in` while a file is read, which may be a pipe.  Raises TextError."""
+    """Yield the lines of a file or pipe as they are read, decoded as by `text_in`.
+
+    Raises TextError.
+    """
     head = file.read(4)
     mark, encoding = _encoding(head)
     rest = io.BufferedReader(_Prefixed(head[len(mark) :], file))
@@ -51,9 +56,9 @@ def lines_in(file: IO[bytes]) -> Iterator[str]:
 
 
 def decode(data: bytes, errors: Errors = "strict", *, final: bool = True) -> str:
-    """Return the text of a file, with its own line ends.  Raises TextError.
+    """Return the text of a file, without changing its line ends.  Raises TextError.
 
-    Unless `final`, the last character may be cut, and is then left out.
+    If `final` is false, `data` may end in the middle of a character, which is then left out.
     """
     mark, encoding = _encoding(data)
     data = data[len(mark) :]
@@ -66,13 +71,13 @@ def decode(data: bytes, errors: Errors = "strict", *, final: bool = True) -> str
 
 
 def encode_like(original: bytes, text: str) -> bytes:
-    """Return `text` with the mark and the encoding of `original`: the inverse of `decode`."""
+    """Encode `text` with the byte-order mark and encoding of `original`; this undoes `decode`."""
     mark, encoding = _encoding(original)
     return mark + text.encode(encoding, "surrogateescape")
 
 
 def undecoded(text: str) -> str:
-    """Return advice if `text` has kept a byte that is not UTF-8; otherwise the empty string."""
+    """Return an error message if `text` contains an escaped non-UTF-8 byte, otherwise ""."""
     found = _KEPT.search(text)
     return _advice(ord(found[0]) & 0xFF, "utf-8") if found else ""
 
@@ -90,7 +95,7 @@ def _encoding(data: bytes) -> tuple[bytes, str]:
 
 
 class _Prefixed(io.RawIOBase):
-    """A file, after the bytes that were already taken from it."""
+    """A stream that returns the bytes already read from a file, and then the rest of it."""
 
     def __init__(self, head: bytes, file: IO[bytes]) -> None:
         self._head = head

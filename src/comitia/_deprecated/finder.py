@@ -70,7 +70,7 @@ class AliasFinder:
     def find_spec(
         self, name: str, path: Sequence[str] | None, target: ModuleType | None = None
     ) -> ModuleSpec | None:
-        """Return the spec of such a module; None leaves a module to the other finders."""
+        """Return the spec of a module that has aliases; None leaves it to the other finders."""
         if not name.startswith(_ROOT):
             return None
         module = name.removeprefix(_ROOT)
@@ -188,7 +188,7 @@ def _resolve(module: str, name: str) -> Any:
 
 
 def _is_submodule_or_special(package: str, name: str) -> bool:
-    """Return whether Python itself asks for `name`, as it does before it imports a submodule."""
+    """Return whether `name` is a submodule or a dunder name, which Python itself looks up."""
     from importlib.util import find_spec
 
     return name.startswith("__") or find_spec(f"{_ROOT}{package}.{name}") is not None

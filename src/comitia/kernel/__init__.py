@@ -1,4 +1,7 @@
-"""The contract of a protocol: read `node.py` first, then `request.py` and `replica.py`."""
+"""The interface between a consensus protocol and the runtimes that execute it.
+
+Read `node.py` first, then `request.py` and `replica.py`.
+"""
 
 from comitia.kernel.ballot import ZERO, Ballot
 from comitia.kernel.codec import Codec, DecodeError

@@ -1,32 +1,31 @@
-"""Admission: which nodes may take part, given what their logs cannot tell about lost or copied
-disks.
+"""Admission: keeps members with a lost or outdated disk out of the cluster.
 
-A protocol is safe as long as every member remembers what it promised.  A member whose disk was
-lost, or replaced by an older copy, has forgotten its promises, and its log does not show it.  The
-other members can tell:
+A protocol is safe as long as every member remembers its votes and promises.  A member whose disk
+was lost, or replaced by an older copy, has forgotten them, and its own log does not show that.  The
+other members can detect it:
 
-- Each data folder draws a `disk` id at its first start; each cluster has an id, which follows from
-  the disks of its founders.
-- When two members connect, and then once per second, each tells the other its identity and how far
-  its log has been written (`mark`).  Each remembers what the others said.  A node that returns
-  under a known number with another disk, or without a part of its former log, is refused by name.
-- A mark alone is not enough: a node that runs on an older copy writes to its log as well, and would
-  soon pass the mark that the others remember.  So each process draws an id (`Incarnation`), and a
-  returning node lists the processes that wrote its log: the one that the others know must be among
-  them.
-- A cluster is founded by all its founders or not at all: a founder is `ready` when all have met the
-  same disks, and takes part when all are ready.  So members that have lost their disks can never
-  start a new cluster beside a survivor that still has the data.
+- Each data directory gets a random `disk` id at its first start.  Each cluster has an id, which is
+  computed from the disk ids of its initial members.
+- When two members connect, and then once per second, each sends the other its identity and the
+  length of its log (`mark`).  Each remembers what the others sent.  A node that returns under a
+  known number with another disk, or without a part of its former log, is refused.
+- The mark alone is not enough: a node that runs on an older copy writes to its log as well, and
+  would soon pass the mark that the others remember.  So each process gets a random id
+  (`Incarnation`), and a returning node lists the processes that wrote its log.  The one that the
+  others know must be among them.
+- A cluster is bootstrapped by all its initial members or not at all.  An initial member is `ready`
+  when all have seen the same disks, and takes part when all are ready.  So members that have lost
+  their disks can never start a new cluster beside a survivor that still has the data.
 
-In protocols that tolerate lying members, and so forgetful ones, a member that has lost its disk
-rejoins under its old number.  With an empty disk it first `asks` the others which disk they know
-under that number.  If it was another one, the member declares that its own disk comes `after` it:
-the others then admit the new disk and refuse the lost one.
+Protocols that tolerate Byzantine members also tolerate forgetful ones, so there a member that has
+lost its disk rejoins under its old number.  With an empty disk it first `asks` the others which
+disk they know under that number.  If it was another one, the member declares that its own disk
+comes `after` it; the others then admit the new disk and refuse the lost one.
 
 One case cannot be detected: members that have heard nothing of a disk since it was copied, neither
-from its owner nor from another member, take the older copy for the disk itself.
+from its owner nor from another member, accept the older copy.
 
-Hosts keep `DiskIdentity` on disk and carry `Introduction`s; simulated hosts use the same class.
+A host, real or simulated, stores the `DiskIdentity` and sends each peer an `Introduction`.
 """
 
 from __future__ import annotations
@@ -38,7 +37,7 @@ from comitia.kernel.message import Record, replace
 from comitia.kernel.node import NodeId
 
 InitialMembers = tuple[tuple[NodeId, bytes], ...]
-"""Members with the ids of their disks, in order."""
+"""The members that bootstrap a cluster, each with the id of its disk, sorted."""
 
 
 class Disk(Record):
@@ -52,7 +51,7 @@ class Disk(Record):
 
 
 class Incarnation(Record):
-    """One process that wrote a log."""
+    """One run of a member's process, from its start to its stop or crash."""
 
     id: bytes
     since: int
@@ -60,37 +59,42 @@ class Incarnation(Record):
 
 
 class SourceCluster(Record):
-    """A cluster whose data this cluster was made from."""
+    """An earlier cluster from whose data this one was restored or rescued."""
 
     id: bytes
     name: str
     lost: bool = False
-    """Whether that cluster was given up: its members must then not serve beside this cluster."""
+    """Whether that cluster was declared lost; its members must then never serve again."""
 
 
 MAX_INCARNATIONS = 50
-"""The number of latest lives that a member remembers and sends to others."""
+"""How many of its latest incarnations a member remembers and sends to others."""
 
 
 class DiskIdentity(Record):
-    """The identity and the knowledge of others that a member keeps beside its log."""
+    """What a member stores beside its log: its own ids, and the peers' disks that it knows."""
 
     disk: bytes
-    """Drawn at the first start of the data folder."""
+    """A random id, chosen at the first start in this data directory."""
     cluster: bytes = b""
-    """The cluster's id; empty before it is founded or joined."""
+    """The cluster's id; empty until the member has bootstrapped or joined a cluster."""
     settled: bool = True
-    """False for data older than cluster ids: members then agree on the smallest id drawn."""
+    """False for data from a version without cluster ids.  Each member then chooses a random id, and
+    all adopt the smallest.
+    """
     founders: InitialMembers = ()
-    """The founders with which this founder is ready; it never agrees to others."""
+    """The initial members that this one has committed to bootstrap with; never changed afterwards.
+    """
     known: tuple[tuple[NodeId, Disk], ...] = ()
-    """The disks of members, in order; this one is among them only when it is an older copy."""
+    """The other members' disks, sorted.  This member's own is listed only if a peer has reported it
+    as an older copy.
+    """
     lives: tuple[Incarnation, ...] = ()
-    """The processes that wrote this log, the present one last."""
+    """The incarnations that wrote this log; the current one is last."""
     number: NodeId = 0
-    """The number given to this member when its configured number was lost with a disk, ..."""
+    """The member's new number, if it lost its disk and so its configured number."""
     instead_of: NodeId = 0
-    """... and that lost number; 0 where the configuration holds."""
+    """The configured number that `number` replaces; 0 if the configured number is valid."""
     after: tuple[bytes, ...] = ()
     """The disks that this member had before and has lost, in protocols that let it rejoin."""
     origins: tuple[SourceCluster, ...] = ()
@@ -98,7 +102,7 @@ class DiskIdentity(Record):
 
 
 def without_marks(identity: DiskIdentity) -> tuple[object, ...]:
-    """Return the part of `identity` that must be on disk before this member sends anything more.
+    """Return the part of `identity` that must be durable before this member sends anything more.
 
     The marks of others' logs are left out, because they change with every record.
     """
@@ -107,25 +111,25 @@ def without_marks(identity: DiskIdentity) -> tuple[object, ...]:
 
 
 class Introduction(Record):
-    """The description of itself that a member sends to others."""
+    """A member's identity and its knowledge of other disks, as it sends them to its peers."""
 
     disk: Disk
     cluster: bytes = b""
     settled: bool = True
     founding: bool = False
-    """Whether this member waits for its cluster to be founded."""
+    """Whether this member waits for its cluster to be bootstrapped."""
     founders: InitialMembers = ()
-    """The founders this member has met, itself included; empty until it has met them all."""
+    """The initial members with their disks; empty until this member has met them all."""
     ready: bool = False
     known: tuple[tuple[NodeId, Disk], ...] = ()
     lives: tuple[Incarnation, ...] = ()
     after: tuple[bytes, ...] = ()
     asks: bool = False
-    """Whether this member waits to learn if it took part before, and takes no part until then."""
+    """Whether this member has an empty disk, and waits to learn if it had another one before."""
 
 
 class PeerRefusal(Record):
-    """Why two nodes do not talk to each other."""
+    """The reason why a node refuses the connection with a peer."""
 
     reason: str
     outdated: NodeId = 0
@@ -133,7 +137,7 @@ class PeerRefusal(Record):
 
 
 def cluster_id(name: str, founders: InitialMembers) -> bytes:
-    """Return the id of the cluster that these disks found: the same wherever it is computed."""
+    """Return the id of the cluster that `founders` bootstrap; every member computes the same."""
     digest = blake2b(name.encode(), digest_size=16)
     for id, disk in founders:
         digest.update(id.to_bytes(8, "big") + disk)
@@ -141,34 +145,34 @@ def cluster_id(name: str, founders: InitialMembers) -> bytes:
 
 
 def short(id: bytes) -> str:
-    """Return the form of `id` that people see."""
+    """Return the abbreviation of `id` that messages show."""
     return id.hex()[:8] or "none"
 
 
 class Admission:
-    """One member's view of which nodes may take part."""
+    """Decides for one member which peers it admits, and when its cluster is bootstrapped."""
 
     def __init__(
         self, id: NodeId, name: str, identity: DiskIdentity, founders: Collection[NodeId] = ()
     ) -> None:
-        """`founders` are those named in the configuration if this node is among them.
+        """`founders` are the configured initial members, if this node is one of them.
 
-        Otherwise there are none, and the node joins the first cluster it meets.
+        Otherwise pass none; the node then joins the first cluster that it meets.
         """
         self.id, self.name, self.identity = id, name, identity
         self.mark = 0
         """The durable length of this member's own log."""
         self.asks = False
-        """Does this member wait to learn whether it had another disk before?"""
+        """Whether this member waits to learn if it had another disk before."""
         self.members = frozenset(founders)
         """Voters and learners, as far as this member knows."""
         self._founders = frozenset(founders) if not identity.cluster else frozenset()
-        self._dialled: dict[NodeId, bytes] = {}  # the disks of founders found at their addresses
+        self._dialled: dict[NodeId, bytes] = {}  # the disk of each initial member that was dialled
         self._heard: dict[NodeId, Introduction] = {}
         self._found()
 
     def start(self, mark: int, life: bytes) -> PeerRefusal | None:
-        """This process, which drew `life`, begins with a log that ends at `mark`.
+        """Record the start of the incarnation with the id `life`, whose log ends at `mark`.
 
         Return a refusal if another member has already reported this disk as an older copy.
         """
@@ -182,12 +186,12 @@ class Admission:
 
     @property
     def founding(self) -> bool:
-        """Whether this member must wait: its cluster is not founded."""
+        """Whether this member must wait because its cluster is not bootstrapped yet."""
         return bool(self._founders) and not self.identity.cluster
 
     @property
     def missing(self) -> list[NodeId]:
-        """The founders that this member still waits for, while `founding`."""
+        """The initial members that are not ready yet, while this member is `founding`."""
         ready = [
             id
             for id, intro in self._heard.items()
@@ -197,7 +201,10 @@ class Admission:
 
     @property
     def disagreeing(self) -> tuple[NodeId, list[NodeId], list[NodeId]] | None:
-        """A founder with another list, while `founding`: its id, its founders, and ours."""
+        """A peer that was started with other initial members: its id, its list and ours.
+
+        None if there is no such peer.  Only meaningful while this member is `founding`.
+        """
         for id, intro in self._heard.items():
             named = [founder for founder, _ in intro.founders]
             if intro.founding and named and set(named) != self._founders:
@@ -205,7 +212,7 @@ class Admission:
         return None
 
     def introduction(self) -> Introduction:
-        """Return what this member tells others about itself now."""
+        """Return the introduction that this member sends to its peers now."""
         identity = self.identity
         return Introduction(
             Disk(identity.disk, self.mark, identity.lives[-1].id if identity.lives else b""),
@@ -223,8 +230,8 @@ class Admission:
     def refusal(
         self, peer: NodeId, intro: Introduction, dialled: bool = False
     ) -> PeerRefusal | None:
-        """Return why this member refuses to talk to `peer`, which sent `intro`; None if it accepts
-        it.
+        """Return why this member refuses `peer`, which has sent `intro`; None if it admits the
+        peer.
 
         If `dialled`, this member reached `peer` at its configured address; otherwise the caller
         only claims to be `peer`.
@@ -260,7 +267,9 @@ class Admission:
         return None
 
     def met(self, peer: NodeId, intro: Introduction, dialled: bool = False) -> None:
-        """Note `intro` from `peer`, which was accepted; `dialled` if reached at its address."""
+        """Record the introduction of an admitted peer; `dialled` means reached at its
+        own address.
+        """
         self._heard[peer] = intro
         if dialled and peer in self._founders and intro.founding:
             self._dialled[peer] = intro.disk.id
@@ -269,35 +278,35 @@ class Admission:
         else:
             self._agree(intro)
         if self.identity.cluster and intro.cluster == self.identity.cluster:
-            # A node that is not yet a member has promised nothing; one that peers know was one.
+            # Remember only present and former members: other nodes have cast no votes.
             itself = [(peer, intro.disk)] if peer in self.members or self._knows(peer) else []
             self._remember([*itself, *intro.known], intro.after)
             self._settle()
 
     def outdated(self, intro: Introduction) -> None:
-        """The sender of `intro` knows more of this disk than it holds: the disk is an older copy.
+        """Record that `intro` shows this member's disk to be an older copy.
 
-        This member remembers that, since a copy restarted often enough would outlast
-        `MAX_INCARNATIONS`.
+        The member stores this fact, because after `MAX_INCARNATIONS` restarts its peers could no
+        longer detect it.
         """
         newer = dict(intro.known)[self.id]
         known = {**dict(self.identity.known), self.id: newer}
         self.identity = replace(self.identity, known=tuple(sorted(known.items(), key=_number)))
 
     def lacks(self, known: Disk) -> bool:
-        """Does `known`, a record of this member's disk, show another or a newer disk?"""
+        """Return whether `known`, a peer's record of this member, shows another or a newer disk."""
         return _contradiction(self.id, self.introduction(), {self.id: known}) is not None
 
     def _knows(self, peer: NodeId) -> bool:
         return any(id == peer for id, _ in self.identity.known)
 
     def _met(self) -> InitialMembers:
-        """Return the disks of all founders, or nothing until this member has met them all."""
+        """Return the disks of all initial members; empty until this member has met them all."""
         disks = {**self._dialled, self.id: self.identity.disk}
         return tuple(sorted(disks.items())) if disks.keys() == self._founders else ()
 
     def _found(self) -> None:
-        """Take the next step in founding the cluster that the other founders' progress allows."""
+        """Advance the bootstrap as far as the other initial members' introductions allow."""
         if not self._founders:
             return
         others = [self._heard.get(id) for id in sorted(self._founders - {self.id})]
@@ -324,7 +333,7 @@ class Admission:
         self.identity = replace(self.identity, cluster=self._cluster(), known=known)
 
     def _agree(self, intro: Introduction) -> None:
-        """Join the sender's cluster, or settle on one id where the data are older than such ids."""
+        """Adopt the sender's cluster id if this member has none, or has only a provisional one."""
         mine = self.identity
         if not intro.cluster or intro.cluster == mine.cluster:
             return
@@ -334,7 +343,7 @@ class Admission:
             self.identity = replace(mine, cluster=intro.cluster, settled=intro.settled)
 
     def _settle(self) -> None:
-        """The id stands once every member has it."""
+        """Make a provisional cluster id final once every member has adopted it."""
         if not self.identity.settled:
             others = [self._heard.get(id) for id in self.members - {self.id}]
             if all(
@@ -363,7 +372,7 @@ def _number(item: tuple[NodeId, Disk]) -> NodeId:
 def _contradiction(
     id: NodeId, intro: Introduction, known: Mapping[NodeId, Disk]
 ) -> PeerRefusal | None:
-    """Return why n`id`, which sent `intro`, contradicts what is known of it; None if it agrees."""
+    """Return a refusal if the introduction of member `id` contradicts its entry in `known`."""
     old = known.get(id)
     if old is None or (old.id != intro.disk.id and (intro.asks or old.id in intro.after)):
         return None
@@ -389,12 +398,12 @@ def _contradiction(
 
 
 def _forgot(intro: Introduction, old: Disk) -> bool:
-    """Does the log behind `intro` lack a part that its disk is known to have held (`old`)?"""
+    """Return whether the sender of `intro` has lost a part of the log that `old` records."""
     lives = intro.lives
     if not old.life:
         return intro.disk.mark < old.mark
     for place, life in enumerate(lives):
         if life.id == old.life:
-            # That process's writes are still there, as far as the later processes found them.
+            # Writes are lost if a later incarnation started with a shorter log.
             return any(later.since < old.mark for later in lives[place + 1 :])
     return len(lives) < MAX_INCARNATIONS or lives[0].since < old.mark

@@ -25,7 +25,7 @@ ZERO = Ballot(0, 0)
 """Smaller than every ballot a proposer tries."""
 
 FORGOTTEN: Final = 1 << 20
-"""The number of ballots that a member of a register protocol skips after a start.
+"""How many ballots a member of a register protocol skips when it starts.
 
 When disks are copied one after another while the cluster runs, the copies are some seconds apart.
 If a member restored from an early copy did not skip numbers, values in a later copy would win over

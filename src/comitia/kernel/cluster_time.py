@@ -6,16 +6,16 @@ correct it, and sometimes it is wrong by an hour.  So members keep a time of the
 
 - It runs with each member's *elapsed* clock, which counts since the machine started and is never
   set.  When such a clock errs, it has nearly always stood still together with its machine, and
-  hardly ever run ahead.  So the latest of the times that the members show and the log has seen is
-  right.
+  hardly ever run ahead.  So the latest time that any member reports, or that the log contains, is
+  the right one.
 - Wall clocks decide only the starting time, and only when no running member knows the time.
   Starting too late would end locks that are still held; starting too early lets keys live longer,
   by at most the time the cluster was down.  So the start is the lower median of those clocks that
   are not behind the log.
-- While the clocks of a majority agree, cluster time is slowly drawn towards them, so that EXPIREAT
-  means what it says and no key is affected noticeably.
+- While the clocks of a majority agree, cluster time is slowly adjusted (slewed) towards them, so
+  that EXPIREAT means what it says and no key is affected noticeably.
 
-Hosts, simulated and real, feed a `ClusterClock` with their own clocks and with what other members
+Each host, simulated or real, feeds a `ClusterClock` with its own clocks and with what other members
 send.
 """
 
@@ -31,7 +31,7 @@ REPORT_INTERVAL_MS = 1000
 FRESH_MS = 5 * REPORT_INTERVAL_MS
 """A member's clock report that is older than this no longer counts."""
 AGREE_MS = 500
-"""Clocks this close to each other agree; one further away from cluster time is wrong."""
+"""Clocks within this distance agree; a clock further from cluster time counts as wrong."""
 FASTER_MS, SLOWER_MS = 1, 50
 """The most that cluster time may gain or lose per `REPORT_INTERVAL_MS` to approach a majority's
 clocks.
@@ -41,7 +41,7 @@ A key that ends early may be a lock that is still held; one that lives 5 % longe
 
 
 class ClockReport(Record):
-    """A member's report on its clocks."""
+    """The last wall time and cluster time that a peer has reported."""
 
     wall_ms: int
     time_ms: int
@@ -51,7 +51,7 @@ class ClockReport(Record):
 
 
 class ClusterClock(Record):
-    """Cluster time as one member has it.
+    """One member's estimate of cluster time.
 
     `elapsed_ms` and `wall_ms` are always what this member's clocks show at the moment of the call.
     """
@@ -61,7 +61,7 @@ class ClusterClock(Record):
     """Cluster time when the elapsed clock showed `at_ms`; 0 while it is not known."""
     at_ms: int = 0
     drawn_ms: int = 0
-    """The amount that cluster time gains, or loses, in the `REPORT_INTERVAL_MS` after `at_ms`."""
+    """The slew: how much cluster time gains or loses in the interval after `at_ms`."""
     others: tuple[tuple[NodeId, ClockReport], ...] = ()
     kept: tuple[int, int] = (0, 0)
     """Cluster time and the elapsed clock, as saved before this process started."""
@@ -72,7 +72,7 @@ class ClusterClock(Record):
         return self.time_ms > 0
 
     def now(self, elapsed_ms: int) -> int:
-        """Return cluster time, which is `known`."""
+        """Return cluster time; call this only if it is `known`."""
         passed_ms = elapsed_ms - self.at_ms
         return (
             self.time_ms
@@ -81,7 +81,9 @@ class ClusterClock(Record):
         )
 
     def heard(self, peer: NodeId, elapsed_ms: int, wall_ms: int, time_ms: int) -> ClusterClock:
-        """`peer` says that its clock shows `wall_ms` and cluster time is `time_ms`, or 0."""
+        """Return the clock after a report of `peer`; `time_ms` is 0 if the peer has no cluster
+        time.
+        """
         others = dict(self.others)
         others[peer] = ClockReport(wall_ms, time_ms, elapsed_ms)
         clock = replace(self, others=tuple(sorted(others.items())))
@@ -91,12 +93,12 @@ class ClusterClock(Record):
         return clock.reached(elapsed_ms, time_ms)
 
     def counted(self, elapsed_ms: int) -> int:
-        """Return what cluster time is now if it went on since it was `kept`; 0 if it was not."""
+        """Return cluster time, extrapolated from the saved time in `kept`; 0 if none was saved."""
         time_ms, at_ms = self.kept
         return time_ms + elapsed_ms - at_ms if time_ms else 0
 
     def reached(self, elapsed_ms: int, time_ms: int) -> ClusterClock:
-        """Cluster time is `time_ms` or later: a member has come so far, or the log has."""
+        """Return the clock advanced to at least `time_ms`, a time from a peer or from the log."""
         if time_ms <= (self.now(elapsed_ms) if self.known else 0):
             return self
         return replace(self, time_ms=time_ms, at_ms=elapsed_ms, drawn_ms=0)
@@ -108,10 +110,10 @@ class ClusterClock(Record):
         silent: Collection[NodeId] = (),
         alone: bool = False,
     ) -> bool:
-        """Should this member start cluster time, in a protocol without a leader?
+        """Return whether this member should start cluster time, in a protocol without a leader.
 
-        Once a majority of members have met, the one with the lowest number starts it.  Where
-        members do not take the time over from others (`alone`), each starts its own.  The `silent`
+        Once a majority of members have met, the one with the lowest number starts it.  With
+        `alone`, members do not trust each other's time, and each starts its own.  The `silent`
         members run a version that does not report clocks.
         """
         told = {self.id, *self._fresh(elapsed_ms)}.intersection(voters)
@@ -125,7 +127,7 @@ class ClusterClock(Record):
         voters: Collection[NodeId],
         seen_ms: int = 0,
     ) -> ClusterClock:
-        """No member knows cluster time: start it.
+        """Return the clock with cluster time started, for when no member knows the time.
 
         Only one member calls this, the leader if there is one, and all others take the time over
         from it.  It continues from the time that was `kept` if it can.  Otherwise the wall clocks
@@ -144,8 +146,10 @@ class ClusterClock(Record):
         return self.reached(elapsed_ms, max(begin_ms, seen_ms))
 
     def looked(self, elapsed_ms: int, wall_ms: int, voters: Collection[NodeId]) -> ClusterClock:
-        """Compare the clocks of `voters`, every `REPORT_INTERVAL_MS`: cluster time is drawn towards
-        them."""
+        """Return the clock slewed towards the wall clocks of a majority of `voters`, if they agree.
+
+        The host calls this every `REPORT_INTERVAL_MS`.
+        """
         if not self.known:
             return self
         now_ms = self.now(elapsed_ms)
@@ -170,7 +174,9 @@ class ClusterClock(Record):
 
 
 def agreement(values: Sequence[int], count: int) -> int | None:
-    """Return the middle of those `count` values that are closest together, if they agree."""
+    """Return the median of the `count` values that are closest together; None if they differ by
+    more than `AGREE_MS`.
+    """
     ordered = sorted(values)
     groups = [ordered[start : start + count] for start in range(len(ordered) - count + 1)]
     closest = min(groups, key=lambda group: group[-1] - group[0], default=None)

@@ -1,4 +1,4 @@
-"""Bytes of messages: MessagePack, tagged with the protocol, its version and the message's type.
+"""Encodes messages as MessagePack, tagged with the protocol, its version and the message type.
 
 A frame is the MessagePack array `[protocol, version, [type, field, ...]]`.  Decoding any bytes
 gives a message or a `DecodeError` with the reason; it never executes anything.
@@ -16,14 +16,14 @@ from comitia.kernel.node import LawBroken
 
 
 class DecodeError(ValueError):
-    """These bytes are no message of this protocol and version; the text says why."""
+    """The bytes are not a message of this protocol and version; the text says why."""
 
 
 class Codec:
     """Encodes and decodes the messages of one protocol."""
 
     def __init__(self, protocol: str, version: int, messages: Iterable[type[Message]]) -> None:
-        """`version` grows whenever a message's fields change meaning."""
+        """Increase `version` whenever the fields of a message change their meaning."""
         self.protocol, self.version = protocol, version
         self.messages = tuple(messages)
         assert self.messages, f"{protocol} declares no messages"

@@ -10,15 +10,16 @@ from comitia.kernel.invariant import Invariant
 from comitia.kernel.node import Node
 
 USER_ERRORS: Final = (Exception, SystemExit)
-"""Exceptions from user code.
+"""The exceptions that a runtime catches when it calls a user's node or invariant.
 
 SystemExit is included: `sys.exit` there must not end this process.
 """
 
 
 def locate_error(error: BaseException) -> tuple[Any, str]:
-    """Return the node or invariant that raised `error`, or None, and a text that locates the error:
-    `Counter.on_message raised KeyError: 3 (counter.py, line 41)`.
+    """Return the node or invariant that raised `error` (or None), and a description.
+
+    For example: `Counter.on_message raised KeyError: 3 (counter.py, line 41)`.
     """
     who, where, place = None, "", ""
     for frame, line in traceback.walk_tb(error.__traceback__):

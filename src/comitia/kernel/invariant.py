@@ -1,8 +1,8 @@
-"""Invariants: what a protocol guarantees, evaluated after every step in every world.
+"""Invariants: a protocol's safety properties, which the checkers evaluate after every step.
 
-An invariant is an observer, declared in a protocol's `invariants.py` under the paper's name for it.
-Like a node it obeys the law of values (attributes are rebound, never changed in place), so the
-model checker makes it part of a state, and the simulator runs the same class.
+An invariant is an observer class, declared in a protocol's `invariants.py` under the name that the
+paper gives it.  Like a node, it holds only immutable values and changes by rebinding attributes.
+So the model checker can make it part of a state, and the simulator runs the same class.
 """
 
 from __future__ import annotations
@@ -14,64 +14,67 @@ from comitia.kernel.node import Micros, Node, NodeId, Slot
 from comitia.kernel.request import Request
 
 Addressed = tuple[NodeId, Any]
-"""A message with the node at its other end."""
+"""A message with its sender or receiver, as (node, message)."""
 Sent = tuple[Addressed, ...]
 
 
 class Broken(Exception):
-    """An invariant does not hold; the text says which node did what."""
+    """Raised by an invariant that is violated; the text says which node did what."""
 
 
 class Invariant:
-    """An invariant with the memory it needs.  Hooks raise `Broken`; by default they do nothing.
+    """A safety property, with the history that it needs.  Override the hooks that concern it.
 
-    `watch` names the attributes of a node that can break it: `on_step` is called only when a step
-    rebound one of them (or the node restarted).  If it is empty, `on_step` is called after every
-    step.
+    A hook raises `Broken` if the property is violated; by default it does nothing.
+
+    `watch` names the node attributes that the property depends on: `on_step` is then called only
+    when a step has rebound one of them, or the node has restarted.  If `watch` is empty, `on_step`
+    is called after every step.
     """
 
     watch: ClassVar[tuple[str, ...]] = ()
 
     released: ClassVar[bool] = False
-    """Call `on_step` only when the step is on disk and its messages leave the node.
+    """Whether `on_step` is called only once the step is durable and its messages leave the node.
 
-    A crash takes back all steps that are not on disk; such an invariant never sees them.
+    A crash undoes the steps that are not durable; such an invariant never sees them.
     """
 
     def on_step(self, node: Any, nodes: Mapping[NodeId, Any]) -> None:
-        """`node` took a step; `nodes` are all nodes that are up, `node` among them."""
+        """Called after a step of `node`; `nodes` are all running nodes, including `node`."""
 
     def on_step_at(self, node: Any, nodes: Mapping[NodeId, Any], now: Micros) -> None:
-        """The same, for invariants about time: `now` is what the node's own clock shows.
+        """Like `on_step`, for invariants about time: `now` is the time on the node's own clock.
 
-        Runtimes with clocks call this after `on_step`; the model checker has none.
+        The simulator calls this after `on_step`; the model checker has no clocks and never calls
+        it.
         """
 
     def on_messages(self, node: NodeId, received: Addressed | None, sent: Sent) -> None:
-        """In this step `node` handles the message `received`, if any, and sends those in `sent`.
+        """Called with the message that `node` handled in a step, if any, and those that it sent.
 
         Only the model checker calls this, before `on_step`, and not for a message that changes
         nothing and causes no output.
         """
 
     def on_request(self, node: NodeId, request: Request) -> None:
-        """`request` was handed to `node`."""
+        """Called when `node` receives `request`."""
 
     def on_deliver(self, node: NodeId, slot: Slot, value: bytes) -> None:
-        """`node` delivered `value` at `slot`."""
+        """Called when `node` delivers the decided `value` at `slot`."""
 
     def on_answer(self, node: NodeId, request: Request, result: object) -> None:
-        """`node` answered `request`."""
+        """Called when `node` answers `request` with `result`."""
 
     def on_restart(self, node: Node) -> None:
-        """`node` is about to start again, with its stable attributes restored."""
+        """Called before `node` restarts, once its stable attributes are restored."""
 
     def clone(self) -> Self:
-        """Return a copy that shares every value."""
+        """Return a shallow copy, which suffices because all attributes are immutable."""
         twin = object.__new__(type(self))
         twin.__dict__.update(self.__dict__)
         return twin
 
     def __deepcopy__(self, memo: object) -> Self:
-        """Values need no copies."""
+        """Return a shallow copy, as `clone` does."""
         return self.clone()

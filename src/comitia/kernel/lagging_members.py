@@ -1,9 +1,9 @@
-"""Laggards: members that have fallen behind and are catching up, for which the log is kept.
+"""Tracks the members that are catching up, so that the host keeps the log entries that they need.
 
 A member that needs entries older than the log is sent a snapshot, and then the entries after it.
-If the log is cut meanwhile, those entries are gone, and the member needs another snapshot.  As long
-as clients write, a member slower than the others would receive the whole state again and again.  So
-a host consults this class before it takes the next snapshot.
+If the log is compacted meanwhile, those entries are gone, and the member needs another snapshot.
+As long as clients write, a member slower than the others would receive the whole state again and
+again.  So a host consults this class before it takes the next snapshot.
 """
 
 from __future__ import annotations
@@ -13,22 +13,24 @@ import math
 from comitia.kernel.node import NodeId, Slot
 
 IN_FLIGHT_S = 0.9
-"""Entries written within this time may still be on their way to a member."""
+"""A member is not behind for lacking entries younger than this: they may be in flight."""
 
 
 class LaggingMembers:
-    """The members that knew less than this one when they were last heard."""
+    """The peers whose last report showed fewer committed slots than this member had."""
 
     def __init__(self) -> None:
-        self._before: dict[NodeId, tuple[Slot, float]] = {}  # how far this member was, and when
+        self._before: dict[NodeId, tuple[Slot, float]] = {}  # this member's earlier slot and time
         self.behind: set[NodeId] = set()
-        """A member that falls silent stays here, since it may be installing a snapshot."""
+        """The lagging peers.  One that falls silent stays here: it may be installing a snapshot."""
         self.furthest: Slot = 0
-        """The highest slot that a peer has committed: until then, this member lags itself."""
+        """The highest slot that any peer has committed; below it, this member lags itself."""
 
     def heard(self, peer: NodeId, committed: Slot, here: Slot, now_s: float, cut: Slot = 0) -> None:
-        """`peer` has committed everything up to `committed`, and this member up to `here`.  This
-        member's log starts from the snapshot of slot `cut`.
+        """Record that `peer` has committed the slots up to `committed`, and this member up to
+        `here`.
+
+        `cut` is the slot of the snapshot from which this member's log starts.
         """
         self.furthest = max(self.furthest, committed)
         if committed < cut:  # it lags, however well it kept up before it went away
@@ -42,6 +44,8 @@ class LaggingMembers:
             self._before[peer] = here, now_s
 
     def give_up(self) -> None:
-        """The kept log has reached its limit: it is cut, even if a member still needs it."""
+        """Forget all lagging members, because the log has reached its limit and must
+        be compacted.
+        """
         self._before.clear()
         self.behind.clear()

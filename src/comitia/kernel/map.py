@@ -1,8 +1,8 @@
 """An immutable mapping whose versions are all equally cheap to read and to change.
 
-A `Table` favours its newest version and knows what changed, which suits the disk.  A `Map` suits
-state that stays in memory, because a model checker goes on from old versions as often as from new
-ones.
+A `Table` is fast only in its newest version, and knows what changed, which suits stable state.  A
+`Map` suits state that stays in memory, because a model checker goes on from old versions as often
+as from new ones.
 
 A small map is one dictionary, and each change copies it.  A large map is cut into chunks, and a
 change copies one chunk and the list of chunks: O(sqrt(keys)).  Iteration follows the order of the
@@ -29,7 +29,9 @@ _allocate: Final = object.__new__
 
 
 class Map(Mapping[K, V]):
-    """Keys with values; keys are hashable and can be ordered, for iteration is in their order."""
+    """An immutable mapping that iterates in the order of its keys; they must be hashable and
+    comparable.
+    """
 
     __slots__ = ("_hash", "_items")
 
@@ -61,7 +63,7 @@ class Map(Mapping[K, V]):
         return new
 
     def delete(self, key: K) -> Map[K, V]:
-        """Return this map without `key`.  Raises KeyError when it has none."""
+        """Return this map without `key`.  Raises KeyError if the key is absent."""
         items = self._items
         if isinstance(items, dict):
             items = items.copy()
@@ -122,7 +124,7 @@ class Map(Mapping[K, V]):
         return self._hash
 
     def __reduce__(self) -> tuple[type[Map[K, V]], tuple[dict[K, V]]]:
-        """Leave the hash behind: another process hashes bytes differently."""
+        """Pickle the items without the cached hash: another process hashes bytes differently."""
         return Map, (dict(self.items()),)
 
     def __repr__(self) -> str:
@@ -130,7 +132,7 @@ class Map(Mapping[K, V]):
 
 
 class _Chunks(Generic[K, V]):
-    """More than `SMALL` items, in sorted dictionaries; it reads like one dictionary.
+    """The items of a large `Map`, in sorted dictionaries, with the read methods of one dictionary.
 
     `bounds[i]` is greater than all keys of `chunks[i]`, and no greater than any of the next chunk.
     No chunk is empty.
@@ -225,7 +227,7 @@ def _inserted(items: dict[Any, V], key: Any, value: V) -> dict[Any, V]:
 
 
 def _arranged(items: dict[K, V]) -> dict[K, V] | _Chunks[K, V]:
-    """Return `items` sorted, and cut into chunks if they are many."""
+    """Return `items` sorted, and split into chunks if there are more than `SMALL`."""
     pairs = sorted(items.items())  # keys differ, so no values are compared
     if len(pairs) <= SMALL:
         return dict(pairs)

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
     @dataclass_transform(frozen_default=True, order_default=False)
     class Record:
-        """An immutable value with named fields; see below."""
+        """An immutable value with named fields, such as a log entry or a ballot."""
 
         def __init_subclass__(
             cls,
@@ -36,14 +36,14 @@ else:
         """
 
         def __deepcopy__(self, memo: object) -> Record:
-            """A value is its own copy."""
+            """Return the record itself, since it is immutable."""
             return self
 
 
 if TYPE_CHECKING:
 
     def replace(record: R, /, **changes: Any) -> R:
-        """Return `record` with some fields changed (70 ns)."""
+        """Return a copy of `record` with the given fields changed."""
 
 else:
     from msgspec.structs import replace as replace
@@ -53,9 +53,9 @@ if TYPE_CHECKING:
 
     @dataclass_transform(frozen_default=True)
     class Message(Record):
-        """Base of everything that crosses the network; its type's name travels with it."""
+        """The base class of a protocol's messages; the class name is the type tag on the wire."""
 
 else:
 
     class Message(Record, tag=True):
-        """Base of everything that crosses the network; its type's name travels with it."""
+        """The base class of a protocol's messages; the class name is the type tag on the wire."""

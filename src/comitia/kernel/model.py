@@ -1,4 +1,5 @@
-"""Bounded models: the small worlds of a protocol that can be explored whole.
+"""Bounded models: configurations of a protocol so small that the model checker can visit every
+state.
 
 A protocol's `models.py` holds one function per model; `PROTOCOL.models` lists them.  The parameters
 of such a function, all with defaults, are the bounds that users may change:
@@ -38,22 +39,22 @@ A refused request had no effect and may be tried again at any time.
 
 
 class Fate(StrEnum):
-    """The possible fates of a node."""
+    """The failures that a scripted step can inflict on a node."""
 
     CRASH = "crash"
-    """The node starts again with its stable attributes."""
+    """The node crashes, and restarts with only its stable attributes."""
     STOP = "stop"
-    """The node stops for good."""
+    """The node stops and never restarts."""
 
 
 ScriptedStep = (
     tuple[NodeId, Timer | Request | Message | type[Message] | Fate]
     | tuple[NodeId, Message | type[Message], NodeId]
 )
-"""One step of a run: a node and the event it receives.
+"""One step of a scripted run: a node, and the event that it receives.
 
 The event is the name of one of the node's timers, a client's request, a message on its way to the
-node, or a fate.  For a message its class is enough, with the sender where several would match.
+node, or a `Fate`.  For a message its class is enough, with the sender where several would match.
 
     (1, "election"), (2, RequestVote), (1, RequestVoteResponse, 2), (1, Propose(b"x")),
     (2, Fate.CRASH)
@@ -61,16 +62,16 @@ node, or a fate.  For a message its class is enough, with the sender where sever
 
 
 class Network(StrEnum):
-    """The behaviour of the network towards messages in flight, apart from losing them."""
+    """How the network may reorder and duplicate messages; `Model.lossy` says if it loses any."""
 
     SET = "set"
-    """Any order, each at most once; a copy of a message that is still in flight merges with it."""
+    """Delivers in any order, at most once; equal messages in flight count as one."""
     BAG = "bag"
-    """Any order, every copy at most once."""
+    """Delivers in any order, at most once; equal messages in flight are separate."""
     DUPLICATING = "duplicating"
-    """Any order, any number of times, for ever."""
+    """Delivers in any order, and any number of times."""
     FIFO = "fifo"
-    """In order on every link, each at most once; a crash loses what was on the way to the node."""
+    """Delivers in order on each link, at most once; a crash loses the messages to that node."""
 
 
 @dataclass(frozen=True)
@@ -88,53 +89,65 @@ class Symmetry:
 
 
 def anything(node: Any) -> bool:
-    """Return True: for a model without a bound of its own, or one whose runs may end anywhere."""
+    """Return True: a condition for `Model.within` or `Model.ends` that allows everything."""
     return True
 
 
 @old_members("promises")
 @dataclass(frozen=True)
 class Model:
-    """A world to explore.  Make the reachable states few: small bounds find most bugs."""
+    """Nodes, clients, faults and properties for the model checker to explore.
+
+    Keep the number of reachable states small: small bounds find most bugs.
+    """
 
     nodes: Mapping[NodeId, Callable[[], Node]]
-    """The nodes of the model, by id, each with a function that makes it as before its start."""
+    """For each node id, a function that returns the node as it is before its first start."""
     clients: tuple[Script, ...] = ()
-    """The clients' requests; no request is listed twice."""
+    """One script of requests for each client; no request may be listed twice."""
     within: Callable[[Any], bool] = anything
-    """The bound: a step after which `within(node)` is False is not taken.  Terms, ballots, ..."""
+    """The state constraint, such as a highest term: the checker skips every step after which
+    `within(node)` is false.
+    """
     network: Network = Network.SET
     lossy: bool = False
-    """May messages be lost?
+    """Whether messages may be lost.
 
-    If not, they may still be delayed for ever, which is equally safe except on a FIFO network.
+    If not, they may still be delayed for ever, which has the same effect on safety except on a FIFO
+    network.
     """
     crashes: int = 0
-    """The number of crashes in all; after each the node restarts with its stable state."""
+    """The most crashes in one run; after each, the node restarts with its stable attributes."""
     stops: int = 0
-    """The number of nodes that may stop for good."""
+    """The most nodes that may stop permanently in one run."""
     invariants: tuple[Callable[[], Invariant], ...] = ()
     """Invariants that must hold besides those of the protocol."""
     sometimes: Mapping[str, Callable[[Nodes], bool]] = field(default_factory=dict)
-    """Conditions that must be true in some reachable state; otherwise the model shows nothing."""
+    """Named conditions that must hold in some reachable state, to show that the model is not
+    vacuous.
+    """
     eventually: Mapping[str, Callable[[Nodes], bool]] = field(default_factory=dict)
-    """Conditions that must become true in every run where no message, timer or request is stuck."""
+    """Named conditions that must become true in every fair run: one in which no message, timer or
+    request waits for ever.
+    """
     prologue: tuple[ScriptedStep, ...] = ()
     """Steps that are taken before the search begins, which then explores what may follow them.
 
     Crashes and stops among these steps do not count against the limits.
     """
     final: bool = False
-    """Does time end at the bound?
+    """Whether fairness ends at the bound `within`.
 
-    Then fairness stops there: a timer that would lead beyond the bound need not fire, and a run may
-    end there before its `eventually` conditions are true.
+    If so, a timer that would lead beyond the bound need not fire, and a run may end there before
+    its `eventually` conditions are true.
     """
     symmetry: Symmetry | None = None
     dead: Mapping[type, Callable[[Any], Mapping[str, Any]]] = field(default_factory=dict)
-    """For a class of node, the attributes that no step of this model will read again, each with one
-    value that replaces all others.  The search verifies this claim at every step.  Invariants must
-    not read these attributes.
+    """For a class of node, a function that returns its dead attributes: those that no later step
+    reads, each with a constant value to store instead.
+
+    States that differ only in dead attributes then count as one.  The search verifies at every step
+    that they are dead.  Invariants must not read them.
     """
     breaks: str = ""
     """For a configuration known to be wrong, the name of the check that must fail, as the report of
@@ -143,10 +156,11 @@ class Model:
     leads_to: Mapping[str, tuple[Callable[[Nodes], bool], Callable[[Nodes], bool]]] = field(
         default_factory=dict
     )
-    """(P, Q): in every such run, whenever P is true, Q is true at that moment or later."""
+    """Named pairs (P, Q): in every fair run, whenever P holds, Q holds then or later."""
     ends: Callable[[Nodes], bool] | None = None
-    """May a run end in this state, with no step left to take?  If not, the state is a deadlock.
+    """Returns whether a run may end in a state without any enabled step; if not, that is a
+    deadlock.
 
     With None, a run may end where one of the `sometimes` conditions is true, since the model exists
-    to reach them.  If `eventually` or `leads_to` are given, they judge every end themselves.
+    to reach them.  If `eventually` or `leads_to` are given, they decide about every end instead.
     """

@@ -1,18 +1,19 @@
-"""The contract: one deterministic process, and the whole vocabulary it may use.
+"""`Node`, a deterministic process of a protocol, and `Out`, the effects that it can have.
 
-A node owns no clock, no socket, no disk and no source of randomness.  It receives events and
-answers through `Out` with effects: messages, timers, random choices, decisions.  Two laws let one
-class run in the simulator, in the model checker, on the network and on a web page:
+A node has no clock, socket, disk or source of randomness.  It receives events, and acts only
+through `Out`: it sends messages, sets timers, makes random choices and delivers decisions.  Two
+laws let the same class run in the simulator, in the model checker, on a real network and in the
+explorer:
 
-1. **Values.**  Every attribute of a node holds an immutable, hashable value; a step only rebinds
-   attributes.  So cloning a node is copying its attributes, and its state can be compared, hashed,
-   shown and diffed.
-2. **Disk before wire.**  The attributes named in `Node.stable` survive a crash.  After each turn
-   the host makes them durable, and only then releases the messages of that turn.  So a crash in the
-   middle of a step looks like a crash before it, and there is no `persist()` call that a protocol
-   could forget.
+1. **Values.** Every attribute of a node holds an immutable, hashable value; a step only rebinds
+   attributes.  So a shallow copy clones a node, and its state can be compared, hashed, shown and
+   diffed.
+2. **Disk before wire.** The attributes named in `Node.stable` survive a crash.  After each turn
+   (the steps for all input that is at hand) the host makes them durable, and only then sends the
+   messages of that turn.  So a crash in the middle of a step looks like a crash before it, and
+   there is no `persist()` call that a protocol could forget.
 
-`comitia.kernel.node_contract` checks both, in every test run.
+`comitia.kernel.node_contract` checks both laws.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ NodeId = int
 """Members of a cluster are numbered from 1; people read them as n1, n2, n3."""
 
 Timer = str
-"""A node names its timers; it has at most one of each name."""
+"""The name of a timer; a node has at most one timer of each name."""
 
 Slot = int
 """A position in a replicated log, from 1; protocols that decide once use slot 1."""
@@ -40,7 +41,7 @@ Micros = int
 
 
 class LawBroken(AssertionError, TypeError):
-    """A node or a runtime broke a law of the contract; the text names the class and attribute."""
+    """A node or a runtime has broken a law of `comitia.kernel.node`; the text says where."""
 
     def __init__(self, text: str, law: str = "LawOfValues") -> None:
         super().__init__(text)
@@ -49,16 +50,16 @@ class LawBroken(AssertionError, TypeError):
 
 @old_members("foresee", "recant")
 class Out:
-    """The effects of one step.
+    """The effects that a node can have in a step; each of its handlers receives an `Out`.
 
-    Each runtime implements this class; a node has no other way to act.
+    Each runtime implements this class.  A node has no other way to act.
     """
 
     __slots__ = ()
 
     @property
     def now(self) -> Micros:
-        """This node's clock, which stands still during a step.  Only leases may read it."""
+        """The time on this node's clock, constant during a step.  Use it only for leases."""
         raise NotImplementedError
 
     def send(self, to: NodeId, message: Message) -> None:
@@ -73,8 +74,9 @@ class Out:
     def send_early(self, to: NodeId, message: Message) -> None:
         """Send `message` without waiting for this node's disk.
 
-        This is safe only if the message promises nothing about what this node has stored; a comment
-        at every call says why.  The default is `send`, which is always a legal implementation.
+        This is safe only if the receiver does not rely on anything that this node has stored;
+        explain why in a comment at every call.  The default is `send`, which is always a legal
+        implementation.
         """
         self.send(to, message)
 
@@ -87,27 +89,31 @@ class Out:
         """Send `message` with the newest snapshot that the host reported to this node (`Compact`).
 
         The receiving node gets `message` only when the whole snapshot has arrived and is durable.
-        Repeating the call while the snapshot is under way resumes it; it never starts a second.
+        Repeating the call during the transfer resumes it, and never starts a second one.
         """
         raise NotImplementedError
 
     def install(self, slot: Slot) -> None:
-        """Take over the snapshot, up to `slot`, that came with the message now being handled."""
+        """Replace the state machine's state by the snapshot of `slot`, which came with the current
+        message.
+        """
         raise NotImplementedError
 
     def keep(self, slot: Slot) -> None:
-        """Take a snapshot of the machine as it is after `slot`, the last delivered, if at hand.
+        """Ask the host to snapshot the state machine after `slot`, the last delivered slot.
 
         Protocols whose members compare snapshots use this, so that all snapshots show the same
-        moment; their hosts take no others.  By default no snapshot is taken, which is always legal.
+        slot; their hosts take no other snapshots.  A host may ignore the call, as the default does.
         """
 
     def set_timer(self, timer: Timer, after: tuple[int, int]) -> None:
-        """(Re)arm `timer` to fire at a moment of the runtime's choosing within `after`, in ms."""
+        """Start or restart `timer`; the runtime fires it between `after[0]` and `after[1]` ms from
+        now.
+        """
         raise NotImplementedError
 
     def cancel_timer(self, timer: Timer) -> None:
-        """Disarm `timer`, if it is armed."""
+        """Cancel `timer`, if it is set."""
         raise NotImplementedError
 
     def choose(self, options: Sequence[T]) -> T:
@@ -119,7 +125,7 @@ class Out:
         raise NotImplementedError
 
     def deliver(self, slot: Slot, value: bytes) -> None:
-        """`value` is decided at `slot`: the host applies it and answers the client.
+        """Report that `value` is decided at `slot`; the host applies it and answers the client.
 
         A node delivers every slot in order, and each slot once between two restarts; after a
         restart it begins with the slot that follows its snapshot.  Slots that the protocol itself
@@ -129,27 +135,38 @@ class Out:
         raise NotImplementedError
 
     def execute_tentatively(self, slot: Slot, value: bytes, vote: bytes, needed: int) -> None:
-        """`value` will be decided at `slot` next, unless the leader is replaced before.
+        """Let the host execute `value` before it is decided at `slot`, the next slot.
 
-        The host may already execute it and send the client the reply together with `vote`.  The
-        client relies on the reply once `needed` members have sent the same one.  No other client
-        sees any effect before `deliver`.  By default the host does nothing, which is always legal.
+        It will be decided there unless the leader is replaced first.  The host may send the client
+        the reply together with `vote`, and the client relies on the reply once `needed` members
+        have sent the same one.  No other client sees any effect before `deliver`.  A host may
+        ignore the call, as the default does.
         """
 
     def roll_back(self) -> None:
-        """Values foreseen but not yet delivered were not decided: the host undoes them."""
+        """Make the host undo the values that it has executed tentatively and that were not
+        delivered.
+        """
 
     def answer(self, request: Request, result: object) -> None:
-        """`request` is done, with `result` as its type says; it is linearizable at this moment."""
+        """Complete `request` with `result`, whose type the request's class documents.
+
+        The result must be linearizable at the time of this call.
+        """
         raise NotImplementedError
 
     def refuse(self, request: Request, reason: str) -> None:
-        """`request` had no effect and never will, because of `reason`."""
+        """Reject `request` with `reason`; this guarantees that it has had no effect and
+        never will.
+        """
         raise NotImplementedError
 
 
 class Node:
-    """One deterministic process.  See the module's text for the two laws it obeys."""
+    """One deterministic process of a protocol; a subclass overrides the handlers that it needs.
+
+    Its attributes hold only immutable values, and those named in `stable` survive a crash.
+    """
 
     stable: ClassVar[tuple[str, ...]] = ()
     """The attributes that survive a crash; each is annotated with its type in the class body."""
@@ -168,31 +185,35 @@ class Node:
         self.id = id
 
     def on_start(self, out: Out) -> None:
-        """First start, or restart with the stable attributes restored."""
+        """Called at the first start, and at each restart once the stable attributes
+        are restored.
+        """
 
     def on_message(self, src: NodeId, message: Message, out: Out) -> None:
-        """`message` arrived from `src`, which the runtime has authenticated."""
+        """Handle `message` from the node `src`, which the runtime has authenticated."""
 
     def on_snapshot(self, src: NodeId, message: Message, digest: bytes, out: Out) -> None:
-        """`message` arrived from `src`, and with it a snapshot that has this digest."""
+        """Handle a `message` from `src` that came with a snapshot; `digest` is the snapshot's."""
         self.on_message(src, message, out)
 
     def on_timer(self, timer: Timer, out: Out) -> None:
-        """`timer`, set by this node, fired."""
+        """Handle the expiry of `timer`, which this node has set."""
 
     def on_request(self, request: Request, out: Out) -> None:
-        """A client, an operator or the host asks for something; see `comitia.kernel.request`."""
+        """Handle a request of a client, an operator or the host; see `comitia.kernel.request`."""
         out.refuse(request, f"{type(self).__name__} does not serve {type(request).__name__}")
 
     def on_turn(self, out: Out) -> None:
-        """No more input is at hand: the node sends what it has batched."""
+        """Called when all input at hand has been handled, so that the node can send what it has
+        batched.
+        """
 
     def clone(self) -> Self:
-        """Return a copy that shares every value; sound because of the first law."""
+        """Return a shallow copy, which suffices because all attributes are immutable."""
         twin = object.__new__(type(self))
         twin.__dict__.update(self.__dict__)
         return twin
 
     def __deepcopy__(self, memo: object) -> Self:
-        """Values need no copies."""
+        """Return a shallow copy, as `clone` does."""
         return self.clone()

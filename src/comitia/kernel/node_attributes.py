@@ -1,4 +1,4 @@
-"""The attributes of a node as its own code reads them, for stories and traces."""
+"""Lists a node's attributes, including class defaults, for counterexamples and traces."""
 
 from __future__ import annotations
 

@@ -1,9 +1,9 @@
-"""The laws of a node, checked.  Every runtime reports the same mistake in the same words.
+"""Checks that nodes and runtimes obey the laws of `node.py`, with the same errors in every runtime.
 
-`check_node` looks at a node before its first step, in every runtime.  `ImmutabilityCheck` catches a
-step that changes a value in place, or binds one that can change; `check_attribute_types` is its
-quick half, for production.  `check_message` checks that a message survives the codec.
-`DurabilityCheck` catches a runtime that releases a message before the state behind it is durable.
+`check_node` inspects a node before its first step.  `ImmutabilityCheck` catches a step that changes
+a value in place, or binds a mutable one; `check_attribute_types` is a cheaper version for
+production.  `check_message` checks that a message survives encoding.  `DurabilityCheck` catches a
+runtime that sends a message before the state behind it is durable.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ IMMUTABLE_ALTERNATIVES: Mapping[type, str] = {
     set: "a frozenset",
     bytearray: "bytes",
 }
-"""For each mutable type that people reach for first, the immutable value that replaces it."""
+"""For each common mutable type, the immutable type that error messages recommend."""
 
 _ATOMS = frozenset({int, bool, str, bytes, type(None)})
 
@@ -45,7 +45,7 @@ MAX_OPTIONS = (1 << 32) - 1
 
 
 def describe_mutable(value: Any) -> str:
-    """Say which part of `value` can change, and what to use instead; empty if nothing can."""
+    """Describe the mutable part of `value` and what to use instead; "" if it is immutable."""
     try:
         hash(value)
     except TypeError:
@@ -75,7 +75,7 @@ def describe_mutable(value: Any) -> str:
 
 
 def check_node(node: Node) -> None:
-    """Raise LawBroken when the contract is broken already before the first step of `node`."""
+    """Raise LawBroken if `node` breaks a law already before its first step."""
     cls: Any = type(node)
     kind = cls.__name__
     if not hasattr(node, "id"):
@@ -94,7 +94,7 @@ def check_node(node: Node) -> None:
 
 
 def check_attribute_types(node: Node) -> None:
-    """Raise LawBroken when an attribute of `node` is of a kind that can change.
+    """Raise LawBroken if an attribute of `node` has a common mutable type.
 
     A production host calls this after every turn.  If a step appended to a stable list, the host
     would see no change and never write it to disk.
@@ -126,7 +126,7 @@ def check_message(codec: Codec | None, message: Message) -> None:
 
 @lru_cache(maxsize=4096)
 def check_timer_range(after: Any) -> None:
-    """Raise LawBroken when a timer cannot be set to fire within `after`."""
+    """Raise LawBroken unless `after` is a valid (low, high) range in whole milliseconds."""
     match after:
         case (int(low), int(high)) if 0 <= low <= high:
             return
@@ -134,7 +134,9 @@ def check_timer_range(after: Any) -> None:
 
 
 def check_options(options: Any) -> None:
-    """Raise LawBroken when a node cannot choose among `options` alike in every runtime."""
+    """Raise LawBroken unless `options` is a non-empty sequence that every runtime can
+    choose from.
+    """
     if not isinstance(options, Sequence):  # a set has another order in each process
         kind = type(options).__name__
         raise LawBroken(f"choose takes a tuple, a list or a range, and no {kind}", "Determinism")
@@ -143,7 +145,7 @@ def check_options(options: Any) -> None:
 
 
 def seal(value: Any) -> Any:
-    """Return a seal of `value`, which stays equal as long as `value` is not changed in place."""
+    """Return a fingerprint of `value` that changes if `value` is changed in place."""
     if type(value) in _ATOMS:
         return value
     # Logs and tables cache their hash, which would hide a change in place: hash their items.
@@ -153,15 +155,15 @@ def seal(value: Any) -> Any:
         return hash(tuple(value.items()))
     by_identity: Any = object.__hash__
     if type(value).__hash__ is by_identity and value is not None and not callable(value):
-        return repr(value.__reduce_ex__(2))  # compared by identity, so its hash never tells
+        return repr(value.__reduce_ex__(2))  # compared by identity, so its hash hides changes
     return hash(value)
 
 
 class ImmutabilityCheck:
-    """Every attribute holds an immutable, hashable value; a step only rebinds attributes."""
+    """Detects a step that changes one of a node's values in place, or binds a mutable value."""
 
     def __init__(self, node: Node) -> None:
-        """Seal the state of `node` before a step; call `check` after it."""
+        """Record fingerprints of the state of `node` before a step; call `check` after the step."""
         self._node = node
         kind: Any = type(node)
         self._shared = _shared(kind)
@@ -177,7 +179,7 @@ class ImmutabilityCheck:
     def check(self) -> None:
         """Raise LawBroken if the step changed a value in place or bound a mutable one.
 
-        The state after the step is then sealed for the next `check`.
+        The state after the step becomes the baseline for the next `check`.
         """
         for name, (value, seal) in self._sealed.items():
             if self._hash(name, value) != seal:
@@ -202,7 +204,7 @@ class ImmutabilityCheck:
 
 @cache
 def _shared(kind: type) -> tuple[tuple[str, Any, Any], ...]:
-    """Return the mutable values bound in the class, each with its name and a copy of its start."""
+    """Return the mutable class attributes of `kind` as (name, value, copy of the initial value)."""
     found = []
     for name in dict.fromkeys(name for owner in kind.__mro__ for name in vars(owner)):
         value = getattr_static(kind, name)
@@ -217,18 +219,23 @@ def _state(node: Node) -> list[tuple[str, Any]]:
 
 
 class DurabilityCheck:
-    """No output of a turn leaves before the stable state of that turn is on disk."""
+    """Detects a runtime that releases a turn's outputs before the turn's stable state
+    is durable.
+    """
 
     def __init__(self, codec: StableCodec) -> None:
         self._codec = codec
         self._durable: Values | None = None
 
     def on_durable(self, values: Values) -> None:
-        """The disk now holds these stable attributes."""
+        """Record that the disk now holds these stable attributes."""
         self._durable = values
 
     def on_release(self, node: Node) -> None:
-        """The runtime is about to release what `node` said; raise LawBroken if it is too early."""
+        """Raise LawBroken if the stable attributes of `node` differ from those on disk.
+
+        A runtime calls this before it releases the node's outputs.
+        """
         for name, now, disk in zip(
             self._codec.names,
             self._codec.values(node),

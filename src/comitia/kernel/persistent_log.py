@@ -1,6 +1,6 @@
-"""A persistent sequence with positions: append at the tail in O(1), share everything else.
+"""`Log`, an immutable sequence with O(1) append, for the log of a node.
 
-A `Log` is a value: `append` and the cuts return a new one.  Versions of one log share a backing
+`append`, `cut_after` and `cut_before` return a new version.  Versions of one log share a backing
 list.  The version that reaches to the end of the list may extend it in place, since no other
 version reads past its own end.  Any other version copies the list first.
 """
@@ -15,7 +15,10 @@ T = TypeVar("T")
 
 
 class Log(Generic[T]):
-    """Items at positions `first` to `last`; empty when `last == first - 1`."""
+    """An immutable sequence of items at the positions `first` to `last`, both included.
+
+    It is empty when `last == first - 1`.
+    """
 
     __slots__ = ("_backing", "_hash", "_offset", "first", "last")
 
@@ -36,7 +39,7 @@ class Log(Generic[T]):
         return log
 
     def append(self, items: Iterable[T]) -> Log[T]:
-        """Return this log with `items` after its last."""
+        """Return this log with `items` added at its end."""
         backing, offset = self._backing, self._offset
         if offset + len(backing) != self.last + 1:  # another version has grown past our end
             backing, offset = list(self), self.first
@@ -60,7 +63,8 @@ class Log(Generic[T]):
         return tuple(self._backing[low - self._offset : high + 1 - self._offset])
 
     def fitting(self, first: int, size: Callable[[T], int], limit: int) -> tuple[int, int]:
-        """Return the last of the items from `first` on that fit into `limit`, and their size.
+        """Return how far the items from position `first` on fit into `limit`: (last position, total
+        size).
 
         The item at `first`, which must be in the log, is always included, however large it is.
         """
@@ -73,8 +77,10 @@ class Log(Generic[T]):
         return last, total
 
     def trailing(self, last: int, most: int, size: Callable[[T], int], limit: int) -> int:
-        """Return the first position to keep so that at most `most` items remain up to `last`, which
-        together fit into `limit`; `last + 1` when none do.
+        """Return the position at which the longest allowed run of items that ends at `last` begins.
+
+        The run has at most `most` items, with a total size of at most `limit`.  If no item fits,
+        the result is `last + 1`.
         """
         first, total = last + 1, 0
         lowest = max(self.first, first - most)
@@ -88,7 +94,7 @@ class Log(Generic[T]):
     def last_at_most(self, value: int, key: Callable[[T], int]) -> int:
         """Return the last position whose `key` is at most `value`; `first - 1` if there is none.
 
-        Keys never fall along the log, so this is a binary search.
+        This is a binary search, so the keys must never decrease along the log.
         """
         low, high = self.first - self._offset, self.last + 1 - self._offset
         return bisect_right(self._backing, value, low, high, key=key) - 1 + self._offset
@@ -121,7 +127,7 @@ class Log(Generic[T]):
         return iter(self.slice(self.first, self.last))
 
     def __deepcopy__(self, memo: object) -> Log[T]:
-        """A value is its own copy."""
+        """Return the log itself, since it is immutable."""
         return self
 
     def __eq__(self, other: object) -> bool:

@@ -1,11 +1,10 @@
-"""A persistent map: changing one key of the newest version costs O(1), however many keys there are.
+"""`Table`, an immutable map in which changing one key of the newest version costs O(1).
 
-A `Table` is a value: `set` and `delete` return a new one.  Only the newest version of a table owns
-the dictionary; an older version stores how it differs from the next one (Baker, "Shallow binding
-makes functional arrays fast", 1991).  So finding the changes between a version and a later one
-takes O(changes), which suits writing to disk.  Reading an older version first builds it a
-dictionary of its own, in O(keys): this is meant for small tables in a model checker, and for
-restarts.
+`set` and `delete` return a new version.  Only the newest version of a table owns the dictionary; an
+older version stores how it differs from the next one (Baker, "Shallow binding makes functional
+arrays fast", 1991).  So finding the changes between a version and a later one takes O(changes),
+which suits writing to disk.  Reading an older version first builds it a dictionary of its own, in
+O(keys): this is meant for small tables in a model checker, and for restarts.
 """
 
 from __future__ import annotations
@@ -21,7 +20,9 @@ _ABSENT: Any = object()
 
 
 class Table(Generic[K, V]):
-    """Keys with values; keys are hashable and can be ordered, for iteration is in their order."""
+    """An immutable map that iterates in the order of its keys; they must be hashable and
+    comparable.
+    """
 
     __slots__ = ("_hash", "_items", "_newer", "_size", "_undo")
 
@@ -47,8 +48,9 @@ class Table(Generic[K, V]):
         return self._items
 
     def _until(self, target: Table[K, V] | None) -> tuple[dict[K, V], Table[K, V] | None]:
-        """Return this version's value of every key that changed on the way to `target`, and the
-        version where the way ended: `target`, or else the newest one.
+        """Follow the newer versions up to `target`, or else up to the newest one.
+
+        Return this version's value of every key that changed on the way, and the version reached.
         """
         undo: dict[K, V] = {}
         version = self
@@ -79,7 +81,7 @@ class Table(Generic[K, V]):
         return self._successor(key, was, value)
 
     def delete(self, key: K) -> Table[K, V]:
-        """Return this table without `key`; itself when it has none."""
+        """Return this table without `key`; the same table if the key is absent."""
         items = self._own()
         if key not in items:
             return self
@@ -92,7 +94,7 @@ class Table(Generic[K, V]):
         O(changes) when this was made from `old` and is the newest version.
         """
         undo, end = old._until(self)
-        if end is not self:  # a sibling, an older version or a stranger: compare everything
+        if end is not self:  # a sibling, an older or an unrelated version: compare everything
             undo = {**dict.fromkeys(self._own(), _ABSENT), **old._own()}
         mine = self._own()
         gone = tuple(k for k, was in undo.items() if was is not _ABSENT and k not in mine)
@@ -100,7 +102,9 @@ class Table(Generic[K, V]):
         return _ordered(gone), tuple((k, new[k]) for k in _ordered(new))
 
     def apply(self, gone: Iterable[K], new: Iterable[tuple[K, V]]) -> Table[K, V]:
-        """Return this table after a `difference`."""
+        """Return this table with the keys `gone` removed and the items `new` set;
+        see `difference`.
+        """
         table = self
         for key in gone:
             table = table.delete(key)
@@ -117,7 +121,7 @@ class Table(Generic[K, V]):
         return self._own().get(key, default)
 
     def keys(self) -> list[K]:
-        """Return the keys unordered, for tables with too many keys to sort."""
+        """Return the keys in any order, which saves sorting a large table."""
         return list(self._own())
 
     def items(self) -> Iterator[tuple[K, V]]:
@@ -138,7 +142,7 @@ class Table(Generic[K, V]):
         return iter(_ordered(self._own()))
 
     def __deepcopy__(self, memo: object) -> Table[K, V]:
-        """A value is its own copy."""
+        """Return the table itself, since it is immutable."""
         return self
 
     def __eq__(self, other: object) -> bool:

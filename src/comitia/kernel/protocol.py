@@ -1,4 +1,6 @@
-"""A protocol as the tools see it: one record, which a protocol's folder exports as `PROTOCOL`."""
+"""`Protocol`, the record that describes a protocol to the tools; each package exports one as
+`PROTOCOL`.
+"""
 
 from __future__ import annotations
 
@@ -17,20 +19,21 @@ from comitia.kernel.view import Appearance, View
 
 
 def plain_view(node: Node) -> View:
-    """Return the view for a protocol that declares none: only class and voters are known."""
+    """Return the default view of a node, which shows only its class name and its voters."""
     return View(type(node).__name__.lower(), 0, None, 0, 0, getattr(node, "voters", ()))
 
 
 @dataclass(frozen=True)
 class ByzantineFaults:
-    """Makes lying members, for protocols that tolerate members who break every rule."""
+    """Describes the Byzantine nodes that a protocol tolerates, so that tools can create them."""
 
     borne: Callable[[int], int]
-    """borne(n): how many of n members may lie."""
+    """borne(n): how many of n members may be Byzantine."""
     make: Callable[..., Node]
-    """make(id, voters, liars, seed, attacks, **options): one of the `liars`, which know each other.
+    """make(id, voters, liars, seed, attacks, **options): returns a Byzantine node.
 
-    Its `attacks` are drawn from the seed; if none is named, all attacks are used.
+    `liars` are the ids of all Byzantine nodes, which may collude.  The node chooses among `attacks`
+    by the seed; if none is named, among all.
     """
     attacks: Mapping[str, str]
     """The names of the attacks, each with its description."""
@@ -39,24 +42,25 @@ class ByzantineFaults:
 @old_members("promises")
 @dataclass(frozen=True)
 class Protocol:
-    """All that a runtime needs to know of a protocol, so that no runtime imports one."""
+    """Everything that a runtime needs to run a protocol, so that no runtime has to import one."""
 
     name: str
-    """The name of the folder, which users type as well: raft, paxos, pbft."""
+    """The name of the protocol's package, which users also type: raft, paxos, pbft."""
     source: str
-    """Author, title, year."""
+    """The publication that the protocol comes from: author, title, year."""
     codec: Codec
     make: Callable[..., Node]
-    """make(id, voters, **options): a fresh node of a cluster of `voters` (a tuple of ids).
+    """make(id, voters, **options): returns a new node of a cluster of `voters` (a tuple of ids).
 
     An id outside `voters` makes a node that waits to be added.  Options are the protocol's own and
     have defaults fit for production.
     """
     invariants: tuple[Callable[[], Invariant], ...] = ()
-    """The invariants that the protocol promises to keep."""
+    """The classes of the invariants that the protocol guarantees."""
     view: Callable[[Any], View] = plain_view
     stress: Mapping[str, tuple[Any, ...]] = field(default_factory=dict)
-    """Values of options that make rare paths common; the simulator draws among them."""
+    """For each option, values that make rare code paths common; the simulator picks one at random.
+    """
     alike: tuple[str, ...] = ()
     """Options of `stress` that must always be equal on all members.
 
@@ -64,37 +68,42 @@ class Protocol:
     one member after another.
     """
     ask: Callable[[int, str, str, bytes], Request] | None = None
-    """For protocols without a log: ask(token, verb, key, value) makes a client's request.
+    """For protocols without a log: ask(token, verb, key, value) returns a client's request.
 
     The answer is the bytes read, or None if there are none.
     """
     verbs: tuple[str, ...] = ("read", "write")
-    """The verbs that `ask` accepts."""
+    """The operations that `ask` accepts as `verb`."""
     models: tuple[Callable[..., Model], ...] = ()
     """Bounded models, see `comitia.kernel.model`; `comitia check` uses the first by default."""
     sizes: tuple[int, ...] = (3, 3, 5)
-    """The numbers of voters that a simulator chooses from."""
+    """The cluster sizes, in voters, among which the simulator picks at random."""
     spared: frozenset[str] = frozenset()
     """Faults that the simulator must not inject, because the protocol does not tolerate them."""
     look: Appearance = field(default_factory=Appearance)
-    """The appearance of the protocol's nodes in pictures."""
+    """How the explorer draws the protocol's nodes."""
     lies: ByzantineFaults | None = None
     patient: frozenset[Timer] = frozenset()
-    """Timers after which a node gives up on another node: see `comitia.node.timeout_extension`."""
+    """The timers by which a node detects that a peer has failed.
+
+    A host delays them while that peer is busy: see `comitia.node.timeout_extension`.
+    """
     keys: Callable[[bytes, Mapping[NodeId, bytes]], Any] | None = None
     """For protocols whose members sign messages: keys(seed, public) returns the `keys` argument of
     `make`, built from this node's private key `seed` and all members' `public` keys.
     """
     asks: frozenset[Timer] = frozenset()
-    """Those of the `patient` timers after which the node repeats a request."""
+    """Those `patient` timers that retransmit a request; a host delays them only for a limited time.
+    """
     specification: Specification | tuple[Specification, ...] = ()
-    """The protocol in TLA+, with which `--refines` compares every step of the class.
+    """The protocol's TLA+ specification, against which `--refines` checks every step of a node.
 
-    Several algorithms have one each: the first whose `constants` accept the nodes applies.
+    If there are several, one for each variant, the first whose `constants` accept the nodes
+    applies.
     """
 
     @property
     def specifications(self) -> tuple[Specification, ...]:
-        """The specifications, however many there are."""
+        """`specification` as a tuple, also if there is only one."""
         given = self.specification
         return given if isinstance(given, tuple) else (given,)

@@ -1,10 +1,10 @@
-"""Find calls to random numbers and clocks by reading a node's code.
+"""Finds calls of random number generators and clocks by inspecting a node's bytecode.
 
 A node that draws a random number or reads the time behaves differently in every run: no seed can be
-replayed, and the model checker remembers the wrong outcome.  Most authors of a first protocol make
-this mistake once, and openly: a method names `random.random`.  So every runtime inspects the code
-at the first start and reports it.  Calls hidden behind other functions are found by running a seed
-twice (`comitia sim --twice`).
+replayed, and the model checker remembers the wrong outcome.  The mistake is common, and usually
+easy to see: a method calls `random.random` directly.  So every runtime inspects the code at the
+first start and reports it.  Calls hidden behind other functions are found by running a seed twice
+(`comitia sim --twice`).
 """
 
 from __future__ import annotations
@@ -30,7 +30,9 @@ LOADS = ("LOAD_ATTR", "LOAD_METHOD")
 
 @cache
 def find_impure_call(kind: type) -> str:
-    """Say which method of `kind` calls dice or a clock, and what to write instead; empty: none."""
+    """Describe a call of an rng or a clock in the methods of `kind`, with advice; "" if there is
+    none.
+    """
     for owner in kind.__mro__:
         for name, member in vars(owner).items():
             function = getattr(member, "__func__", getattr(member, "fget", member))

@@ -1,4 +1,5 @@
-"""A member of a replicated log: the interface that hosts, front doors and operators rely on.
+"""`Replica`, the base class of protocols with a replicated log, and the invariants that all of them
+share.
 
 A replica serves `Propose` (on its leader), `Read` (on any member), `Compact`, `Reconfigure` and
 `Transfer`, delivers decided values in order of their slots, and sends and installs snapshots.
@@ -19,21 +20,23 @@ from comitia.kernel.request import Compact, Propose, Read, Reconfigure, Request,
 from comitia.kernel.sections import Sections
 
 BYTES_A_MS: Final = 4 << 10
-"""The throughput to another member and its disk that even a busy machine reaches.
+"""A pessimistic throughput to a peer and its disk, in bytes per millisecond.
 
 Before a member repeats an unanswered message, it waits as long as the message's size requires: a
 copy sent too early would only delay the first one, and heartbeats too.
 """
 MAX_READS: Final = 1024
-"""The number of reads that may wait on one member; a host sends one for all clients of a turn."""
+"""The most `Read` requests that may wait on one member; a host sends one for each turn."""
 
 
 def choose_beat(options: Record, name: str, timeout_ms: int) -> None:
-    """Set the option `name`, the interval of heartbeats, unless the operator chose it.
+    """Set the heartbeat interval `name` in `options` to its default, unless the operator has set
+    it.
 
-    Followers that hear nothing for `timeout_ms` elect another leader.  The interval is a third of
-    that at most, so two heartbeats may be lost, and a lease lasts from one to the next.  More
-    frequent heartbeats would cost idle members more and would not reveal a dead leader any sooner.
+    Followers that hear nothing for `timeout_ms` elect another leader.  The default is a third of
+    that, and at most 100 ms; so two heartbeats may be lost, and a lease lasts from one to the next.
+    More frequent heartbeats would cost idle members more, and would not reveal a dead leader
+    sooner.
     """
     if not getattr(options, name):
         force_setattr(cast(Any, options), name, min(100, timeout_ms // 3))
@@ -43,16 +46,16 @@ class Replica(Sections):
     """A node of a leader-based replicated log."""
 
     relays: ClassVar[bool] = False
-    """Does every member accept `Propose` and ensure that the value is decided?
+    """Whether every member accepts `Propose`, and ensures that the value is decided.
 
-    Where a leader may lie, clients cannot rely on the leader alone.
+    Clients need this if the leader may be Byzantine.
     """
 
     keeps: ClassVar[bool] = False
-    """Does the protocol choose, by `Out.keep`, the moments that its host's snapshots show?"""
+    """Whether the protocol, and not the host, decides when to take snapshots, by `Out.keep`."""
 
     rejoins: ClassVar[bool] = False
-    """May a member that has lost its disk take part again under its number?
+    """Whether a member that has lost its disk may take part again under its old number.
 
     If so, its host sets `forgotten` before the first start on the new disk.
     """
@@ -62,29 +65,34 @@ class Replica(Sections):
     def __init__(self, id: NodeId) -> None:
         super().__init__(id)
         self.questions: tuple[tuple[int, Read], ...] = ()
-        """Reads for which this member must ask the leader, each with its number, ascending."""
+        """Reads that wait for a read index from the leader, as (sequence number, read), ascending.
+        """
         self.sequence = 0
-        """The last of these numbers.  One question covers all reads before it."""
+        """The sequence number of the newest read; the leader's answer to it covers all earlier
+        ones.
+        """
 
     def expected(self, src: NodeId, message: Message) -> bytes | None:
-        """Return the digest of the snapshot that `src` offers with `message`, or b"" to accept it
-        without proof.  None means that the snapshot is useless, and that the host takes none of it.
+        """Return the digest that the snapshot offered by `src` with `message` must have.
 
-        Where members may lie, the digest must be proved first, since a snapshot takes up disk
-        space.
+        b"" accepts any snapshot.  None means that the node does not need it, and the host does not
+        download it.  If members may be Byzantine, the node must verify the digest first, because a
+        snapshot takes up disk space.
         """
         return b""
 
     def describes(self, message: Message, slot: Slot) -> bool:
-        """Is `message` about the snapshot of `slot`?  A member that lies may name another slot."""
+        """Return whether `message` is about the snapshot of `slot`; a Byzantine sender may mix them
+        up.
+        """
         return True
 
     def may_wait(self, message: Message) -> bool:
-        """May `message` be handled later, together with whatever comes next?
+        """Return whether the host may delay `message` until the node has other input.
 
-        Most of what an idle leader receives are answers to its heartbeats.  If the leader handles
-        them together with the next heartbeat, they need no turn of their own.  This requires a
-        timer that is due soon.
+        An idle leader mostly receives answers to its heartbeats.  If it handles them together with
+        the next heartbeat, they need no turn of their own.  Return true only if a timer is due
+        soon.
         """
         return False
 
@@ -103,22 +111,24 @@ class Replica(Sections):
             case _:
                 super().on_request(request, out)
 
-    # Reads that wait for a leader's answer.
+    # Reads that wait for a read index.
 
     def put_question(self, request: Read) -> None:
-        """Queue `request`, for which this member must ask the leader."""
+        """Queue the read `request` until the leader supplies a read index."""
         self.sequence += 1
         self.questions = (*self.questions, (self.sequence, request))
 
     def take_questions(self, until: int | None = None) -> tuple[Read, ...]:
-        """Return the reads up to number `until`, or all, and remove them from the queue."""
+        """Remove and return the queued reads up to sequence number `until`, or all of them."""
         taken = tuple(read for number, read in self.questions if until is None or number <= until)
         self.questions = self.questions[len(taken) :]
         return taken
 
     def answer_questions(self, until: int, slot: Slot, out: Out) -> None:
-        """The leader's answer to question `until` also answers all earlier ones, since it still led
-        after they were asked.
+        """Answer the queued reads up to sequence number `until` with the read index `slot`.
+
+        One answer of the leader covers all earlier reads, since it was still leading after they
+        began.
         """
         for read in self.take_questions(until):
             out.answer(read, slot)
@@ -161,10 +171,11 @@ class Replica(Sections):
 
 
 class DeliveriesAgree(Invariant):
-    """No two replicas ever deliver different values at one slot; each delivers all, in order.
+    """No two replicas deliver different values at the same slot, and each delivers the slots in
+    order.
 
-    The invariant that all replicated logs share, whatever its name is in their papers.  A subclass
-    watches the attribute that `snapshot_slot` comes from.
+    All replicated logs have this invariant, under various names. A subclass must `watch` the
+    attribute that `snapshot_slot` comes from.
     """
 
     def __init__(self) -> None:
@@ -202,8 +213,8 @@ class DeliveriesAgree(Invariant):
 
 
 class ConfigurationsAgree(Invariant):
-    """Members that have decided the same know the same configuration, whether from the log, from a
-    snapshot or from their disks.
+    """Members that have decided the same slots agree on the membership, whether they learned it
+    from the log, a snapshot or their disks.
 
     It compares members that are up and remembers nothing, so it adds no states to a search.
     """
@@ -217,13 +228,15 @@ class ConfigurationsAgree(Invariant):
                 raise Broken(f"n{node.id} has {mine} after {at}, n{other.id} has {theirs}")
 
     def shared(self, one: Any, other: Any) -> tuple[object, object, object]:
-        """Return the latest point that both have decided, and the configuration of each there."""
+        """Return the latest position that both nodes have decided, and each one's
+        membership there.
+        """
         raise NotImplementedError
 
 
 class ReadsAreCurrent(Invariant):
-    """Nobody answers a read out of the past: not under a lease that another leader has outlived,
-    not by a round that ended before the read began.
+    """No read returns stale data, whether it is answered under a lease or after a round of
+    messages.
 
     The slot of the answer covers every value that any member had delivered when the read began.
     """

@@ -1,11 +1,11 @@
 """Requests that clients, operators and the host send to a node, as values.
 
-A request enters by `Node.on_request`.  It ends in `Out.answer` or `Out.refuse`.  If the leader or
-this node fails first, it ends in neither, and its outcome is unknown.  `Propose` and `Compact` are
-not answered: the client of a proposed value sees it delivered.
+A node receives a request in `Node.on_request`, and completes it with `Out.answer` or `Out.refuse`.
+If the leader or this node fails first, neither is called, and the outcome is unknown.  `Propose`
+and `Compact` are not answered: the client of a proposed value sees it delivered.
 
-Protocols with other verbs (CASPaxos' change, ABD's read and write, a transaction's begin) declare
-their own requests beside their messages.
+Protocols with other operations (CASPaxos' change, ABD's read and write, a transaction's begin)
+declare their own requests beside their messages.
 """
 
 from __future__ import annotations
@@ -28,47 +28,49 @@ else:
 
 
 class Propose(Request):
-    """Decide `value`, which must not be empty.
+    """Append `value`, which must not be empty, to the replicated log.
 
-    The node does not answer but delivers it; it refuses only if the value is certainly not
-    appended.
+    The node does not answer this request, but delivers the value once it is decided.  It refuses
+    the request only if the value was certainly not appended.
     """
 
     value: bytes
 
 
 class Read(Request):
-    """Ask when a read that begins now may be served.  The answer is a slot.
+    """Ask for a read index: the answer is a slot.
 
-    A machine that has applied every value up to that slot shows a state that is linearizable for
-    every read that began before this request.
+    Once a state machine has applied the values up to that slot, it can serve every read that began
+    before this request linearizably.
     """
 
     token: int
 
 
 class Compact(Request):
-    """The machine's state after `slot` is on disk: the log up to there may be forgotten."""
+    """Notify the node that a snapshot of `slot` is durable, so that it may discard its log up to
+    there.
+    """
 
     slot: int
     trailing: bool = True
-    """May the node keep entries up to there for members that are slightly behind?
+    """Whether the node may keep some of those entries for members that are slightly behind.
 
-    Not if the state did not result from these entries: every such member then needs the snapshot.
+    False if the state did not result from these entries: every such member then needs the snapshot.
     """
     digest: bytes = b""
     """The digest of the snapshot, equal on all members that have applied the same values.
 
-    It may be empty unless the protocol `keeps`, or its members may lie.
+    It may be empty unless the protocol `keeps`, or its members may be Byzantine.
     """
 
 
 class Reconfigure(Request):
     """Change the membership to exactly these voters and learners.
 
-    The answer is None, when the change is done.
+    The node answers with None when the change is complete.
 
-    Refused when a change is already under way or when the protocol forbids this one.
+    It refuses the request if another change is in progress, or if the protocol forbids this one.
     """
 
     token: int
@@ -91,7 +93,7 @@ class Clients(Request):
 class Transfer(Request):
     """Hand leadership to member `to`.
 
-    The answer is None, once the leader has told `to` to take over.
+    The leader answers with None once it has asked `to` to take over.
     """
 
     token: int

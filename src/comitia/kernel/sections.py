@@ -1,4 +1,5 @@
-"""Nodes composed of the sections of a paper: each section declares the messages it handles.
+"""Builds a node from mixins, one for each section of a paper; each declares the messages that it
+handles.
 
     class Election(State):
         @fired("election")
@@ -47,7 +48,9 @@ def fired(timer: Timer) -> Callable[[Callable[[N, Out], None]], Callable[[N, Out
 
 
 class Sections(Node):
-    """A node that hands each message and timer to the method that is declared to handle it."""
+    """A node that dispatches messages and timers to the methods marked with `received`
+    and `fired`.
+    """
 
     handlers: ClassVar[Mapping[type[Message] | Timer, str]] = {}
     """The name of the method that handles each type of message and each timer.

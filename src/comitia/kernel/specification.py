@@ -1,4 +1,4 @@
-"""A protocol's TLA+ specification, and the mapping from its class to the variables there.
+"""Links a protocol to its TLA+ specification, by a refinement mapping from nodes to variables.
 
     SPECIFICATION = Specification(__package__, "Paxos.tla", constants, variables)
 
@@ -24,36 +24,36 @@ class Exchange(NamedTuple):
     """The messages of one step of a node."""
 
     received: Addressed | None = None
-    """The sender and the message that the node has handled."""
+    """The sender and the message that the node handled in this step, if any."""
     sent: Sent = ()
-    """The receivers and the messages."""
+    """The messages that the node sent in this step, each with its receiver."""
     restarted: bool = False
-    """Is this the first step after a crash?"""
+    """Whether this is the node's first step after a crash."""
 
 
 @dataclass(frozen=True)
 class Specification:
-    """A TLA+ module beside a protocol, and what its constants and variables are in the class."""
+    """A TLA+ module, and the mapping from a protocol's nodes to its constants and variables."""
 
     module: str
-    """A module or package whose folder contains the file."""
+    """The Python module or package whose directory contains `file`."""
     file: str
     constants: Callable[[Mapping[int, Any]], Mapping[str, Any]]
-    """constants(nodes): a value for each constant.  `int`, `str` and `frozenset` stand for all
-    numbers, all strings and all sets: an action may choose its parameters there.
+    """constants(nodes): returns a value for each constant.  The types `int`, `str` and `frozenset`
+    stand for all numbers, strings and sets, from which an action may choose its parameters.
 
     It raises ValueError if the module does not describe these nodes.
     """
     variables: Callable[[Any, Mapping[str, Any]], Mapping[str, Any]]
-    """variables(node, former): the values that `node` has after a step; a variable that is missing
-    keeps its value.
+    """variables(node, former): returns the variables of `node` after a step; those left out keep
+    their values.
 
-    Variables are functions of the nodes, and the values are those of this node.  `former` holds the
-    values before the step, which a variable needs that remembers what the class forgets.  A value
-    may be several, see `Through`.
+    A variable is a TLA+ function from nodes to values, and the result holds only this node's value.
+    `former` has the values before the step, for history variables that the class does not keep.  To
+    pass through several values in one step, return a `Through`.
     """
     shared: frozenset[str] = frozenset()
-    """The variables that are no functions of the nodes; their values are given whole."""
+    """The variables that are not indexed by node; `variables` returns their whole value."""
     spared: frozenset[str] = frozenset()
     """The faults of the simulator that the specification does not describe."""
     watch: tuple[str, ...] = ()
@@ -75,14 +75,15 @@ class Specification:
 
 
 class Through(tuple[Any, ...]):
-    """The values that a variable takes one after the other, where one step of the class is several
-    steps of the specification."""
+    """A series of values for one variable, when one step of a node is several steps of the
+    specification.
+    """
 
     __slots__ = ()
 
 
 def one_by_one(former: Any, new: Any) -> Through:
-    """Return the values between `former` and `new`, where each step adds or removes one element.
+    """Return the values that lead from `former` to `new`, each adding or removing one element.
 
     A set first loses elements, then grows, in their order.  A sequence loses its end, then grows.
     """
@@ -100,14 +101,14 @@ def one_by_one(former: Any, new: Any) -> Through:
 
 
 def number(ballot: Ballot) -> int:
-    """Return a number for `ballot`, in the order of ballots."""
+    """Map `ballot` to an integer, preserving the order of ballots."""
     return ballot.round * 1000 + ballot.proposer
 
 
 NOTHING = "\u2205"
-"""The text of no value: no bytes have it."""
+"""The string that stands for None; `text` never returns it for any bytes."""
 
 
 def text(value: bytes | None) -> str:
-    """Return a value of a client as a string of the specification."""
+    """Return a client's value as a TLA+ string."""
     return NOTHING if value is None else value.decode("latin-1")

@@ -1,4 +1,4 @@
-"""Stable state on disk: differences between two states of a node, as bytes, and back.
+"""Encodes the changes of a node's stable attributes for the write-ahead log, and replays them.
 
 A node rebinds values, so its host finds what changed by comparing the stable attributes before and
 after a turn.  The host writes only the changes: for a `Log` its new suffix, for a `Table` the
@@ -26,7 +26,9 @@ _Index = Annotated[int, msgspec.Meta(ge=0)]
 
 
 def stable_names(kind: type[Node]) -> tuple[str, ...]:
-    """Return `kind.stable`.  Raises LawBroken for a text, which is what `("log")` is."""
+    """Return `kind.stable`.  Raises LawBroken if it is a string, as `("log")` without a
+    comma is.
+    """
     names: object = kind.stable
     if isinstance(names, str):
         raise LawBroken(f'{kind.__name__}.stable is text; write ("{names}",), with a comma')
@@ -34,7 +36,7 @@ def stable_names(kind: type[Node]) -> tuple[str, ...]:
 
 
 class StableCodec:
-    """Differences of the stable attributes of one class of node."""
+    """Encodes and applies differences between the stable attributes of one class of node."""
 
     def __init__(self, node_type: type[Node]) -> None:
         """Raises LawBroken when a stable attribute is not annotated with its type."""
@@ -80,7 +82,7 @@ class StableCodec:
     def apply(self, old: Values | None, difference: bytes) -> Values:
         """Return the state that `difference` leads to from `old`.
 
-        Raises DecodeError when the bytes are no difference of this class of node.
+        Raises DecodeError if the bytes are not a difference for this class of node.
         """
         values = list(old) if old is not None else [UNSET] * len(self.names)
         try:
@@ -113,7 +115,7 @@ def _decoder(hint: Any) -> Callable[[msgspec.Raw], Any]:
 
 
 def _splice(old: Log[Any] | UnsetType, new: Log[Any]) -> tuple[int, int, tuple[Any, ...]]:
-    """(first, keep, items): keep the old items at `first` to `keep`, then add `items`."""
+    """Return (first, keep, items): `new` is the items `first` to `keep` of `old`, then `items`."""
     if isinstance(old, UnsetType) or old.last < new.first - 1 or old.first > new.first:
         return new.first, new.first - 1, tuple(new)
     keep = old.shared_until(new)

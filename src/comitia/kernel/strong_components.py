@@ -1,6 +1,6 @@
-"""The strong components of a graph: sets of nodes, each of which reaches all others.
+"""Finds the strongly connected components of a graph.
 
-The model checkers look for runs that never end among them, the checkers of histories for circles.
+The model checkers search them for infinite runs, and the history checkers for dependency cycles.
 """
 
 from __future__ import annotations
@@ -12,8 +12,10 @@ T = TypeVar("T")
 
 
 def components(roots: Iterable[T], after: Callable[[T], Iterable[T]]) -> Iterator[list[T]]:
-    """Yield the strong components that the `roots` reach, each in the order in which its nodes were
-    met (Tarjan, 1972)."""
+    """Yield the strongly connected components that are reachable from `roots` (Tarjan, 1972).
+
+    `after` returns a node's successors.  Each component lists its nodes in the order of discovery.
+    """
     index: dict[T, int] = {}
     low: dict[T, int] = {}
     stack: list[T] = []

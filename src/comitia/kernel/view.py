@@ -7,7 +7,7 @@ from comitia.kernel.request import Request
 
 
 class View(Record):
-    """A node's state in terms common to all protocols; made by their `status_view.py`."""
+    """A node's state in terms common to all protocols; a protocol's `status_view.py` makes it."""
 
     role: str
     """The role in the paper's words: follower, candidate, leader; primary, backup; acceptor."""
@@ -26,7 +26,7 @@ class View(Record):
     quorum: int = 0
     """The number of voters needed to decide; 0 for a majority."""
     suspects: tuple[tuple[int, str], ...] = ()
-    """Members that were caught in a lie, each with a description of the lie."""
+    """Members that were caught behaving in a Byzantine way, each with what it did."""
     proposer: int = 0
     """The node whose ballot has `epoch` as its round; 0 where epochs are plain numbers."""
     state: str = ""
@@ -34,9 +34,7 @@ class View(Record):
 
 
 class Appearance(Record, kw_only=True):
-    """The appearance of a protocol's nodes in pictures; declared in its `status_view.py`,
-    beside `view`.
-    """
+    """How the explorer draws a protocol's nodes; declared in the protocol's `status_view.py`."""
 
     nodes: int = 3
     """The number of nodes that shows the protocol best."""
@@ -49,16 +47,16 @@ class Appearance(Record, kw_only=True):
     era: tuple[str, ...] = ()
     """The field that holds an entry's epoch: a path of field names, from the outermost."""
     eras: int = 1
-    """The divisor that yields the epoch where one number holds both epoch and position."""
+    """The number by which to divide `era`, if that field combines an epoch and a position."""
     value: tuple[str, ...] = ("value",)
-    """The field that holds an entry's value, as a path as well."""
+    """The field that holds an entry's value: a path of field names, like `era`."""
     known: tuple[str, ...] = ()
-    """Where a leader keeps how far it knows each member's log to be: an attribute that maps
-    members, and the path of field names in its values.
+    """Where a leader stores each member's match index: the name of an attribute that is keyed by
+    member, followed by a path of field names within its values.
     """
     fields: tuple[str, ...] = ()
-    """Attributes worth seeing first; the page folds the others away."""
+    """The attributes that the explorer shows first; it collapses the others."""
     states: tuple[str, ...] = ()
     """Values of `View.state` that a picture shows, each in a colour of its own."""
     begins: Request | None = None
-    """The request to the leader that starts the protocol, where clients do not read and write."""
+    """The request with which the leader starts the protocol, if it has no reads and writes."""

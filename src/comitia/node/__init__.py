@@ -1,1 +1,1 @@
-"""Runs nodes on a real network: host, links, write-ahead log, snapshots, membership, metrics."""
+"""Runs a protocol's node in a real process, with a disk, a network and an admin interface."""

@@ -22,32 +22,33 @@ from comitia.system.service_reports import Reporter, Usage
 
 @old_members("foresee", "knows")
 class Application:
-    """The service that a host runs; a subclass overrides the methods it needs, and leaves out the
-    rest.
+    """The service that a host runs on top of its node; a subclass overrides the methods that it
+    needs.
 
-    An application with a state of its own, besides the node's, has `apply`, `snapshot` and
-    `restore`.
+    An application with a replicated state overrides `apply`, `snapshot` and `restore`.
     """
 
     memory: MemoryReport | None = None
-    """The facts about its memory that this node reports to its peers."""
+    """The memory limit and the quotas that this node reports to its peers."""
     reporters: Mapping[str, Reporter] = MappingProxyType({})
     """The services that operators see, by name, while clients are served."""
 
     def __init__(self, intake: FlowControl | None = None) -> None:
         self.intake = intake or FlowControl()
-        """The commands that clients have under way: they tell the host when a turn should wait."""
+        """Counts the clients' commands in flight, for backpressure and batching."""
         self.budget_usage: Callable[[], Mapping[str, Usage]] = dict
-        """Returns what clients hold of each resource that they share, for operators."""
+        """Returns the use and limit of each resource that clients share, for operators."""
 
     @property
     def supported_level(self) -> int:
-        """Return the feature level of this version, a number that only grows; peers receive it."""
+        """The newest feature level that this version supports; the host reports it to the peers."""
         return 0
 
     @property
     def level(self) -> int:
-        """Return the feature level that stored data may require; peers below it are refused."""
+        """The feature level that the stored data may require; peers that support less
+        are refused.
+        """
         return 0
 
     def awaits_clients(self, heard: bool) -> bool:
@@ -65,31 +66,33 @@ class Application:
         return ()
 
     def apply(self, slot: Slot, value: bytes) -> None:
-        """`value` is decided at `slot`; called once for each slot, in order."""
+        """Apply `value`, which is decided at `slot`; called once for each slot, in order."""
 
     @property
     def ahead(self) -> bool:
-        """Return whether the state includes values that are not decided yet."""
+        """Whether the state includes tentatively executed values that are not decided yet."""
         return False
 
     def execute_tentatively(self, slot: Slot, value: bytes, vote: bytes) -> None:
-        """`value` is very probably the next one for `apply`, at `slot`: it may be executed already,
-        and clients may get the result with `vote` (`comitia.kernel.Out.execute_tentatively`).
+        """Optionally execute `value` before it is decided at `slot`, and send clients the result
+        with `vote`; see `comitia.kernel.Out.execute_tentatively`.
 
         If another value is decided, the node starts again from the decided state.
         """
 
     def answered(self, request: Request, result: object) -> None:
-        """`request` is done; it is linearizable at this moment."""
+        """Called when the node has completed `request` with `result`."""
 
     def refused(self, request: Request, reason: str) -> None:
-        """`request` had no effect and never will."""
+        """Called when the node has refused `request`, which had no effect and never will."""
 
     def application_message(self, src: NodeId, payload: bytes) -> None:
-        """The application on member `src` has sent `payload` with `HostAPI.send_application`."""
+        """Handle `payload`, which member `src` has sent with `HostAPI.send_application`."""
 
     def after_turn(self) -> None:
-        """All values decided so far were applied and answered: write replies, once per client."""
+        """Called when the values decided so far are applied: the time to flush replies
+        to clients.
+        """
 
     def snapshot(self) -> Iterator[bytes]:
         """Return the present state, in chunks of about a millisecond's work.
@@ -108,18 +111,19 @@ class Application:
         return bytes(32)
 
     def write_refused(self, reason: str | None) -> None:
-        """The disk accepts no writes because of `reason`; None when it does again.
+        """Called with the reason when the disk stops accepting writes, and with None when it
+        resumes.
 
         While this lasts, refuse new writes of clients with `reason`; reads go on.
         """
 
     def may_use_reserve(self, value: bytes) -> bool:
-        """Return whether `value` is small and vital enough for the last room of a full disk."""
+        """Return whether `value` is small and vital enough to use the reserve of a full disk."""
         return False
 
 
 class HostAPI(Protocol):
-    """The host's methods for its service."""
+    """The methods of a host that its application may call."""
 
     @property
     def id(self) -> NodeId:
@@ -139,7 +143,7 @@ class HostAPI(Protocol):
 
     @property
     def known(self) -> int:
-        """Return the feature level that all members know, according to their latest reports."""
+        """Return the feature level that all members support, according to their latest reports."""
 
     @property
     def memories(self) -> Sequence[MemoryReport]:
@@ -151,8 +155,8 @@ class HostAPI(Protocol):
 
     @property
     def roster(self) -> tuple[tuple[NodeId, str, bytes], ...]:
-        """Return the voters that prove their identity by a key of their own: their addresses and
-        certificates.
+        """Return (id, peer address, certificate) for each voter that has a signing key, as
+        in PBFT.
         """
 
     @property
@@ -172,7 +176,7 @@ class HostAPI(Protocol):
         """Return whether the log has room for the values that `may_use_reserve`."""
 
     def wake(self) -> None:
-        """There are `Application.requests`: take them once the present input has been read."""
+        """Schedule a turn, in which the host collects `Application.requests`."""
 
     def send_application(self, to: NodeId, payload: bytes) -> None:
         """Send `payload` to the application on member `to`; it may be lost."""

@@ -1,4 +1,4 @@
-"""Assembles a host from its parts: log, address book, links."""
+"""Builds a host from its parts: storage, address book, admission gate and links."""
 
 from __future__ import annotations
 
@@ -36,11 +36,12 @@ def assemble(
     ring: PeerCredentials | None = None,
     segment_bytes: int = SEGMENT_BYTES,
 ) -> Host:
-    """Return the host of `node`, which stores its data in `directory`; members are at `places`.
+    """Return a host for `node`, with its data in `directory` and the members at `places`.
 
-    With `founders`, which the configuration names, members check each other's papers; with a `ring`
-    they prove their identity by keys.  The log consists of files of `segment_bytes`, of which there
-    are always two.  Raises Locked, BookError, SnapshotError, LawBroken, OSError.
+    If `founders`, the configured initial members, are given, members check each other's disk
+    identities.  With `ring`, they authenticate each other by TLS. `segment_bytes` is the size of
+    the files of the write-ahead log.  Raises DirectoryLocked, AddressBookError, SnapshotError,
+    LawBroken, OSError.
     """
     if (reason := slow_checksums()) is not None:
         log.warning("every write, message and snapshot is slow", reason=reason)

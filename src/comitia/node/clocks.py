@@ -1,9 +1,9 @@
-"""The clocks of a real member, and cluster time, which the members keep together.
+"""Keeps cluster time in a real node: feeds `ClusterClock` with the system's clocks and peers'
+reports.
 
-    data/clock     cluster time at one moment of the elapsed clock, and which boot that counts from
-
-This time continues while the process is down.  The file is not synced: after a crash of the
-machine, its content is useless anyway.
+The file `clock` in the data directory pairs a cluster time with a reading of the elapsed clock and
+the boot id, so that cluster time keeps running while the process is down.  The file is not synced:
+after a reboot its content is useless anyway.
 """
 
 from __future__ import annotations
@@ -30,13 +30,13 @@ ELAPSED = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
 """A clock that also counts while the machine is suspended: leases must not outlive a suspension."""
 BOOT = Path("/proc/sys/kernel/random/boot_id")
 SAVE_THRESHOLD_MS = 20
-"""Cluster time is saved again when it differs this much from the last note."""
+"""Cluster time is saved again when it differs this much from what the file would yield."""
 
 log = Logger("comitia.host")
 
 
 class ClockOwner(Protocol):
-    """The interface between clocks and the node that they serve."""
+    """What `Clocks` needs from the host."""
 
     id: NodeId
     node: Node
@@ -52,11 +52,11 @@ class ClockOwner(Protocol):
         """Return why the node does not take part yet, if so."""
 
     def wake(self) -> None:
-        """Run a turn: there is work to do."""
+        """Schedule a turn of the host."""
 
 
 class SavedTime(Record):
-    """Cluster time at one moment."""
+    """The content of the file `clock`: cluster time at one reading of the elapsed clock."""
 
     boot: str
     elapsed_ms: int
@@ -68,7 +68,7 @@ _decode = msgspec.json.Decoder(SavedTime).decode
 
 
 def elapsed_ms() -> int:
-    """Return the time of this machine's elapsed clock."""
+    """Return the milliseconds on a monotonic clock that counts from the machine's boot."""
     return time.clock_gettime_ns(ELAPSED) // 1_000_000
 
 
@@ -119,21 +119,21 @@ class Clocks:
         self._check()
 
     def close(self) -> None:
-        """Stop checking."""
+        """Stop checking, and save cluster time."""
         if self._timer.stop() and self.clock.known:
             self._keep()
 
     def heard(self, peer: NodeId, report: PeerReport) -> None:
-        """`peer` has sent its report."""
+        """Update cluster time from the report of `peer`."""
         time_ms = report.time_ms if self._trusting else 0
         self._become(self.clock.heard(peer, elapsed_ms(), report.now_ms, time_ms))
         self._without_leader()
 
     def begin(self) -> None:
-        """This member leads: if no member knew the time so far, it begins here.
+        """Start cluster time unless it is known already; a member calls this when it leads.
 
-        Followers receive it before anything with such a timestamp, because both use the same
-        connection; so does the next leader, from one of those that elect it.
+        Followers receive the time before any entry with such a timestamp, because both use the same
+        connection.  The next leader receives it from one of the members that elect it.
         """
         if self.clock.known:
             return
@@ -143,14 +143,14 @@ class Clocks:
 
     @property
     def _trusting(self) -> bool:
-        """Return whether this member believes another about cluster time.
+        """Whether this member adopts cluster time from its peers.
 
-        Where a member may lie, each begins by itself, with the median of all clocks.
+        If members may be Byzantine, each starts the time by itself, with the median of all clocks.
         """
         return not self._host.links.byzantine
 
     def _without_leader(self) -> None:
-        """In a protocol without a leader, another member has to begin."""
+        """Start cluster time if no leader will, and it is this member's turn to do so."""
         host = self._host
         led = isinstance(host.node, Replica) and self._trusting
         if self.clock.known or led or host.waiting is not None:
@@ -179,10 +179,10 @@ class Clocks:
 
     def _seen(self) -> int:
         """Return the latest timestamp in the application's state."""
-        seen: int = getattr(self._host.application, "time_ms", 0)  # one that needs no time has none
+        seen: int = getattr(self._host.application, "time_ms", 0)  # absent if it needs no time
         return seen
 
-    # The data with which a restarted process continues.
+    # The file from which a restarted process continues.
 
     def _read(self) -> tuple[int, int]:
         try:

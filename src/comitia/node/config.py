@@ -27,7 +27,7 @@ LONGEST_ETCD_REQUEST = 32 << 20
 TABLES = ("members", "options", "doors", "advertise_doors")
 """Settings that are written name=value,name=value in variables and flags."""
 DOORS = ("redis", "zookeeper", "etcd")
-"""Front doors that have a setting of their own."""
+"""Front ends that have a setting of their own."""
 OFF = "off"
 """In place of a front end's address: the node does not open that port."""
 _UNITS_MS = {"h": 3_600_000, "m": 60_000, "s": 1000, "ms": 1}
@@ -47,7 +47,7 @@ class Config(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     protocol: str = "raft"
     """The consensus protocol, the same on all nodes; or MODULE:NAME for a log of your own."""
     data: str = "comitia-data/n1"
-    """The folder of this node's data, which no other node may use."""
+    """The directory of this node's data, which no other node may use."""
     reads: Reads = "lease"
     """How reads are answered: `lease` and `index` are linearizable, under the leader's lease or
     after asking a majority; `stale` reads this node's copy, however old.
@@ -84,7 +84,7 @@ class Config(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     zookeeper_quota_bytes: int = 0
     """The most memory for ZooKeeper's nodes and sessions; 0 chooses it by the members' memory."""
     doors: dict[str, str] = {}
-    """The addresses of front doors, by name; an entry takes the place of the setting `redis`,
+    """The addresses of front ends, by name; an entry takes the place of the setting `redis`,
     `zookeeper` or `etcd`.
     """
     peer: str = "127.0.0.1:7101"
@@ -98,20 +98,20 @@ class Config(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     for the leader receive it.
     """
     advertise_doors: dict[str, str] = {}
-    """The addresses at which clients reach the other front doors, by name, if they differ from
+    """The addresses at which clients reach the other front ends, by name, if they differ from
     `doors`.
     """
     members: dict[str, str] = {}
-    """The numbers and peer addresses of the founding members; a node that is not among them waits
+    """The numbers and peer addresses of the initial members; a node that is not among them waits
     until an operator adds it.
     """
     keys: str = ""
-    """The folder of this node's key, for protocols that sign messages (`comitia keys`); by default
-    it is beside `data` if all members are on this machine.
+    """The directory of this node's key, for protocols that sign messages (`comitia keys`); by
+    default it is beside `data` if all members are on this machine.
     """
     tls: str = ""
-    """The folder of this node's certificate (`comitia tls`); with it, all ports of the node speak
-    TLS.
+    """The directory of this node's certificate (`comitia tls`); with it, all ports of the node
+    speak TLS.
     """
     tls_optional: bool = False
     """Whether clients and nodes may also connect without TLS, while a cluster changes over to
@@ -130,14 +130,15 @@ class Config(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     options: dict[str, int | bool | str] = {}
     """Options of the protocol, by name."""
     trace: str = ""
-    """A folder in which this node records its steps, for `comitia trace check`; only for tests."""
+    """A directory in which this node records its steps, for `comitia trace check`; only for tests.
+    """
     log: Literal["text", "json"] = "text"
     """The format of log lines: text for people, or JSON for programs."""
     log_level: Literal["debug", "info", "warning", "error"] = "info"
     """The least important messages that are logged."""
 
     def founders(self) -> dict[int, Address]:
-        """Return the founding members; without any, this node forms a cluster of one."""
+        """Return the initial members; without any, this node forms a cluster of one."""
         if not self.members:
             return {self.node: Address.parse(self.advertise or self.peer)}
         return {_number(name): self.address("members", at) for name, at in self.members.items()}
@@ -162,13 +163,13 @@ class Config(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
         return None if http.here_only and not peer.here_only else http
 
     def listens(self) -> dict[str, Address]:
-        """Return the addresses on which the front doors listen, by name."""
+        """Return the addresses on which the front ends listen, by name."""
         own = {name: getattr(self, name) for name in DOORS if name not in self.doors}
         found = {name: self.address(name, at) for name, at in own.items() if at not in ("", OFF)}
         return found | {n: self.address("doors", at) for n, at in self.doors.items() if at != OFF}
 
     def opened(self, offered: Collection[str]) -> dict[str, Address]:
-        """Return the addresses on which a node opens front doors, out of those `offered`.
+        """Return the addresses on which a node opens front ends, out of those `offered`.
 
         Raises ConfigError if the configuration names another.
         """
@@ -183,7 +184,7 @@ class Config(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
         return {name: at for name, at in listens.items() if name in offered}
 
     def served_at(self, door: str = "redis") -> Address | None:
-        """Return a front door's address for clients on other machines; None without access."""
+        """Return a front end's address for clients on other machines; None without access."""
         if (at := self.listens().get(door)) is None:
             return None
         advertised = {"redis": self.advertise_redis} | self.advertise_doors

@@ -1,4 +1,6 @@
-"""Releases the outputs of a node, messages, values and answers, once their state is on disk."""
+"""Carries out a node's outputs: sends its messages, applies its decided values and routes its
+answers.
+"""
 
 from __future__ import annotations
 
@@ -23,13 +25,13 @@ from comitia.node.transport.snapshot_transfer import SnapshotTransfers
 from comitia.system.logging import Logger
 
 RESTORED_BYTES = 2 << 20
-"""The largest snapshot that a serving node restores within its loop."""
+"""The largest snapshot that is restored in the event loop; a larger one causes a restart."""
 
 log = Logger("comitia.host")
 
 
 class Delivery(NodeState):
-    """Passes the outputs of a turn to peers, to the application and to operators."""
+    """The part of `Host` that passes a turn's outputs to peers, the application and operators."""
 
     timers: Timers
     transfers: SnapshotTransfers
@@ -41,7 +43,7 @@ class Delivery(NodeState):
     large for the loop, or a tentatively executed value was not decided.
     """
     restarts: bool
-    """Whether the caller restarts the node."""
+    """Whether the owner of the host restarts the node when `restart_needed` is set."""
     _snapshots: Path
     _encoded: tuple[Message | None, bytes]
 
@@ -72,14 +74,15 @@ class Delivery(NodeState):
         self.compaction.applied_bytes += len(value)
 
     def execute_tentatively(self, slot: Slot, value: bytes, vote: bytes) -> None:
-        """Let the application execute `value` tentatively, if that can be undone and no caller
-        waits for a state without it.
+        """Let the application execute `value` tentatively.
+
+        This is skipped if the node cannot restart to undo it, or if a caller waits in `settled`.
         """
         if self.restarts and not self._settle_waiters:
             self.application.execute_tentatively(slot, value, vote)
 
     def roll_back(self) -> None:
-        """A tentatively executed value was not decided: start again from the disk, without it."""
+        """Undo tentatively executed values, by asking for a restart from the state on disk."""
         if self.application.ahead:
             log.info("starting again", reason="what was executed early was not decided")
             self.backlog.clear()  # it is on disk, and will be delivered again

@@ -1,8 +1,8 @@
-"""The commands that clients of one member have under way, and two rules for them.
+"""Backpressure and timeouts for the commands that one member's clients have in flight.
 
-- *Flow control*: the commands under way are limited by their bytes and by their work, so that a new
-  command never waits behind much.  Beyond the limit, clients wait for their turn.
-- *Giving up*: commands that have waited longer than `deadline_ms` are given up.
+- *Backpressure*: the commands in flight are limited by their bytes and by their execution time, so
+  that a new command never waits behind much work.  Beyond the limit, clients must wait.
+- *Timeouts*: a command that has waited longer than `deadline_ms` times out.
 """
 
 from __future__ import annotations
@@ -13,42 +13,43 @@ from collections.abc import Callable
 from comitia.node.config import TIMEOUT_MS
 
 MAX_IN_FLIGHT_BYTES, MAX_COMMANDS = 16 << 20, 30_000
-"""The most bytes and commands under way, even before the member knows what they cost."""
+"""The hard limits on the bytes and the commands in flight, however cheap they are."""
 MIN_IN_FLIGHT_BYTES, WORK_S = 4 << 10, 0.1
-"""The limit is what the member has lately executed in this time, but at least this many bytes."""
+"""The limit is what the member has recently executed in `WORK_S`, but at least this many bytes."""
 INITIAL_IN_FLIGHT_BYTES = 128 << 10
-"""The limit of a member that measures its work, until it has done some."""
+"""The limit until the member has measured how fast it executes commands."""
 TICK_S = 0.1
 
 
 class FlowControl:
-    """Counts the commands of clients, from their arrival to their answer."""
+    """Counts the clients' commands from their arrival to their reply, and signals backpressure."""
 
     def __init__(self, deadline_ms: int = TIMEOUT_MS) -> None:
         self.deadline_ms = deadline_ms
         self.waiting = 0
-        """Commands that the node has not received yet."""
+        """The number of commands that the node has not received yet."""
         self.awaited = 0
         """How many commands will wait once all clients just answered have sent new ones."""
         self.full = False
-        """Whether too much is under way."""
+        """Whether a limit is exceeded, so that front ends must stop reading commands."""
         self.limit = MAX_IN_FLIGHT_BYTES
-        """The bytes of commands that may be under way, at their recent cost."""
+        """The bytes of commands that may be in flight, at their recent cost."""
         self._worked, self._worked_s = 0.0, 0.0  # recent bytes, and the time of their execution
         self.commands = self.size = 0
-        """The number of commands under way, and their approximate bytes."""
+        """The number of commands in flight, and their approximate bytes."""
         self.total = 0
         """The number of commands answered since the start."""
         self.give_up: Callable[[], None] = lambda: None
-        """Called regularly while any command is under way: some may have waited too long."""
+        """Called periodically while commands are in flight, to time out the overdue ones."""
         self._resume: list[Callable[[], None]] = []
         self.ticking = False
         """Whether a call of `give_up` is scheduled."""
         self.for_others = False
-        """Whether other members wait for decisions, which then must not wait for clients."""
+        """Whether other members wait for decisions; the leader then must not delay them to batch.
+        """
 
     def came(self, commands: int, size: int) -> None:
-        """Clients have sent this many commands."""
+        """Count `commands` newly arrived commands, of `size` bytes in all."""
         self.waiting += commands
         self.commands += commands
         self.size += size
@@ -58,20 +59,22 @@ class FlowControl:
             self._tick_later()
 
     def answered(self, commands: int, size: int) -> None:
-        """This many commands have their replies."""
+        """Count `commands` commands, of `size` bytes in all, as answered."""
         self.commands -= commands
         self.total += commands
         self.awaited = max(self.awaited, self.waiting) + commands
         self.release(size)
 
-    # Flow control.
+    # Backpressure.
 
     def hold(self, size: int) -> None:
-        """A front door keeps commands of this many bytes back, until it calls `release`."""
+        """Count `size` bytes that a front end holds back as in flight, until it calls `release`."""
         self.came(0, size)
 
     def release(self, size: int) -> None:
-        """This many bytes are no longer under way."""
+        """Stop counting `size` bytes as in flight, and resume the front ends if there is room
+        again.
+        """
         self.size -= size
         if self.full and self.size <= self.limit and self.commands <= MAX_COMMANDS:
             self.full = False
@@ -79,7 +82,9 @@ class FlowControl:
                 resume()
 
     def worked(self, size: int, took_s: float) -> None:
-        """Commands of `size` bytes took this long to execute and to answer."""
+        """Adapt `limit`, given that commands of `size` bytes took `took_s` to execute
+        and answer.
+        """
         self._worked += size
         self._worked_s += took_s
         if self._worked_s >= WORK_S / 4 or self._worked >= self.limit:
@@ -93,7 +98,7 @@ class FlowControl:
         """Call `resume` whenever `full` has become False again."""
         self._resume.append(resume)
 
-    # Giving up.
+    # Timeouts.
 
     def _tick_later(self) -> None:
         self.ticking = True

@@ -1,9 +1,9 @@
-"""Runs one node: an event loop that feeds it, a reliable disk, links to its peers.
+"""Runs one node in an event loop, with its storage, its links to peers and its application.
 
-The host collects all input of one turn of the loop (frames of all peers, timers, requests), steps
-the node through it, sends the messages that need not wait, makes the changed stable attributes
-durable with one record and one sync, and then releases all other outputs of the node.  Messages to
-itself come back as input of the same turn.
+In each turn the host collects all input (peers' frames, timers, requests), and steps the node
+through it.  It then makes the changed stable attributes durable with one record and one sync, and
+releases the node's outputs; `turn.py` says which of them wait for the disk.  The node's messages to
+itself come back as input.
 """
 
 from __future__ import annotations
@@ -60,7 +60,7 @@ INBOX = 10_000
 """The inputs that may wait for the disk before the host stops reading from peers."""
 
 BACKLOG = 1000
-"""The decided values that may wait to be carried out while the node goes on."""
+"""With more effects than this waiting to run, the node takes no new input."""
 
 Input = tuple[Callable[..., None], tuple[Any, ...]]
 
@@ -68,7 +68,7 @@ log = Logger("comitia.host")
 
 
 class Host(Delivery):
-    """Runs `node` until `failure` fails or it is closed."""
+    """Runs a node until the host is closed, or stops with an error in `failure`."""
 
     def __init__(
         self,
@@ -79,12 +79,12 @@ class Host(Delivery):
         application: Application,
         directory: Path,
     ) -> None:
-        """`directory` holds the snapshots.  Raises LawBroken."""
+        """`directory` is the node's data directory.  Raises LawBroken."""
         check_node(node)
         self.node, self.protocol, self.id = node, protocol, node.id
         self.storage, self.links, self.application = storage, links, application
         self._codec = StableCodec(type(node))
-        self._loop = asyncio.get_running_loop()  # each look for it costs a system call
+        self._loop = asyncio.get_running_loop()  # each lookup costs a system call
         self.timers = Timers(self._on_due)
         self._snapshots = directory / datadir.SNAPSHOTS
         self.transfers = SnapshotTransfers(
@@ -100,9 +100,9 @@ class Host(Delivery):
         self.clocks = Clocks(self, directory)
         self._restoring = IOThread("restoring")
         self._inbox: list[Input] = []
-        self._pressing = False  # some of it may not wait for later inputs
+        self._pressing = False  # some input in the inbox needs a turn at once
         self._scheduled = self._turning = False
-        self._resting = False  # another turn would be in vain until the disk has written
+        self._resting = False  # no turn is useful until the disk has finished its write
         self._closing = False
         self.backlog = EffectQueue()
         self.restart_needed = asyncio.Event()
@@ -114,8 +114,8 @@ class Host(Delivery):
         self.operations = AdminOperations(self)
         self.handover = LeaderHandover(self)
         self._postponed: dict[str, tuple[float, float]] = {}
-        """Timers that wait (`timeout_extension.py`): the end of the wait, and when they were
-        due."""
+        """For each delayed timer (see `timeout_extension.py`): its new and its original due time.
+        """
         self._encoded: tuple[Message | None, bytes] = (None, b"")
         self._snapshot_slot: Slot = 0
         self._leader: NodeId | None = None
@@ -135,11 +135,12 @@ class Host(Delivery):
         self.failure: asyncio.Future[None] = self._loop.create_future()
 
     async def start(self, listen: Address | socket.socket | None) -> None:
-        """Restore the state on disk and begin, once the cluster is founded.
+        """Restore the state from disk, connect to the peers, and start the node once it is
+        admitted.
 
-        Raises Outdated, and the exceptions of storage, snapshots and links.
+        Raises OutdatedDisk, and the exceptions of storage, snapshots and links.
         """
-        # In a thread: meanwhile, clients and operators are told why they wait.
+        # In a thread: meanwhile, clients and operators can learn why they wait.
         await self._restoring.run_async(self._load)
         self.storage.on_space = self._on_space
         self.storage.on_failure = self.fail
@@ -203,8 +204,8 @@ class Host(Delivery):
         )
 
     def _check_disk_skew(self, skew: DiskSkewDetector, peer: NodeId, report: PeerReport) -> None:
-        """Stop if the members' disks are copies of different moments, and this node would continue
-        from another one than the rest.
+        """Stop the node if the members' disks were copied at different times:
+        see `disk_skew.py`.
         """
         gate = self.links.gate
         if self.id in report.ahead_of and self.view.committed <= (self._last_slot_at_start or 0):
@@ -220,7 +221,7 @@ class Host(Delivery):
         self.fail(OutdatedDisk(reason))
 
     def _on_succeeded(self) -> None:
-        """Another cluster continues with these data: stop serving, and report the reason."""
+        """Stop serving, because another cluster has taken over this one's data."""
         gate = self.links.gate
         assert gate is not None
         if not self.restarts:
@@ -231,9 +232,9 @@ class Host(Delivery):
             gate.admitted.clear()
 
     async def close(self) -> None:
-        """Stop cleanly: take no more turns, so that the log ends with the mark of a clean stop.
+        """Stop cleanly: take no more turns, and end the write-ahead log with a stop record.
 
-        Turns whose record is under way end as usual; acknowledged writes are on disk already.
+        Turns whose write is in flight finish as usual; acknowledged writes are on disk already.
         """
         self._closing = True
         self.timers.close()
@@ -293,7 +294,7 @@ class Host(Delivery):
     # Input.
 
     def _enter(self, step: Callable[..., None], *arguments: Any, presses: bool = True) -> None:
-        """Let the node take `step` in the next turn, which comes at once if it `presses`."""
+        """Queue `step` for the node's next turn; with `presses`, also schedule that turn."""
         self._inbox.append((step, arguments))
         if len(self._inbox) == INBOX:
             self.links.pause(True)
@@ -307,7 +308,7 @@ class Host(Delivery):
         self._enter(self.node.on_message, src, message, presses=not waits)
 
     def on_frame(self, src: NodeId, kind: int, payload: bytes) -> None:
-        """`src` has sent `payload`.  Raises FrameError."""
+        """Handle a frame from the peer `src`.  Raises FrameError."""
         if self._closing or not self._begun:
             return  # lost, as messages may be
         if kind == frames.MESSAGE:
@@ -326,14 +327,14 @@ class Host(Delivery):
             raise FrameError(f"a frame of kind {kind}")
 
     def on_linked(self, peer: NodeId) -> None:
-        """Frames to `peer` have a connection again."""
+        """Resume snapshot transfers and send reports, now that `peer` is connected."""
         log.info("linked", node=peer)
         self.transfers.on_linked(peer)
         self.links.send_report()  # other members use it to judge which of them reach each other
         self.wake()
 
     def _on_keys(self) -> None:
-        """There may be new clients."""
+        """Pass the clients' public keys to the node, after the keyring has changed."""
         ring = self.links.keyring
         assert isinstance(ring, Keyring)
         self.request(Clients(ring.keys_of([id for id in ring.certificates if id < 0])))
@@ -358,7 +359,10 @@ class Host(Delivery):
         self._postponed[timer] = self.timers.set(timer, again_ms), first_s
 
     def _may_have_missed(self, due_s: float) -> bool:
-        """Return whether messages may be unread; a leader's heartbeats show if it stood still."""
+        """Return whether peers' messages may still be unread because this process was stalled.
+
+        Only a leader can rule that out, because its heartbeat timer reveals every stall.
+        """
         return self._leader != self.id or self.timers.stood_still(due_s)
 
     def _expected(self, src: NodeId, message: bytes) -> bytes | None:
@@ -378,7 +382,9 @@ class Host(Delivery):
         return max(self.applied, self.snapshot_slot)
 
     def _needless(self, src: NodeId, message: bytes) -> None:
-        """The node answers `message` without the snapshot that `src` offers: it needs none."""
+        """Pass the node the message of a snapshot offer that was declined, so that it
+        can answer.
+        """
         with contextlib.suppress(DecodeError):
             self._hear(src, self.protocol.codec.decode(message))
 
@@ -392,7 +398,7 @@ class Host(Delivery):
 
     def _offer(self, src: NodeId, message: Message, slot: Slot, digest: bytes, turn: Turn) -> None:
         if not self.transfers.holds(src, slot):
-            return  # another one is arriving instead
+            return  # a newer offer has replaced it
         turn.offered = src, slot
         self.node.on_snapshot(src, message, digest, turn)
         turn.offered = None
@@ -418,9 +424,7 @@ class Host(Delivery):
         if self.backlog:
             self.backlog.work()
             self.wake()
-            if (
-                len(self.backlog) > BACKLOG
-            ):  # peers and clients wait, but the loop's other work does not
+            if len(self.backlog) > BACKLOG:  # peers and clients wait; the loop's other work runs
                 application.after_turn()
                 self.links.flush()
                 return
@@ -428,7 +432,7 @@ class Host(Delivery):
         if heard:
             # Peers come first: decisions from their answers need not wait for the disk to write new
             # requests.
-            # The end of the leader's turn tells the decisions; it can wait for its clients' next
+            # `on_turn` announces the leader's decisions.  It can wait for the clients' next
             # commands, which then share the message.
             intake = application.intake
             follows = self._leader != self.id and self._leader is not None
@@ -448,7 +452,7 @@ class Host(Delivery):
         if again:
             self._round()
         if again or not heard:
-            self._resting = storage.busy and storage.stuck is None  # the end of its write wakes
+            self._resting = storage.busy and storage.stuck is None  # its write wakes us
             application.after_turn()
             self._resting = False
         self.links.flush()
@@ -496,8 +500,9 @@ class Host(Delivery):
             self.wake()  # released by the disk's thread: its consequences come next
 
     def _shed(self, reason: str) -> None:
-        """No write becomes durable: drop peers' messages and refuse requests; keep timers waiting,
-        and new clients, which are not announced again.
+        """Shed the queued input while the disk is stuck: drop peers' messages, and refuse requests.
+
+        The start, timers and `Clients` requests stay queued, because nobody would repeat them.
         """
         inbox, self._inbox = self._inbox, []
         self.links.pause(False)
@@ -541,6 +546,6 @@ class Host(Delivery):
         if not self.failure.done():
             log.error("the node stops", error=repr(error))
         self.timers.close()
-        self.backlog.clear()  # it is on disk, and comes again: none may be left out
+        self.backlog.clear()  # a restart delivers these effects again, without a gap
         if not self.failure.done():
             self.failure.set_exception(error)

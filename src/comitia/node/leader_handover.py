@@ -1,10 +1,9 @@
-"""A leader whose disk is full, or much slower than another member's, hands leadership over by
-itself.
+"""Transfers leadership away from a leader whose disk is full or slow, or that is stopping.
 
-Members report the condition of their disks once a second (`net.peers.report`).  A leader checks as
-often, and hands over only to a voter that has kept up and whose disk is better; so if all disks are
-full, or equally slow, leadership stays.  Leadership does not wander either: the slowness must last,
-the other disk must be several times as fast, and the effect of a snapshot on a disk does not count.
+Members report the state of their disks once a second (`PeerReport`).  A leader checks as often, and
+hands over only to a voter that has kept up and whose disk is better; so if all disks are full, or
+equally slow, the leader stays.  Leadership does not flap either: the slowness must last, the other
+disk must be several times as fast, and slowness during a snapshot does not count.
 
 A stopping leader hands over as well: otherwise all clients would wait for an election.
 """
@@ -27,20 +26,20 @@ if TYPE_CHECKING:
 
 CHECK_S = 1.0
 FULL_CHECKS = 3
-"""A disk counts as full after this many checks: others then had time to report theirs."""
+"""A leader hands over after this many checks of a full disk, so that peers can report theirs."""
 SLOW_CHECKS = 20
 """A disk counts as slow after this many checks, with writes before each."""
 SLOWER, SLOWER_MS = 4.0, 5.0
 """Another disk must be this many times as fast, and faster by at least this much."""
 TRY_S = 15.0
 LEAVE_S = 1.0
-"""How long a stopping leader may take: the other members may be stopping, too."""
+"""How long a stopping leader tries to hand over; the other members may be stopping, too."""
 
 log = Logger("comitia.host")
 
 
 class LeaderHandover:
-    """The part of one member: it watches its disk while it leads."""
+    """Monitors a member's disk while it leads, and transfers leadership if a peer's is better."""
 
     def __init__(self, host: Delivery) -> None:
         self._host = host
@@ -63,9 +62,10 @@ class LeaderHandover:
             await asyncio.wait([self._task])
 
     async def leave(self) -> None:
-        """This member is about to stop: let another lead, if one can.
+        """Transfer leadership to another voter if possible, because this member is about to stop.
 
-        The caller that runs the host does this first, while clients are still served."""
+        The owner of the host calls this first, while clients are still served.
+        """
         host = self._host
         if self._task is None or host.view.leader != host.id or host.storage.stuck is not None:
             return
@@ -107,7 +107,7 @@ class LeaderHandover:
         storage, view = host.storage, host.view
         self._committed.append(view.committed)
         syncs, self._syncs = self._syncs, storage.syncs.count
-        if view.leader != host.id or storage.stuck is not None:  # its version cannot even be asked
+        if view.leader != host.id or storage.stuck is not None:  # a stuck node cannot transfer
             self._full = self._slow = 0
             return None
         disks = self._better_disks()
@@ -140,5 +140,7 @@ class LeaderHandover:
         }
 
     def kept_up(self, report: PeerReport) -> bool:
-        """Return whether the member with this `report` knows the decisions of some checks ago."""
+        """Return whether the sender of `report` has committed what this member had two
+        checks ago.
+        """
         return report.committed >= self._committed[0]

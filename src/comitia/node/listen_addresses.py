@@ -26,7 +26,7 @@ def listening(setting: str, text: str) -> socket.socket:
         found = socket.getaddrinfo(
             address.host, address.port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
         )
-        # An address that others reach, if the name has one; IPv4 if it has both kinds.
+        # Prefer an address that is not loopback, and then IPv4.
         _, family, at = min((_here_only(at[0]), family, at) for family, _, _, _, at in found)
         sock = socket.socket(family, socket.SOCK_STREAM)
         try:
@@ -74,7 +74,7 @@ def places(config: Config, listed: NodeId = 0) -> list[AddressEntry]:
 
 
 def announce(book: AddressBook, own: AddressEntry, now_ms: int) -> None:
-    """Announce this node's address to all, if it has changed or was never announced."""
+    """Enter this node's own address into the address book, if it is new or has changed."""
     known = book.place(own.id)
     if known is not None and (known.stamp == 0 or known != replace(own, stamp=known.stamp)):
         book.note([own], now_ms)

@@ -1,4 +1,4 @@
-"""The condition of a node, for its peers, its operators and its service."""
+"""The state of a running node, as its peers, its operators and its application can query it."""
 
 from __future__ import annotations
 
@@ -31,13 +31,13 @@ SETTLED_S = 5.0
 """How long `settled` waits for tentatively executed values to be decided."""
 POLL_S = 0.002
 ELECTION_BYTES = 512 << 10
-"""The last room of a log on a full disk, which only the protocol itself may use."""
+"""The last free bytes of the write-ahead log on a full disk, reserved for the protocol."""
 AT_WORK_S = 0.05
-"""How often a node whose application holds up the loop gives its peers a sign of life."""
+"""How often a node sends its peers a sign of life while its application blocks the loop."""
 
 
 class NodeState:
-    """The facts about a running node, and the requests that it accepts."""
+    """The base of `Host`: its parts, and the queries that are computed from them."""
 
     id: NodeId
     node: Node
@@ -51,14 +51,15 @@ class NodeState:
     failure: asyncio.Future[None]
     """Fails when the node must stop: a bug was found, or the disk failed."""
     on_settled: Callable[[], None]
-    """Called when the state was loaded or a snapshot taken: the present objects in memory stay."""
+    """Called after the state was loaded or a snapshot taken, when the live objects are long-lived.
+    """
     served: dict[str, Address | None]
-    """The addresses for clients on other machines, by the name of the front door."""
+    """The addresses for clients on other machines, by the name of the front end."""
     certificates: Certificates | None
     """The certificates that prove this node's identity, if its connections are encrypted."""
     passwords: Callable[[], tuple[bytes, ...]]
-    """Returns marks of the passwords needed here: see `net.operators.passwords.marks`."""
-    _at_work_s = 0.0  # until when peers need not be told again: see `at_work`
+    """Returns the fingerprints of this node's client passwords; see `admin/passwords.py`."""
+    _at_work_s = 0.0  # until when peers need no new report: see `at_work`
     _held_up = False  # `at_work` was called in this turn of the loop
     _begun: bool
     _caught_up: bool
@@ -88,8 +89,8 @@ class NodeState:
 
     @property
     def caught_up(self) -> bool:
-        """Return whether it has, since its start, applied everything that others knew to be
-        decided.
+        """Whether the node has at some time since its start applied all that its peers had
+        committed.
 
         Later it may lag for a while, like any follower under load.
         """
@@ -134,9 +135,10 @@ class NodeState:
         )
 
     def at_work(self) -> None:
-        """The application holds up the loop, but makes progress: peers should wait for this node.
+        """Notify the peers that the application blocks the loop but makes progress, so that they
+        wait.
 
-        Call it every few milliseconds meanwhile: `comitia.service.heartbeat_watchdog` does, for
+        Call this every few milliseconds meanwhile; `comitia.service.heartbeat_watchdog` does so for
         Python code.
         """
         if not self._held_up:
@@ -152,13 +154,13 @@ class NodeState:
 
     @property
     def sync_ms(self) -> float:
-        """Return the time within which 9 of 10 recent syncs finished; 0 if there were few."""
+        """The 90th percentile of recent sync times; 0 if there were too few."""
         syncs = self.storage.syncs
         return syncs.percentile_ms(90, newest=100) or 0.0 if syncs.count >= SYNCS else 0.0
 
     @property
     def known(self) -> int:
-        """Return the feature level that all members know, according to their latest reports."""
+        """Return the feature level that all members support, according to their latest reports."""
         view, reports = self.view, self.links.reports
         others = {*view.voters, *view.learners} - {self.id}
         told = [reports[id].knows if id in reports else 0 for id in others]
@@ -178,8 +180,8 @@ class NodeState:
 
     @property
     def roster(self) -> tuple[tuple[NodeId, str, bytes], ...]:
-        """Return the voters that prove their identity by a key of their own: their addresses and
-        certificates.
+        """Return (id, peer address, certificate) for each voter that has a signing key, as
+        in PBFT.
         """
         ring, book = self.links.keyring, self.links.book
         known = ring.certificates if isinstance(ring, Keyring) else {}
@@ -202,7 +204,9 @@ class NodeState:
         return min(self.links.rtt_ms.values(), default=0.0)
 
     def served_by(self, door: str) -> dict[NodeId, Address | None]:
-        """Return the addresses of a front door: at this node, and at those that it can send to."""
+        """Return the client address of the front end `door` at this node and at each reachable
+        peer.
+        """
         told = {id: self.links.reports[id] for id in self.reachable}
         doors = {
             id: report.served if door == "redis" else dict(report.doors).get(door)
@@ -229,8 +233,8 @@ class NodeState:
     def no_writes(self) -> str | None:
         """Return why clients cannot write through this member; None when they can.
 
-        A follower without room for a further segment passes writes on, unless the leader has none
-        either.
+        A follower without room for another segment still forwards writes, unless the leader has no
+        room either.
         """
         storage = self.storage
         if storage.stuck or not storage.low:

@@ -1,4 +1,4 @@
-"""Checks that ports open to other machines are protected.  If not, a node refuses to start."""
+"""Refuses to start a node whose listeners other machines could reach without TLS or a password."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The steps of a real node in a file, which `comitia trace check` compares with a specification.
+"""Records a real node's steps in files, which `comitia trace check` checks against a specification.
 
 Each process writes a file of its own, `n2-0003.steps` for the third start of n2.  It holds pickles:
 the name of the protocol, a `Start`, and then for each turn a `Taken` before its write to the log
@@ -29,11 +29,11 @@ Attributes = dict[str, Any]
 
 
 class TraceError(Error, ValueError):
-    """The files are no complete record of a cluster; the text says why."""
+    """The trace files are damaged or incomplete; the text says why."""
 
 
 class Start(Record):
-    """A process has restored its node."""
+    """The first record of a process: the node's attributes as they were restored from disk."""
 
     id: NodeId
     founders: tuple[NodeId, ...]
@@ -43,20 +43,20 @@ class Start(Record):
 
 
 class Taken(Record):
-    """The steps of one turn, whose outputs still wait for the disk."""
+    """Records the steps of one turn, before their state is written to disk."""
 
     at_ns: int
     steps: list[Attributes]
 
 
 class Released(Record):
-    """The oldest turn that waited is on disk, and its messages leave the node."""
+    """Records that the oldest waiting turn is durable, and that its messages leave the node."""
 
     at_ns: int
 
 
 class LogChange(Record):
-    """A log that has the former items from `first` to `kept`, followed by `new` ones."""
+    """The change of a `Log`: keep the old items from `first` to `kept`, and append `new`."""
 
     first: int
     kept: int
@@ -64,7 +64,7 @@ class LogChange(Record):
 
 
 class TableChange(Record):
-    """The `difference` of a table from the former one."""
+    """The change of a `Table`: the removed keys, and the new or changed items."""
 
     gone: tuple[Any, ...]
     new: tuple[tuple[Any, Any], ...]
@@ -88,18 +88,21 @@ class StepRecorder:
         self._write(self._protocol.name, Start(node.id, self._founders, new, self._changes(node)))
 
     def stepped(self, node: Node) -> None:
-        """`node` has taken a step.  The first always counts: it shows what the disk has kept."""
+        """Record the attributes that the last step of `node` has changed.
+
+        The first step is recorded even without a change, because it shows what the disk has kept.
+        """
         if (changes := self._changes(node)) or self._fresh:
             self._steps.append(changes)
         self._fresh = False
 
     def taken(self) -> None:
-        """The state after these steps goes to the disk.  Raises OSError."""
+        """Write the steps of the current turn, before it is committed to disk.  Raises OSError."""
         steps, self._steps = self._steps, []
         self._write(Taken(time.time_ns(), steps))
 
     def released(self) -> None:
-        """The oldest of those states is on disk.  Raises OSError."""
+        """Write that the oldest waiting turn is now durable.  Raises OSError."""
         self._write(Released(time.time_ns()))
 
     def _changes(self, node: Node) -> Attributes:
@@ -141,16 +144,16 @@ def _after(attributes: Attributes, step: Attributes) -> Attributes:
 
 
 class TracedStep(NamedTuple):
-    """A step of a node that has reached its disk."""
+    """A recorded step whose state became durable."""
 
     at_ns: int
     path: Path
     node: Node
-    """It has only the attributes that were recorded."""
+    """The node after the step, with only the recorded attributes."""
 
 
 class TraceReader:
-    """The files of all nodes in a folder."""
+    """Reads the trace files of all nodes of a cluster from one directory."""
 
     def __init__(self, folder: Path) -> None:
         """Raises TraceError."""
@@ -162,7 +165,7 @@ class TraceReader:
         """The name of the protocol that the nodes ran."""
 
     def nodes(self, protocol: Protocol) -> dict[NodeId, Node]:
-        """Return the founding members before their first steps.  Raises TraceError."""
+        """Return the initial members before their first steps.  Raises TraceError."""
         if self.protocol != protocol.name:
             raise TraceError(f"the nodes ran {self.protocol}, and not {protocol.name}")
         starts: dict[NodeId, Start] = {}
@@ -271,7 +274,7 @@ def _records(path: Path) -> Iterator[Any]:
 
 
 class _SafeUnpickler(pickle.Unpickler):
-    """Builds only the values that nodes hold, so that a file cannot run code."""
+    """Unpickles only the types that nodes hold, so that a trace file cannot run code."""
 
     def find_class(self, module: str, name: str) -> Any:
         found = getattr(sys.modules.get(module), name, None)

@@ -1,24 +1,22 @@
-"""A node does not give up on a busy peer.
+"""Extends a node's failure-detection timeouts while a peer is busy but alive.
 
-A heartbeat waits behind earlier messages: 4 MiB take 0.34 s at 100 Mbit/s, which is longer than
-members wait for their leader.  A slow disk takes as long, and a node that waits for it says so.  So
-the timers with which a node gives up on others, which its protocol calls `patient`, wait while a
-message of these peers is arriving, or their disk is busy; and for a present or possible leader,
-also while others are still receiving its messages.
+A heartbeat waits behind earlier messages: 4 MiB take 0.34 s at 100 Mbit/s, which is longer than the
+election timeout.  A slow disk takes as long, and a node that waits for its disk reports that.  So
+the host delays the timers listed in `Protocol.patient` while a message of the leader is still
+arriving, or the leader's disk is busy.  For a leader, or a node without one, any voter counts, also
+one that is still receiving this node's messages.  An application that blocks the loop is reported
+in the same way: see `NodeState.at_work`.
 
-An application that holds up the loop says so in the same way: see `NodeState.at_work`.
+A retransmission timer is delayed only for a while: under load some message is always arriving, and
+the request or its answer may have been lost.  If members may be Byzantine, a node never waits for
+others, only for its own disk.
 
-A question is repeated after a while even if a message is arriving: while clients write this never
-ends, and the question or its answer may have been lost.
+If the process itself was stalled, its timers are due before it has read the messages that arrived
+meanwhile.  So it reads once more before a timer fires.  A leader's frequent heartbeat timer shows
+whether it was stalled, so it skips that extra wake-up if it was not.
 
-Where members may lie, a node never waits for others, only for its own disk.
-
-If a process stood still itself, because others had the processor, its timers are due before it has
-read the messages that arrived meanwhile.  So it checks once more.  A leader, whose timers are due
-all the time, knows whether it stood still, and otherwise saves itself that wake-up.
-
-This is safe: timers may fire late.  It also ends: messages are finite, and a peer that stops in the
-middle of one, or whose disk hangs, is given up as if it had been silent.
+This is safe, because timers may always fire late.  The delay is also bounded: messages are finite,
+and a peer that stops in the middle of one, or whose disk hangs, times out like a silent one.
 """
 
 from __future__ import annotations
@@ -31,16 +29,17 @@ if TYPE_CHECKING:
     from comitia.node.node_state import NodeState
 
 AGAIN_MS: Final = 50, 150
-"""When such a timer is due again; random, so that two members rarely give up at the same time."""
+"""The delay until a postponed timer is due again; random, so that members rarely time out together.
+"""
 
 FINAL_READ_MS: Final = 20, 20
-"""How long a process reads before it gives up on any peer."""
+"""How long a process that may have been stalled reads messages before a peer times out."""
 MAX_RETRY_DELAY_S: Final = 3.0
-"""How long the timer of a question waits for an arriving message."""
+"""The longest that a retransmission timer is postponed."""
 
 
 def waits(host: NodeState, timer: str, late_s: float = 0.0) -> bool:
-    """Return whether `timer`, which was due `late_s` ago, must wait."""
+    """Return whether to postpone `timer`, which was first due `late_s` ago."""
     node, links = host.node, host.links
     if timer not in host.protocol.patient or not isinstance(node, Replica):
         return False
@@ -49,7 +48,7 @@ def waits(host: NodeState, timer: str, late_s: float = 0.0) -> bool:
     if host.storage.works:
         return True  # messages of others wait as well
     if links.byzantine:
-        return False  # a peer that sends byte by byte would never be given up
+        return False  # a peer that sends byte by byte would never time out
     if node.leader not in (None, host.id):
         return links.arriving(node.leader) or links.writing(node.leader)
     return any(

@@ -1,5 +1,5 @@
-"""A node's timers in an event loop: setting one again, which happens every turn, usually costs
-only a dict entry.
+"""A node's named timers on the event loop.  Restarting one, as every turn does, usually costs only
+a dict entry.
 
 Timers are due at whole milliseconds of the loop's time. uvloop only counts these: it would wake a
 timer up to half a millisecond early, and again and again until it is due.
@@ -16,15 +16,17 @@ from typing import Final
 LATE_S: Final = 0.005
 """A timer may be this late, so that it wakes the process together with the next one."""
 STILL_S: Final = 0.02
-"""If a timer wakes the process this much too late, the process has stood still."""
+"""If a timer fires this much too late, the process was stalled."""
 FEW: Final = 8
-"""A node with more timers, one for each of many keys for instance, is awake anyway."""
+"""Wake-ups are merged only up to this many timers; a node with more is awake anyway."""
 ROUNDING_S: Final = 0.0001
-"""The loop's times are floats, and only as exact as these."""
+"""The tolerance in comparisons of the loop's times, which are floats."""
 
 
 class Timers:
-    """Named timers; `on_due` is called when one may fire, and asks `take` whether it still does."""
+    """Named timers.  `on_due(name)` is called when one expires; `take` confirms that it is still
+    due.
+    """
 
     def __init__(self, on_due: Callable[[str], None]) -> None:
         self._loop = asyncio.get_running_loop()
@@ -34,10 +36,12 @@ class Timers:
         # know the time: for a moment less than 1 ms away, uvloop gives a plain one without `when`.
         self._handles: dict[str, tuple[float, asyncio.Handle]] = {}
         self._uniform = random.Random().uniform
-        self._stood_s = -math.inf  # until when the process last stood still
+        self._stood_s = -math.inf  # when the last stall of the process ended
 
     def set(self, name: str, after_ms: tuple[int, int]) -> float:
-        """(Re)arm `name` to fire at a random moment within `after_ms`, which is returned."""
+        """Start or restart the timer `name` with a random delay within `after_ms`; return its due
+        time.
+        """
         low, high = after_ms
         wait_ms = low if low == high else math.ceil(self._uniform(low, high))
         now = self._loop.time()
@@ -55,7 +59,7 @@ class Timers:
         return due
 
     def _wake_together(self, due: float) -> None:
-        """Let timers that are due just before `due` wait for it."""
+        """Postpone the timers that are due just before `due`, so that they share one wake-up."""
         for other, (wakes, handle) in [*self._handles.items()]:
             if wakes < due <= self._due.get(other, 0.0) + LATE_S:
                 handle.cancel()
@@ -81,7 +85,7 @@ class Timers:
             self._on_due(name)
 
     def take(self, name: str) -> float | None:
-        """Return since when `name` is due, by the loop's time, and disarm it; None if not due."""
+        """If the timer `name` is due, disarm it and return its due time; otherwise return None."""
         due = self._due.get(name)
         if due is None or due > self._loop.time() + ROUNDING_S:
             return None
@@ -89,7 +93,7 @@ class Timers:
         return due
 
     def stood_still(self, at: float) -> bool:
-        """Return whether the process has stood still until the time `at`, or later."""
+        """Return whether the process was stalled at the loop time `at`, or later."""
         return max(self._stood_s, self._loop.time() - STILL_S) >= at - ROUNDING_S
 
     def close(self) -> None:

@@ -1,6 +1,22 @@
-"""One turn of a node: its outputs are held back until their state is on disk.
+"""One turn of a node, and the rule for what must be durable before its outputs leave.
 
-Messages leave first: the peers' work begins while this node still applies the decided values.
+A turn plays the part of `Ready` in etcd-io/raft.  The host steps the node through its input with a
+`Turn` as its `Out`, and then works in this order:
+
+1. **Without waiting for the disk**: timers are set, and `send_early` messages go to other nodes.
+   These messages claim nothing about this node's disk, so a leader can write its entries while its
+   followers do.  A snapshot that the node installs gets its final name and is synced, so that the
+   log never refers to a missing snapshot.
+2. **The disk**: the changes of all attributes in `Node.stable` are appended to the write-ahead log
+   as one record, and synced.  A turn that has changed none still waits for all earlier turns,
+   because its outputs may depend on their state.
+3. **Once that is durable** (`release`): all other messages are sent, including snapshots and the
+   node's messages to itself.  They go first, so that the peers work while this node applies values.
+4. **Then, in the node's order**: decided and tentative values, snapshots to install or to take,
+   answers and refusals reach the application, through the `EffectQueue`.
+
+Turns are released in order.  A crash before step 2 ends thus looks like a crash before the turn,
+except for the early messages.
 """
 
 from __future__ import annotations
@@ -21,7 +37,7 @@ if TYPE_CHECKING:
 
 
 class Turn(Out):
-    """The outputs of a node between two syncs of the disk, in order."""
+    """Collects the outputs of a node's steps, and holds them back until their state is durable."""
 
     __slots__ = ("_held", "_host", "_messages", "_now", "offered")
 
@@ -34,7 +50,7 @@ class Turn(Out):
         """The sender and the slot of the snapshot that came with the present message."""
 
     def step(self) -> None:
-        """Begin a step, which reads the clock at most once."""
+        """Begin the next step of the node, for which `now` reads the clock anew."""
         self._now = 0
 
     @property
@@ -69,7 +85,7 @@ class Turn(Out):
 
     def choose(self, options: Sequence[T]) -> T:
         check_options(options)
-        return secrets.choice(options)  # other nodes must not foresee it
+        return secrets.choice(options)  # other nodes must not be able to predict it
 
     def keep(self, slot: Slot) -> None:
         self._held.append((self._host.compaction.keep, (slot,)))
@@ -90,7 +106,9 @@ class Turn(Out):
         self._held.append((self._host.refused, (request, reason)))
 
     def release(self) -> None:
-        """The disk has the whole state: release the outputs."""
+        """Send the held messages, and queue the other outputs; call this once the turn
+        is durable.
+        """
         for act, arguments in self._messages:
             act(*arguments)
         if self._held:

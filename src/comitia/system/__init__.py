@@ -1,1 +1,3 @@
-"""The process and the operating system: logging, memory, signals, ports, forks and syncs."""
+"""Helpers for the process and the operating system: logging, memory, signals, ports,
+forks,fsync.
+"""

@@ -16,17 +16,17 @@ class Address(Record, order=True):
 
     @property
     def everywhere(self) -> bool:
-        """Return whether this means every address: a place to listen, but not to be reached."""
+        """Whether this is a wildcard address, on which one can listen but which nobody can dial."""
         return self.host in ("0.0.0.0", "::", "")
 
     @property
     def here_only(self) -> bool:
-        """Return whether only programs on the same machine reach it."""
+        """Whether this is a loopback address."""
         return self.host in ("localhost", "::1") or self.host.startswith("127.")
 
     @property
     def numeric(self) -> Address:
-        """Return the address in comparable form: this machine has many names for one address."""
+        """The address with `localhost` replaced by 127.0.0.1, so that the two compare equal."""
         return Address("127.0.0.1", self.port) if self.host == "localhost" else self
 
     @classmethod

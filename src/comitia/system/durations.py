@@ -1,4 +1,4 @@
-"""Measures durations, recent and total: for metrics and for people."""
+"""A histogram of durations with recent percentiles, for metrics and the status."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The event loop of every verb that needs one: uvloop if it is installed."""
+"""Runs a coroutine on uvloop if it is installed, and otherwise on asyncio's own event loop."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Computes slow results from the whole state in a fork of the process, which runs meanwhile.
+"""Runs slow work on the whole state in a forked child process, while the parent keeps serving.
 
-The system copies a page of memory only when one of the two processes changes it, so the fork is
-ready within milliseconds and shows one moment.
+Memory is copied on write, so the child is ready within milliseconds, and sees the state as it was
+at the fork.
 """
 
 from __future__ import annotations
@@ -16,24 +16,24 @@ from comitia.system.io_thread import IOThread
 
 
 async def compute_in_fork(work: Callable[[], bytes]) -> bytes:
-    """Return the result of `work`, which reads the present state and blocks nobody.
+    """Run `work` in a forked child, and return its result without blocking the event loop.
 
-    Raises OSError if no process can be made, or it fails.
+    Raises OSError if the fork or the child fails.
     """
     child, here = forked(lambda there: write(there, work()))
     return await IOThread("answer of a copy").run_async(lambda: _answer_of(child, here))
 
 
 def forked(work: Callable[[int], None]) -> tuple[int, int]:
-    """Let `work` write to a pipe, in a copy of this process.
+    """Fork, and call `work` in the child with the write end of a pipe.
 
-    Return the process id of the copy, and the end of the pipe to read from; the caller must clean
-    up both.  Raises OSError if no process can be made.
+    Return the child's process id and the read end; the caller must reap the one and close the
+    other.  Raises OSError if the fork fails.
     """
     here, there = os.pipe()
     try:
         with warnings.catch_warnings():
-            # Threads that held a lock are missing in the copy; `work` uses none of their locks.
+            # Threads that held a lock do not exist in the child; `work` uses none of their locks.
             warnings.simplefilter("ignore", DeprecationWarning)
             child = os.fork()
     except BaseException:
@@ -47,11 +47,11 @@ def forked(work: Callable[[int], None]) -> tuple[int, int]:
 
 
 def _work(there: int, work: Callable[[int], None]) -> NoReturn:
-    """Run in the copy."""
+    """Run `work` in the child process, and exit."""
     code = 1
     gc.disable()  # a collection would touch, and so copy, all memory
     try:
-        # Otherwise connections, and the lock of the data folder, would live as long as this
+        # Otherwise connections, and the lock of the data directory, would live as long as this
         # process.
         _close_all_but(there)
         work(there)
@@ -61,7 +61,7 @@ def _work(there: int, work: Callable[[int], None]) -> NoReturn:
 
 
 def _close_all_but(kept: int) -> None:
-    """Close every open file but one, without trying all possible numbers."""
+    """Close every file descriptor except `kept`, if possible without trying all numbers."""
     try:
         names = os.listdir("/dev/fd")
     except OSError:
@@ -70,7 +70,7 @@ def _close_all_but(kept: int) -> None:
         return
     for fd in map(int, names):
         if fd != kept:
-            os.closerange(fd, fd + 1)  # one belonged to the list, closed already
+            os.closerange(fd, fd + 1)  # ignores the closed one that listed /dev/fd
 
 
 def write(there: int, data: bytes) -> None:

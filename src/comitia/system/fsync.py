@@ -1,4 +1,4 @@
-"""Syncs written data to the medium, as far as each system can."""
+"""Makes files and directories durable, with the strongest fsync that each system offers."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from comitia.system.logging import Logger
 FULL: Final[int | None] = getattr(fcntl, "F_FULLFSYNC", None)
 """On macOS `fsync` leaves data in the cache of the disk, which is lost in a power failure."""
 UNABLE: Final = (errno.EINVAL, errno.ENOTSUP, errno.EOPNOTSUPP)
-"""The errors of file systems that cannot do it, such as shared folders of virtual machines."""
+"""The errors of file systems that do not support a sync, such as those shared with a VM."""
 
 log = Logger("comitia.disk")
 _told: set[Path] = set()
@@ -33,14 +33,16 @@ def sync(fd: int) -> None:
 
 
 sync_data: Callable[[int], None] = sync if FULL is not None else getattr(os, "fdatasync", os.fsync)
-"""The same for a file whose size and blocks do not change."""
+"""Like `sync`, but faster, for a file whose size and allocated blocks have not changed."""
 
 
 def sync_directory(directory: Path) -> None:
     """Make created, renamed and removed entries of `directory` durable.  Raises OSError."""
     try:
         fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    except PermissionError:  # the folder may be accessible but not readable: then sync everything
+    except (
+        PermissionError
+    ):  # the directory may be accessible but not readable: then sync everything
         os.sync()
         return
     try:

@@ -1,12 +1,12 @@
-"""The garbage collector in a process that only runs a node.
+"""Tunes Python's garbage collector in a process that only runs a node.
 
-A full collection examines every object that refers to others: 200 ms for 300,000 lists of a
-database, while clients and peers wait; a silence of 300 ms can cost a leader its office.  It would
-find nothing, because no state has cycles, nor has a closed connection.  So the young generations
-are collected, as in any program, but never all.
+A full collection examines every container object: 200 ms for a database of 300,000 lists.  Clients
+and peers wait meanwhile, and a pause of 300 ms can cause an election.  It would find nothing,
+because neither the state nor a closed connection has reference cycles.  So only the young
+generations are collected.
 
-Python 3.14.0 to 3.14.4 ignore the threshold, and collect old objects a little at a time.  Builds
-without the GIL have one generation, which excludes the objects that were put aside.
+Python 3.14.0 to 3.14.4 ignore the threshold, and collect old objects incrementally.  Builds without
+the GIL have one generation, which excludes frozen objects.
 
 If a node runs inside another program, the program's collector stays unchanged.
 """
@@ -18,7 +18,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 NEVER = 1 << 30
-"""The number of middle collections before there would be a full one."""
+"""A threshold for the oldest generation that is never reached."""
 
 
 @contextmanager
@@ -34,18 +34,18 @@ def paused() -> Iterator[None]:
 
 
 def disable_full_collections() -> None:
-    """Collect only young objects from this moment."""
+    """Collect only the young generations from now on."""
     young, middle, _ = gc.get_threshold()
     gc.set_threshold(young, middle, NEVER)
 
 
 def freeze() -> None:
-    """The present objects will stay: exclude them from all collections."""
+    """Exclude all existing objects from future collections, because they are long-lived."""
     gc.collect(1)
     gc.freeze()
 
 
 def unfreeze() -> None:
-    """The node has ended, and another one begins in this process: free all objects of the first."""
+    """Undo `freeze` and collect everything, before another node starts in this process."""
     gc.unfreeze()
     gc.collect()

@@ -1,8 +1,8 @@
-"""Work on files in a thread beside the event loop, which waits for it only for a moment.
+"""Runs file operations in a background thread, so that a hanging disk cannot block the event loop.
 
-A disk may neither complete an operation nor refuse it: a network volume that lost its server, a
-frozen file system.  If the event loop waited for it, the node would be silent for that time, so the
-loop never does.
+A disk may neither complete an operation nor fail it: a network volume that lost its server, or a
+frozen file system.  A node that waited for it would be silent for that time, so the event loop
+waits only with a timeout.
 """
 
 from __future__ import annotations
@@ -26,10 +26,10 @@ LINGER_S = 5.0
 
 
 class IOJob(Generic[T]):
-    """Some work under way.
+    """A function submitted to an `IOThread`, and later its result.
 
-    After its end it refers to nothing but its result: the thread, which refers to it, may outlive
-    its node.
+    A finished job refers to nothing but its result, because the thread that holds the job may
+    outlive the node.
     """
 
     __slots__ = ("_done", "_result", "_then", "_work", "error")
@@ -39,14 +39,14 @@ class IOJob(Generic[T]):
         self._done = threading.Lock()
         self._done.acquire()
         self.error: BaseException | None = None
-        """The exception that it raised, once it has ended."""
+        """The exception that the function raised, once the job has finished."""
         self._then: Callable[[], None] | None = None
 
     def run(self) -> None:
-        """Do the work, in the thread."""
+        """Call the function; the I/O thread does this."""
         try:
             self._result = self._work()
-        except BaseException as error:  # noqa: BLE001 - whoever waits is to hear of it
+        except BaseException as error:  # noqa: BLE001 - `result` raises it again
             self.error = error
         del self._work
         self._done.release()
@@ -55,14 +55,15 @@ class IOJob(Generic[T]):
             then()
 
     def wait(self, within_s: float) -> bool:
-        """Wait for the end; return whether it has come."""
+        """Wait up to `within_s` for the job to finish; return whether it has."""
         if not self._done.acquire(timeout=within_s):
             return False
         self._done.release()
         return True
 
     def then(self, call: Callable[[], None]) -> None:
-        """Schedule `call` for the end, in the thread; if that is just over, call it at once.
+        """Run `call` in the I/O thread when the job finishes, or at once if it has finished
+        already.
 
         `call` may be called twice.
         """
@@ -72,14 +73,14 @@ class IOJob(Generic[T]):
             call()
 
     def result(self) -> T:
-        """Return the result after the end, or raise the exception."""
+        """Return the result of the finished job, or raise its exception."""
         if self.error is not None:
             raise self.error
         return self._result
 
 
 class IOThread:
-    """A thread that does one job of work after the other; it runs while there is any."""
+    """Runs jobs one after another in a background thread, which ends when it has been idle."""
 
     def __init__(self, name: str) -> None:
         self._name = name
@@ -87,10 +88,10 @@ class IOThread:
         self._lock = threading.Lock()
         self._running = False
         self._last: IOJob[Any] | None = None
-        self._late: IOJob[Any] | None = None  # the last job that was waited for, perhaps in vain
+        self._late: IOJob[Any] | None = None  # the last job of `run_blocking`; it may hang
 
     def submit(self, work: Callable[[], T]) -> IOJob[T]:
-        """Schedule `work` after all earlier pieces."""
+        """Queue `work` behind all earlier jobs, and return its job."""
         job = IOJob(work)
         with self._lock:
             self._last = job
@@ -106,10 +107,10 @@ class IOThread:
         return job
 
     def run_blocking(self, work: Callable[[], T]) -> T:
-        """Do `work` in the thread, and wait for it.
+        """Run `work` in the thread, block until it has finished, and return its result.
 
-        Raises the exceptions of `work`, and OSError if it takes too long: then it may still be done
-        later, and no other work begins before its end.
+        Raises the exceptions of `work`, and OSError after `WAIT_TIMEOUT_S`.  The work may then
+        still complete later; until it does, further calls fail at once.
         """
         if self._late is None or self._late.wait(0):
             self._late = job = self.submit(work)
@@ -118,11 +119,11 @@ class IOThread:
         raise OSError(errno.ETIMEDOUT, "the disk hangs")
 
     async def run_async(self, work: Callable[[], T]) -> T:
-        """Do `work` in the thread while the loop goes on; return its result, or raise its
+        """Run `work` in the thread without blocking the loop; return its result or raise its
         exception.
 
         A cancelled call waits as well, for `CLOSING_S` at most: the caller closes the file next,
-        and the file's number, which the thread still uses, could then belong to another file.
+        and the file descriptor, which the thread still uses, could then belong to another file.
         """
         loop, ended = asyncio.get_running_loop(), asyncio.Event()
 
@@ -141,7 +142,7 @@ class IOThread:
         return job.result()
 
     def drain(self, within_s: float = WAIT_TIMEOUT_S) -> bool:
-        """Wait until all work that was begun is done; return whether it is."""
+        """Wait up to `within_s` for all submitted jobs to finish; return whether they have."""
         return self._last is None or self._last.wait(within_s)
 
     def _run(self, linger_s: float = LINGER_S) -> None:

@@ -1,4 +1,4 @@
-"""The log messages of a node.
+"""Logging for the parts of a node, through structlog or the standard `logging` module.
 
 A process that only runs a node logs with structlog, as `comitia serve` sets it up.  Inside another
 program, messages go to `logging`, as with any library: nothing is printed unless the program wants
@@ -13,10 +13,10 @@ from typing import Any, ClassVar
 
 
 class Logger:
-    """The logger of one part of a node."""
+    """Logs the events of one part of a node, each with named values."""
 
     to_logging: ClassVar[bool] = False
-    """Whether this process is another program."""
+    """Whether to use the standard `logging` module, as a node inside another program does."""
 
     def __init__(self, name: str) -> None:
         self._name = name

@@ -1,7 +1,7 @@
-"""Limits guesses of passwords: after many different ones, the next has to wait.
+"""Throttles password guessing: after many different wrong passwords, a client address must wait.
 
-A repeated wrong password is no guess: so a program with an old one locks out no others at the same
-address.
+Repeating the same wrong password does not count, so a program with an outdated password does not
+lock out other clients at its address.
 """
 
 from __future__ import annotations
@@ -11,15 +11,15 @@ from time import monotonic
 from typing import Final
 
 DIFFERENT: Final = 10
-"""The most wrong passwords from one address..."""
+"""The most different wrong passwords that one address may try within `WITHIN_S`."""
 WITHIN_S: Final = 60.0
-"""...within this time."""
+"""How long a wrong password counts against its address."""
 SOURCES: Final = 10_000
 """The number of addresses that are remembered."""
 
 
 class TooManyAttempts(Exception):
-    """A password was not checked; the text gives the reason, and the time of the next check."""
+    """The client has tried too many wrong passwords; the text says how long it must wait."""
 
 
 class LoginThrottle:
@@ -29,7 +29,7 @@ class LoginThrottle:
         self._wrong: dict[str, dict[int, float]] = {}  # fingerprints, with their times
 
     def check(self, source: str, user: bytes, password: bytes) -> None:
-        """Raise Guessing if this password may not be checked yet."""
+        """Raise TooManyAttempts if the address `source` must wait before it tries this password."""
         wrong = self._wrong.get(_home(source))
         if wrong is None:
             return

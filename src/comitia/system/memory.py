@@ -12,14 +12,14 @@ from functools import cache
 from pathlib import Path, PurePosixPath
 
 # For each kind of file system, the files in which a control group states a limit.  Beyond
-# `memory.high` the kernel stalls the process, which for a member is as bad as an end.
+# `memory.high` the kernel stalls the process, which for a member is as bad as a crash.
 _LIMIT_FILES = {"cgroup": ("memory.limit_in_bytes",), "cgroup2": ("memory.max", "memory.high")}
 
 RESERVE = 192 << 20
-"""The memory that a member needs without any data: for its code, and for requests under way."""
+"""The memory that a member needs without any data: for its code, and for requests in flight."""
 DATA_PART, LEAST_PART = 3, 16
-"""Data get one in `DATA_PART` bytes of the rest, and so does the log; the last is for messages,
-snapshots and gaps in the heap.  But each gets at least one in `LEAST_PART` of all bytes.
+"""Of the memory beyond `RESERVE`, the data and the log get 1/`DATA_PART` each; the rest is for
+messages, snapshots and fragmentation.  Each gets at least 1/`LEAST_PART` of all memory.
 """
 STACK_BYTES = 2 << 20
 _M_ARENA_MAX = -8  # as in malloc.h
@@ -38,12 +38,14 @@ def memory_limit() -> int:
 
 
 def capacity(memory: int) -> int:
-    """Return the bytes of data, and of log, that a member with this much memory holds safely."""
+    """Return how many bytes of data a member with this much memory can hold; the log may take as
+    many again.
+    """
     return max((memory - RESERVE) // DATA_PART, memory // LEAST_PART)
 
 
 def memory_left(limit: int) -> int:
-    """Return the bytes that this process may still take, if no more than `limit` may be resident.
+    """Return how many more bytes this process may allocate, with at most `limit` bytes resident.
 
     Its limits on data and address space also count memory that it has never touched.
     """
@@ -101,7 +103,7 @@ def _text(path: Path) -> str:
 
 
 def share_heap() -> None:
-    """Make threads cheap, in a process that only runs a node; call it before there are any.
+    """Give threads small stacks and one shared malloc arena; call this before any thread starts.
 
     The C library would give each a stack of 8 MB and a heap of its own.  A state is restored in a
     thread, and the event loop could never use the memory that becomes free in that thread's heap.
@@ -112,10 +114,10 @@ def share_heap() -> None:
 
 
 def trim_heap() -> None:
-    """Return unused memory, where the C library can: 20 ms for 100 MB, so call it in a thread.
+    """Return free heap memory to the system, where the C library supports it.
 
-    The entries of a cut log were scattered over the heap of the C library, which keeps the memory
-    for later: a hundred bytes per key, for a million keys.
+    This takes 20 ms for 100 MB, so call it in a thread.  The entries of a compacted log were
+    scattered over the heap, and the C library would otherwise keep their memory.
     """
     trim = getattr(ctypes.CDLL(None), "malloc_trim", None)
     if trim is not None:

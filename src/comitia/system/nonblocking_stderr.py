@@ -20,7 +20,7 @@ FLUSH_TIMEOUT_S = 1.0
 
 
 class NonBlockingStream(io.TextIOBase):
-    """A text stream into a file descriptor; writing neither waits nor raises."""
+    """A text stream to a file descriptor; `write` never blocks and never raises."""
 
     encoding, errors = "utf-8", "backslashreplace"
 
@@ -84,7 +84,7 @@ class NonBlockingStream(io.TextIOBase):
 
 
 def nonblocking(stream: TextIO) -> TextIO:
-    """Return a non-blocking stream to the target of `stream`; it gets a moment to finish."""
+    """Return a non-blocking replacement for `stream`, which is flushed briefly at exit."""
     try:
         found = NonBlockingStream(stream.fileno())
     except io.UnsupportedOperation:  # the stream is in memory and never blocks

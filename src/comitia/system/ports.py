@@ -1,9 +1,9 @@
-"""Free ports of this machine, for programs that are about to listen on them.
+"""Finds free local ports for programs that are about to listen on them.
 
-A port that the system picks may be taken before the program binds it, or before a killed node comes
-back: the system gives the same numbers to connections.  So these are lower ones, which it never
-gives out; and the UDP port of the same number is held for a while, which tells other callers on
-this machine that the port is taken.
+An ephemeral port may be taken before the program binds it, or before a killed node restarts,
+because the system gives the same numbers to outgoing connections.  So these ports lie below the
+ephemeral range.  The UDP port of the same number stays bound for a while, which shows other callers
+on this machine that the port is taken.
 """
 
 from __future__ import annotations
@@ -17,9 +17,9 @@ from pathlib import Path
 
 LOWEST = 10_000
 HELD = 64
-"""The number of latest ports that this process keeps from other callers."""
+"""How many of its latest ports this process reserves against other callers."""
 _ANY = [0] * 1000
-"""The system's own choice, where it keeps nearly all ports to itself."""
+"""Port 0 lets the system choose: the fallback if nearly all ports are ephemeral."""
 _SYSTEM = Path("/proc/sys/net/ipv4/ip_local_port_range")
 
 _held: deque[socket.socket] = deque()
@@ -38,7 +38,7 @@ def free_ports(count: int) -> list[int]:
 
 
 def free_block(distances: Collection[int]) -> int:
-    """Return a port such that those at `distances` from it are free, as `comitia up` needs them.
+    """Return a base port such that the ports at the offsets `distances` from it are free.
 
     Raises OSError if there is none.
     """
@@ -56,7 +56,7 @@ def free_block(distances: Collection[int]) -> int:
 def _candidates() -> Iterator[int]:
     try:
         end = int(_SYSTEM.read_text().split()[0])
-    except OSError:  # not Linux: where other systems begin, or above it
+    except OSError:  # not Linux: other systems' ephemeral ports begin here or higher
         end = 32_768
     if end > LOWEST:
         first = random.Random().randrange(LOWEST, end)
@@ -66,7 +66,9 @@ def _candidates() -> Iterator[int]:
 
 
 def _hold(port: int) -> socket.socket | None:
-    """Return a UDP socket at `port`, 0 for any, if no program uses it or listens there."""
+    """Reserve `port` (0 for any) by binding a UDP socket, and return that; None if the port is in
+    use.
+    """
     holder = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
     try:
         holder.bind(("127.0.0.1", port))

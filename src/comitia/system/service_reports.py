@@ -1,8 +1,8 @@
-"""How a service tells operators about itself.
+"""The figures, alarms and sample data that a service reports to operators.
 
-Status, top, the dashboard, the metrics and the alerts know no service by name: they show whatever
-a `Reporter` returns.  It is asked between two turns of the member, at any rate, so it must answer
-in a time that does not grow with the stored data.
+Status, top, the dashboard, the metrics and the alerts know no service by name: they show whatever a
+`Reporter` returns.  The member calls it between two turns, however often operators ask, so it must
+answer in a time that does not grow with the stored data.
 """
 
 from __future__ import annotations
@@ -27,14 +27,15 @@ OUTDATED: Final = "OUTDATED"
 
 
 class Summary(msgspec.Struct, kw_only=True, omit_defaults=True):
-    """The figures of one service on one member.
+    """The statistics and alarms of one service on one member.
 
     A figure may have any name that suits a metric; one that ends in `_bytes` is a size.  The alerts
     watch `size_bytes` against `quota_bytes`, and `failures` against `requests`.
     """
 
     port: str = ""
-    """The name of the port at which its clients connect, if that is not the service's own."""
+    """The name of the listener to which its clients connect, if it differs from the service's name.
+    """
     local: dict[str, int] = {}
     """The present figures of this member's clients, such as `clients` and `watches`."""
     stored: dict[str, int] = {}
@@ -48,7 +49,7 @@ class Summary(msgspec.Struct, kw_only=True, omit_defaults=True):
 
 
 class Usage(msgspec.Struct, kw_only=True):
-    """One resource that the clients of all services on a member share."""
+    """The use and the limit of one resource that the clients of all services on a member share."""
 
     used: int
     limit: int
@@ -70,7 +71,7 @@ class KeyExcerpt(msgspec.Struct, kw_only=True):
 
 
 class HeldLock(msgspec.Struct, kw_only=True):
-    """A lock, a leadership or a semaphore."""
+    """A held lock, leadership or semaphore, in the form that the dashboard shows."""
 
     name: str
     size: int
@@ -80,21 +81,21 @@ class HeldLock(msgspec.Struct, kw_only=True):
 
 
 class Excerpt(msgspec.Struct, kw_only=True):
-    """Some of the data of a service."""
+    """A sample of a service's keys and locks, for the dashboard."""
 
     keys: list[KeyExcerpt] = []
     more: bool = False
-    """Whether there are more keys than these, or may be."""
+    """Whether the service may have further keys besides these."""
     held: list[HeldLock] = []
     error: str = ""
     """Why nothing is shown."""
 
 
 class Reporter:
-    """A service as operators see it; a subclass overrides the methods that it needs."""
+    """Reports on one service to operators; a subclass overrides the methods that it needs."""
 
     def summary(self) -> Summary:
-        """Return the present figures and alarms; anybody may see them."""
+        """Return the current statistics and alarms; they are shown without a password."""
         return Summary()
 
     def metrics(self) -> Iterable[Metric]:
@@ -125,5 +126,5 @@ def beginning(data: bytes) -> str:
 
 
 def text_of(data: bytes) -> str:
-    """Return any bytes as a text."""
+    """Decode `data` as UTF-8, with backslash escapes for invalid bytes."""
     return data.decode("utf-8", "backslashreplace")

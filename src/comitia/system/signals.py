@@ -1,4 +1,4 @@
-"""Stopping on any signal."""
+"""Treats SIGTERM and SIGHUP like Ctrl-C."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from types import FrameType
 
 @contextmanager
 def stopping_like_ctrl_c() -> Iterator[None]:
-    """Within this context, SIGTERM and SIGHUP clean up like Ctrl-C."""
+    """Within this context, SIGTERM and SIGHUP raise KeyboardInterrupt."""
 
     def stop(number: int, frame: FrameType | None) -> None:
         raise KeyboardInterrupt

@@ -1,4 +1,4 @@
-"""Notifications for systemd, for a service with `Type=notify`: its start, and its condition."""
+"""Sends state changes to systemd (`sd_notify`), for a service with `Type=notify`."""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""The interface for operators: status, metrics, changes, and the data of a cluster."""
+"""A node's interface for operators: its HTTP server, status, health, metrics and event log."""

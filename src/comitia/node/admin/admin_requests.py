@@ -1,4 +1,4 @@
-"""Operators' requests to a node, and the callers that wait for the answers."""
+"""Passes operators' requests, such as membership changes, to the node and awaits their outcome."""
 
 from __future__ import annotations
 
@@ -29,11 +29,14 @@ REACH_S = 5.0
 
 
 class OperationRefused(Exception):
-    """An operator's request had no effect; the text gives the reason."""
+    """The node has refused an operator's request, which had no effect; the text says why."""
 
 
 class AdminOperations:
-    """The requests of a host that do not come from its application: their tokens are negative."""
+    """Sends the node the requests of operators, and waits for the answers.
+
+    Their tokens are negative, which distinguishes them from the application's requests.
+    """
 
     def __init__(self, host: NodeState) -> None:
         self._host = host
@@ -42,7 +45,7 @@ class AdminOperations:
         self._over = False
 
     async def reconfigure(self, voters: frozenset[NodeId], learners: frozenset[NodeId]) -> None:
-        """Change the members.  Raises Refused; if cancelled, the outcome is unknown."""
+        """Change the members.  Raises OperationRefused; if cancelled, the outcome is unknown."""
         ring = self._host.links.keyring
         keys = () if ring is None else ring.keys_of(voters)
         await self._ask(lambda token: Reconfigure(token, voters, learners, keys))
@@ -53,13 +56,15 @@ class AdminOperations:
         learners: frozenset[NodeId],
         newcomers: Mapping[NodeId, Address | None],
     ) -> None:
-        """Change the members, once all `newcomers` were reached.
+        """Connect to all `newcomers`, check that a quorum would remain, and then change the
+        members.
 
-        Raises Refused, in which case nothing was changed.  If cancelled, the outcome is unknown.
+        Raises OperationRefused, in which case nothing was changed.  If cancelled, the outcome is
+        unknown.
         """
         book = self._host.links.book
         if self._host.links.keyring is not None:
-            self._host.links.keyring.renew()  # a new member's may have just arrived
+            self._host.links.keyring.renew()  # a new member's key may have just arrived
         before = {place.id: place for place in book.places}
         self._check_addresses(newcomers)
         try:
@@ -74,9 +79,10 @@ class AdminOperations:
             raise
 
     def _check_addresses(self, newcomers: Mapping[NodeId, Address | None]) -> None:
-        """Check that no new member has the address of another node.  Raises Refused.
+        """Check that no new member has the address of another node.  Raises OperationRefused.
 
-        The address of a member that does not answer any more may belong to its successor.
+        The address of a member that does not answer any more may be reused by the node that
+        replaces it.
         """
         host = self._host
         up = {host.id, *host.links.connected}
@@ -97,7 +103,7 @@ class AdminOperations:
     ) -> None:
         """Connect to future members, at their new addresses if these are given.
 
-        A member that nobody reaches would count as failed.  Raises Refused.
+        A member that nobody reaches would count as failed.  Raises OperationRefused.
         """
         links, book = self._host.links, self._host.links.book
         for id, address in newcomers.items():
@@ -129,7 +135,8 @@ class AdminOperations:
     async def _check_quorum(self, voters: Collection[NodeId]) -> None:
         """Check that the running nodes among `voters` can decide without the others.
 
-        Otherwise the cluster would stop with this change, and could not undo it.  Raises Refused.
+        Otherwise the cluster would stop with this change, and could not undo it.  Raises
+        OperationRefused.
         """
         links, lies = self._host.links, self._host.protocol.lies
         needed = len(voters) // 2 + 1
@@ -151,11 +158,16 @@ class AdminOperations:
         )
 
     async def transfer(self, to: NodeId) -> None:
-        """Hand leadership to `to`.  Raises Refused; if cancelled, the outcome is unknown."""
+        """Hand leadership to `to`.  Raises OperationRefused; if cancelled, the outcome
+        is unknown.
+        """
         await self._ask(lambda token: Transfer(token, to))
 
     async def catch_up(self) -> None:
-        """Apply everything that any member acknowledged before; wait for a quorum for it."""
+        """Wait until this member has applied every write that was acknowledged before the call.
+
+        This needs a quorum, and waits for as long as there is none.
+        """
         slot: Slot | None = None
         while slot is None or self._host.applied < slot:
             try:
@@ -166,7 +178,7 @@ class AdminOperations:
             await asyncio.sleep(POLL_S)
 
     def give_up(self) -> None:
-        """The node stops: all present and future callers learn that the outcome is unknown."""
+        """Fail all pending and future requests with TimeoutError, because the node is stopping."""
         self._over = True
         for done in self._waiting.values():
             if not done.done():
@@ -184,13 +196,13 @@ class AdminOperations:
             del self._waiting[token]
 
     def answered(self, token: int, result: object) -> None:
-        """The request with this token is done."""
+        """Complete the pending request that has this token with `result`."""
         done = self._waiting.get(token)
         if done is not None and not done.done():
             done.set_result(result)
 
     def refused(self, token: int, reason: str) -> None:
-        """The request with this token had no effect."""
+        """Fail the pending request that has this token with OperationRefused."""
         done = self._waiting.get(token)
         if done is not None and not done.done():
             done.set_exception(OperationRefused(reason))

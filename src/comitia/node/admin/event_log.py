@@ -1,7 +1,7 @@
 """A record of a node's events: leaders, members, disks, clocks, starts and ends.
 
 `comitia events` shows them afterwards, even those before a restart.  A thread writes the file,
-because a disk may hang; events that it cannot write are only missing there.
+because a disk may hang; an event that cannot be written is still kept in memory.
 """
 
 from __future__ import annotations
@@ -27,16 +27,16 @@ POLL_S: Final = 0.5
 FLUSH_TIMEOUT_S: Final = 0.2
 """How long a stopping node waits for its last events to be written."""
 TOLERATED_MISSES: Final = 2
-"""A member is reported as unreachable after this many checks: links break for a moment."""
+"""How many checks in a row may miss a peer before that is logged; links break briefly."""
 MAX_EVENTS: Final = 2000
 """The number of events that are kept; the file has at most twice as many."""
 
 
 class NodeEvent(msgspec.Struct, frozen=True, omit_defaults=True):
-    """A change since the moment before."""
+    """One entry of the event log, such as a new leader or a full disk."""
 
     at_ms: int
-    """In cluster time, which members share; in the machine's while cluster time is unknown."""
+    """The cluster time of the event; this machine's estimate while cluster time is unknown."""
     node: int
     """The reporting node."""
     kind: str
@@ -49,12 +49,12 @@ _decode = msgspec.json.Decoder(NodeEvent).decode
 
 
 class EventLog:
-    """Watches a host, and writes its changes to a file."""
+    """Polls a host for changes, and appends them to a file as events."""
 
     def __init__(self, host: Host, path: Path) -> None:
         self._host, self._path = host, path
         self.kept: deque[NodeEvent] = deque(read(path), maxlen=MAX_EVENTS)
-        """The newest last."""
+        """The recent events, oldest first."""
         self._lines = len(self.kept)
         self._known: dict[str, str] = {}
         self._missed: dict[int, int] = {}  # how often in a row a member was not reached
@@ -63,14 +63,14 @@ class EventLog:
         self._writer = Thread(target=self._write, name="events", daemon=True)
 
     def start(self) -> None:
-        """The host runs: begin to watch."""
+        """Log the node's start, and begin to poll."""
         self._writer.start()
         self._note("start", f"started, version {__version__}")
         self._timer.start()
         self._check()
 
     def close(self) -> None:
-        """The node is about to stop."""
+        """Log the node's stop, and wait briefly for the file to be written."""
         if self._timer.stop():
             self._note("stop", "stopped")
             self._writes.put(None)
@@ -78,14 +78,16 @@ class EventLog:
 
     def _write(self) -> None:
         while (write := self._writes.get()) is not None:
-            with contextlib.suppress(OSError):  # a full disk, for instance: others report it
+            with contextlib.suppress(OSError):  # a full disk, for instance: the storage reports it
                 write()
 
     def _check(self) -> None:
         self.compare(dict(self._facts()))
 
     def compare(self, facts: dict[str, str]) -> None:
-        """Note which `facts` are new; an empty one is normal."""
+        """Log an event for each of `facts` that has changed; an empty text means the
+        normal state.
+        """
         for about, text in facts.items():
             before = self._known.get(about, "")
             if text != before:

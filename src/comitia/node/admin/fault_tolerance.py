@@ -1,7 +1,7 @@
-"""Finds out how many more members may fail, which members could not replace another, and why.
+"""Computes which members are unhealthy, why, and how many more failures the cluster tolerates.
 
-Every member judges by itself, from its links and from the others' reports once a second; status,
-readiness, metrics and `comitia doctor` all use the result.
+Every member decides this by itself, from its links and from the reports that its peers send once a
+second.  Status, readiness, metrics and `comitia doctor` all use the result.
 """
 
 from __future__ import annotations
@@ -18,20 +18,20 @@ if TYPE_CHECKING:
     from comitia.node.host import Host
 
 SILENT_S: Final = 2.5
-"""A member that answered no ping for this long cannot replace another, but stays connected."""
+"""A member that has answered no ping for this long is unhealthy, though still connected."""
 
 
 class MemberHealth(Record):
-    """The condition of the members as one of them sees it."""
+    """The health of all members, as one of them sees it."""
 
     troubles: tuple[tuple[NodeId, str], ...]
-    """Members that could not replace another one that fails, with the reason, in order."""
+    """The unhealthy members, which a quorum could not count on, each with the reason; sorted."""
     tolerates: int
-    """How many more voters may fail; negative if a majority is already in trouble."""
+    """How many more voters may fail; negative if the healthy ones are already no quorum."""
 
 
 def health(host: Host) -> MemberHealth:
-    """Return the condition of the members, as far as `host` knows."""
+    """Return the health of all members, as far as `host` knows it."""
     voters, learners = host.view.voters, host.view.learners
     found = {id: trouble(host, id) for id in sorted({*voters, *learners})}
     troubles = {id: reason for id, reason in found.items() if reason is not None}
@@ -47,22 +47,22 @@ def health(host: Host) -> MemberHealth:
 
 
 def spare(voters: Collection[NodeId], failed: Collection[NodeId], quorum: int = 0) -> int:
-    """Return how many more of `voters` may fail before the rest is no quorum, or majority."""
+    """Return how many more `voters` may fail before the rest is below `quorum` (0: a majority)."""
     return len(set(voters).difference(failed)) - (quorum or len(voters) // 2 + 1)
 
 
 def silent(id: NodeId) -> str:
-    """Return the description of a member that is not reached."""
+    """Return the message for a member that does not answer."""
     return f"n{id} does not answer"
 
 
 def trouble(host: Host, id: NodeId) -> str | None:
-    """Return why member `id` could not replace another one that fails."""
+    """Return why member `id` is unhealthy; None if it is healthy."""
     return next(troubles_of(host) if id == host.id else _troubles_of_peer(host, id), None)
 
 
 def troubles_of(host: Host) -> Iterator[str]:
-    """Yield the reasons why the node of `host` cannot do its part."""
+    """Yield the reasons why the node of `host` itself is unhealthy."""
     if host.failure.done():
         yield "the node has stopped"
     if (reason := outside(host)) is not None:
@@ -74,7 +74,7 @@ def troubles_of(host: Host) -> Iterator[str]:
 
 
 def full_disk(host: Host) -> NodeId | None:
-    """Return the member whose full disk stops writes through this one: itself, or its leader."""
+    """Return the member whose full disk blocks writes here: this one, its leader, or None."""
     if host.no_writes is not None:
         return host.id
     leader = host.view.leader
@@ -124,7 +124,7 @@ def _troubles_of_peer(host: Host, id: NodeId) -> Iterator[str]:
 
 
 def cut(host: Host, one: NodeId, other: NodeId) -> bool:
-    """Return whether one of the two does not reach the other, as far as it is known."""
+    """Return whether either of the two members is known to have no connection to the other."""
     for id, peer in ((one, other), (other, one)):
         if id == host.id:
             linked: Collection[NodeId] | None = host.links.connected

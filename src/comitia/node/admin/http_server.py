@@ -1,4 +1,4 @@
-"""The HTTP server of a node, in its own loop: health, metrics, status, operators' requests."""
+"""The admin HTTP server of a node: health, metrics, status and operators' requests."""
 
 from __future__ import annotations
 
@@ -44,13 +44,12 @@ from comitia.system.login_throttle import TooManyAttempts
 OPERATION_S = 15.0
 """How long an operator waits before the outcome counts as unknown."""
 CLOSING_S = 1.0
-"""How long requests may continue when the node stops, and then how long their answers."""
+"""How long each phase of the server's shutdown may take: see `HttpServer.close`."""
 BODY_BYTES = 1 << 16
 CONNECTIONS = 128
-"""The most connections, and fewer if the process may open few files."""
+"""Beyond this many connections, idle ones are closed; fewer if the limit on open files is low."""
 LISTEN_BACKLOG = 32
-"""How many connections may wait, and are accepted in one turn."""
-"""With more connections than this, idle ones are closed."""
+"""How many connections may wait to be accepted."""
 
 
 class MembersChange(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
@@ -93,7 +92,7 @@ class ExcerptRequest(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
 
 
 class AdminApi:
-    """The routes of one node."""
+    """The HTTP routes of one node's admin interface."""
 
     def __init__(
         self,
@@ -101,8 +100,9 @@ class AdminApi:
         doors: dict[str, str],
         admits: Callable[[str, str, str], bool] = lambda user, password, source: True,
     ) -> None:
-        """Only users that it `admits`, by name, password and address, may make changes or copy all
-        data.
+        """`admits(user, password, address)` decides who may make changes or read the data.
+
+        `doors` has the addresses of the node's front ends, by name.
         """
         self._admits = admits
         self._host, self._doors = host, doors
@@ -134,7 +134,7 @@ class AdminApi:
         )
 
     def give_up(self) -> None:
-        """End all waiting requests of operators."""
+        """Fail all pending requests of operators, because the node is stopping."""
         self._host.operations.give_up()
 
     async def livez(self, request: Request) -> Response:
@@ -143,7 +143,9 @@ class AdminApi:
         return PlainTextResponse("ok\n" if alive else "stopped\n", 200 if alive else 503)
 
     async def readyz(self, request: Request) -> Response:
-        """Answer whether clients may be sent here.  `?verbose` adds the reasons or troubles."""
+        """Answer whether this node is ready for clients; `?verbose` adds the reasons and unhealthy
+        members.
+        """
         reasons = unready(self._host)
         text = "ok\n" if not reasons else "not ready\n"
         if "verbose" in request.query_params:
@@ -161,7 +163,7 @@ class AdminApi:
         return json_response(status(self._host, self._doors))
 
     async def happened(self, request: Request) -> Response:
-        """Return elections, members, disks and clocks, the newest event last."""
+        """Return the node's event log, oldest event first."""
         return json_response([] if self.events is None else list(self.events.kept))
 
     async def log(self, request: Request) -> Response:
@@ -173,7 +175,7 @@ class AdminApi:
         return await self._operation(request, act)
 
     async def profile(self, request: Request) -> Response:
-        """Return how the node spends its time, while it serves."""
+        """Sample the stacks of the running node for some seconds, and return them."""
         if (refusal := self._refusal(request)) is not None:
             return refusal
         if self._profiling:
@@ -209,9 +211,10 @@ class AdminApi:
         )
 
     async def digest(self, request: Request) -> Response:
-        """Return a digest that replicas share when they have applied up to the same slot.
+        """Return a digest of the state, which is equal on replicas that have applied the same
+        slots.
 
-        A request during a computation gets its result: it needs a processor, and memory.
+        Concurrent requests share one computation, because it takes a processor and memory.
         """
         if (refusal := self._stranger(request)) is not None:
             return refusal
@@ -261,7 +264,9 @@ class AdminApi:
         return await self._operation(request, act)
 
     async def backup(self, request: Request) -> Response:
-        """Return a copy of the state with all acknowledged writes, as `net.operators.backups`."""
+        """Stream a backup that includes all acknowledged writes; see
+        `comitia.node.storage.backup_file`.
+        """
         if (refusal := self._refusal(request)) is not None:
             return refusal
         if not isinstance(self._host.node, Replica):
@@ -281,11 +286,11 @@ class AdminApi:
         return StreamingResponse(_joined(head, pieces), media_type="application/octet-stream")
 
     def _refusal(self, request: Request) -> Response | None:
-        """Refuse users without permission, and requests that a foreign page could cause."""
+        """Return an error response for an unauthorized user or a cross-site request, else None."""
         return self._stranger(request) or reject_cross_site(request)
 
     def _stranger(self, request: Request) -> Response | None:
-        """Refuse users that may not operate the cluster."""
+        """Return an error response unless the request's user may operate the cluster."""
         user, password = _credentials(request.headers.get("authorization", ""))
         try:
             admitted = self._admits(user, password, request.client.host if request.client else "")
@@ -329,7 +334,7 @@ async def _joined(head: bytes, pieces: AsyncGenerator[bytes]) -> AsyncIterator[b
 
 
 def _credentials(header: str) -> tuple[str, str]:
-    """Return user and password from an Authorization header; by default, default and none."""
+    """Return the user and password in an Authorization header; ("default", "") without one."""
     kind, _, text = header.partition(" ")
     if kind.lower() == "bearer":
         return "default", text.strip()
@@ -343,7 +348,7 @@ def _credentials(header: str) -> tuple[str, str]:
 
 
 class _HttpConnection(H11Protocol):
-    """A connection; if there are many, it closes an idle one, so that operators always get in."""
+    """An HTTP connection that evicts an idle one at the limit, so that operators always get in."""
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
         known = cast(set[H11Protocol], self.connections)
@@ -430,7 +435,9 @@ class HttpServer:
         self._task = asyncio.create_task(self._server.serve([listen]))
 
     async def close(self) -> None:
-        """Stop; requests under way get a moment, then an answer, and are then cut off."""
+        """Stop the server in phases: let requests finish, then fail them, then abort their
+        connections.
+        """
         self._server.stop()
         for end in (self._api.give_up, self._cut_off, self._task.cancel):
             await asyncio.wait([self._task], timeout=CLOSING_S)
@@ -439,7 +446,7 @@ class HttpServer:
             end()
 
     def _cut_off(self) -> None:
-        # A client may read a backup too slowly, for instance: the answer ends with the connection,
-        # which is always possible.
+        # A client may read a backup too slowly, for instance: aborting the connection always
+        # ends such a response.
         for connection in list(self._server.server_state.connections):
             connection.transport.abort()

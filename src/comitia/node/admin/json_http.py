@@ -1,4 +1,4 @@
-"""JSON over HTTP: requests and answers, for operators and for pages."""
+"""Helpers for JSON requests and responses, shared by the admin server and the explorer."""
 
 from __future__ import annotations
 
@@ -8,17 +8,20 @@ from starlette.responses import Response
 
 
 def json_response(value: object, code: int = 200) -> Response:
-    """Return `value` as JSON."""
+    """Return a response with `value` as its JSON body."""
     return Response(msgspec.json.encode(value), code, media_type="application/json")
 
 
 def error_response(code: int, reason: str, **more: object) -> Response:
-    """Return an error with its reason."""
+    """Return a response with the status `code` and the JSON body `{"error": reason, ...}`."""
     return json_response({"error": reason, **more}, code)
 
 
 def reject_cross_site(request: Request) -> Response | None:
-    """Refuse requests that another site's page could make a browser send without permission."""
+    """Return an error response unless the request is JSON, which guards against CSRF.
+
+    A page of another site cannot make a browser send that content type without a preflight.
+    """
     kind, _, _ = request.headers.get("content-type", "").partition(";")
     if kind.strip().lower() != "application/json":
         return error_response(415, "send application/json")

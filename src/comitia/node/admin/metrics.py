@@ -1,7 +1,8 @@
-"""Metrics for Prometheus, read from a host on request: nothing is counted twice.
+"""A node's Prometheus metrics, which are read from the host at each scrape.
 
 Beside Comitia's own names there are the equivalent names of etcd, so that existing dashboards work.
-Each service adds its figures, and its original's names: see `comitia.system.service_reports`.
+Each service adds its figures, also under the names of the system that it replaces: see
+`comitia.system.service_reports`.
 """
 
 from __future__ import annotations

@@ -9,7 +9,7 @@ from comitia.kernel import NodeId
 
 
 def fingerprints(passwords: Iterable[str]) -> tuple[bytes, ...]:
-    """Return marks by which members compare their passwords: too short to guess them."""
+    """Return short hashes by which members compare their passwords without sending them."""
     return tuple(blake2b(each.encode(), digest_size=4).digest() for each in passwords)
 
 

@@ -1,4 +1,4 @@
-"""Looks into a running node: its log level, and how it spends its time."""
+"""Diagnostics for a running node: changing its log level, and a sampling profiler."""
 
 from __future__ import annotations
 
@@ -23,10 +23,9 @@ def set_log_level(level: str) -> None:
 
 
 def sample_stacks(seconds: float) -> str:
-    """Watch all threads for this long: return a line for each stack with the number of times it was
-    seen.
+    """Sample the stacks of all threads for `seconds`; return a line for each stack, with its count.
 
-    Flame graphs are made from this: speedscope.app and flamegraph.pl read it.
+    speedscope.app and flamegraph.pl turn this format into a flame graph.
     """
     counts: Counter[str] = Counter()
     names = {thread.ident: thread.name for thread in threading.enumerate()}

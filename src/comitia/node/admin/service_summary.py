@@ -1,4 +1,4 @@
-"""The services of a whole cluster, from the summaries of its members."""
+"""Combines the members' reports into one summary for each service of a cluster."""
 
 from __future__ import annotations
 
@@ -11,20 +11,23 @@ from comitia.node.admin.status import NodeStatus
 
 
 class ServiceSummary(msgspec.Struct, kw_only=True):
-    """One service of a cluster."""
+    """The addresses, statistics and alarms of one service across the cluster."""
 
     name: str
     addresses: list[str]
-    """Where its clients connect, for each member that has its port open."""
+    """The client addresses of the members that listen for this service."""
     figures: dict[str, int]
-    """The figures of the data, and the sums of those of the members' clients."""
+    """The statistics of the replicated data, and the sums of the members' client statistics."""
     totals: dict[str, int]
     """The sums of the members' counts since they started."""
     alarms: dict[str, str]
 
 
 def services(found: Mapping[int, NodeStatus], lookout: NodeStatus) -> list[ServiceSummary]:
-    """Return the services that have an open port or an alarm; `lookout` knows what is stored."""
+    """Return the services that have a listener or an alarm.
+
+    The statistics of the replicated data come from the member `lookout`.
+    """
     members = [status for _, status in sorted(found.items()) if status.outside is None]
     result = []
     for name in dict.fromkeys(name for status in members for name in status.services):
@@ -63,7 +66,7 @@ def described(figures: Mapping[str, float], unit: str = "") -> list[str]:
 
 
 def size(count: float) -> str:
-    """Return a number of bytes for people."""
+    """Format a number of bytes with a binary unit, as in `3.1 MiB`."""
     for shift, unit in ((30, "GiB"), (20, "MiB"), (10, "KiB")):
         if count >= 1 << shift:
             return f"{count / (1 << shift):,.1f} {unit}"

@@ -19,8 +19,8 @@ if TYPE_CHECKING:  # `comitia status` reads the record, and needs no host
     from comitia.node.host import Host
 
 PREDECESSOR_TIMEOUT_S = 10.0
-"""A node of the cluster from whose data this one was made has stopped if it is silent for this
-long.  It dials every two seconds.
+"""A node of the cluster from which this one was restored counts as stopped after this long a
+silence.  While it runs, it dials every two seconds.
 """
 
 
@@ -33,7 +33,7 @@ class PeerStatus(msgspec.Struct, kw_only=True):
     connected: bool
     rtt_ms: float | None
     refused: str | None
-    """Why that node refused this one's greeting."""
+    """Why the handshake with that node was refused."""
     dropped: int
     committed: int | None = None
     """The last slot that it knew to be decided, a second ago at most."""
@@ -65,7 +65,7 @@ class NodeStatus(msgspec.Struct, kw_only=True):
     learners: tuple[int, ...]
     facts: dict[str, str]
     doors: dict[str, str]
-    """The names and addresses of the front doors."""
+    """The names and addresses of the front ends."""
     peers: list[PeerStatus]
     sync_p50_ms: float | None
     sync_p99_ms: float | None
@@ -77,9 +77,9 @@ class NodeStatus(msgspec.Struct, kw_only=True):
     outside: str | None = None
     """Why the node takes no part in its cluster, or not yet."""
     instead_of: int = 0
-    """The number in its configuration, if it was given another one since."""
+    """The node's configured number, if it was given a new one after losing its disk; else 0."""
     troubles: dict[str, str] = {}
-    """Members, by name, that could not replace another one that fails, with the reasons."""
+    """The unhealthy members by name, each with the reason."""
     clocks: dict[str, int] = {}
     """How many ms the wall clock of each member, by name, is ahead of cluster time."""
     files: int = 0
@@ -97,11 +97,9 @@ class NodeStatus(msgspec.Struct, kw_only=True):
     commands: int = 0
     """Commands of clients answered since the start."""
     syncs: dict[str, float] = {}
-    """The time in ms within which 9 of 10 recent syncs finished on the disk of each member, by
-    name; 0 if there were few.
-    """
+    """The 90th percentile of recent sync times in ms, by member name; 0 if there were too few."""
     revenants: tuple[str, ...] = ()
-    """Advice about nodes that run on the data from which this cluster was made."""
+    """Warnings about running nodes of the cluster from which this one was restored or rescued."""
     extension: str = ""
     """Whether the node uses the extension in C, or why not; empty from an earlier version."""
     level: int | None = None

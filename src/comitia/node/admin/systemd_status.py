@@ -26,13 +26,13 @@ class StatusNotifier:
         self._timer = PeriodicTimer(lambda: POLL_S, self.check)
 
     def start(self) -> None:
-        """Begin, if systemd listens."""
+        """Start reporting, if systemd has started this process."""
         if os.environ.get("NOTIFY_SOCKET"):
             self.check()
             self._timer.start()
 
     def check(self) -> None:
-        """Report changes."""
+        """Notify systemd if the status or the readiness has changed."""
         reasons = unready(self._host)
         state = f"STATUS=not serving: {'; '.join(reasons)}" if reasons else "STATUS=serving clients"
         if self._host.listens:

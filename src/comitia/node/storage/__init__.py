@@ -1,1 +1,1 @@
-"""The files of a node: a write-ahead log, snapshots, and identity papers."""
+"""A node's data directory: the write-ahead log, snapshots, and the disk's identity."""

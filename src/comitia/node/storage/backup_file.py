@@ -35,7 +35,7 @@ FORMAT = 1
 
 
 class BackupError(SnapshotError):
-    """The file is a damaged or incomplete backup, or none; the text names file and place."""
+    """The file is not a backup, or is damaged or incomplete; the text names the file and offset."""
 
 
 class BackupHeader(Record):
@@ -46,7 +46,7 @@ class BackupHeader(Record):
     version: str
     """The version of Comitia."""
     node: int
-    """The member that gave the backup."""
+    """The member from which the backup was taken."""
     slot: Slot
     """The last slot applied: it includes everything acknowledged before the backup began."""
     epoch: int
@@ -58,7 +58,9 @@ class BackupHeader(Record):
 
 
 class Seal(Record):
-    """The results of reading everything back."""
+    """The last record of a backup, which is added once the whole file has been read back and
+    verified.
+    """
 
     digest: bytes
     """The digest of the state: `GET /digest` returns the same for a replica at that slot."""
@@ -75,7 +77,7 @@ _seal = msgspec.msgpack.Decoder(Seal).decode
 async def stream(host: Host) -> AsyncGenerator[bytes]:
     """Yield a backup of the state of `host`, without the seal; the first piece is the header.
 
-    Raises Busy, also half-way.
+    Raises SnapshotBusy, possibly after some pieces.
     """
     head = MAGIC + bytes([FORMAT])
     crc = google_crc32c.value(head)
@@ -137,7 +139,7 @@ class _IndependentReader(io.RawIOBase):
 
 
 class Backup:
-    """A backup file, read as often as needed; its content is always checked before it is used.
+    """An open backup file, which can be read repeatedly; every read verifies the checksums.
 
     The file is opened once: a replacement between check and use is never read, and overwritten data
     are refused.
@@ -205,7 +207,7 @@ class Backup:
             self._end = (frames.crc, count, size)
 
     def close_with(self, digest: bytes) -> None:
-        """Add the seal: all `chunks` were read, and make up a state with this digest.
+        """Append the seal with the state's `digest`; call this only after reading all `chunks`.
 
         The seal is durable when this returns.  Raises OSError.
         """

@@ -1,7 +1,7 @@
-"""Decides when and how the log is cut: snapshots are taken a little at a time, beside the load.
+"""Decides when to compact the log, and takes the snapshot in slices while clients are served.
 
-The application gives its state one chunk at a time, with pauses that are at least as long as the
-work, and a thread syncs the file, so that no turn waits for it.
+The application yields its state one chunk at a time, with pauses that are at least as long as the
+work.  A thread syncs the file, so that no turn waits for it.
 
 Memory holds the log as well as the state.  So the snapshot of a large state comes early if it costs
 little time, and is then *brisk*: it gets its share of the time however long the clients' turns are.
@@ -36,21 +36,20 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 LOG_BYTES = 64 << 20
-"""The log is cut when it has grown by this much, or by the size of the last snapshot."""
+"""The log is compacted when it has grown by this much, and by the size of the last snapshot."""
 EARLY_BYTES, EARLY_PART = 32 << 20, 1 / 4
-"""After a snapshot of at least this size, it is cut early: when it has grown by as much, and by
-this part of that snapshot, ...
+"""After a snapshot of at least `EARLY_BYTES`, the next may come early: once the log has grown by
+that much, and by `EARLY_PART` of the snapshot's size.
 """
 CHEAP = 1 / 8
-"""... if snapshots then take no more than this part of the time."""
+"""Snapshots come early only if they then take at most this fraction of the time."""
 KEPT = 4
-"""While a member catches up, the log may grow to this many times as much before it is cut, if it
-has room.
+"""While a member catches up, the log may grow to this many times its usual limit, if memory allows.
 """
 QUIET_S, QUIET_BYTES = 10.0, 1 << 20
-"""If clients have written less than this for so long, they pause: a good moment to cut the log."""
+"""The node is quiet, and may compact its log, if it applies fewer bytes than this in this time."""
 REST_BYTES = 8 << 20
-"""This happens after so many applied bytes, or an eighth of the last snapshot."""
+"""A quiet node compacts once it has applied this many bytes, and an eighth of the last snapshot."""
 SLICE_S, BRISK_S, URGENT_S = 0.0005, 0.01, 0.03
 """How long chunks are made without a pause: usually, at most in a brisk snapshot, and when the log
 is about to outgrow its room.
@@ -61,7 +60,7 @@ PAUSE_S, LONGEST_PAUSE_S = 0.001, 0.1
 WAIT_S = 0.01
 """The pause when the application has no further chunk yet."""
 IDLE_SHARE, COPY_SHARE = 3, 1
-"""Pauses, as multiples of the work before: for a snapshot, and for a copy that is awaited."""
+"""The pause after a slice, as a multiple of its duration: for a snapshot, and for a backup."""
 RETRY_S = 10.0
 STALLED_S = 30.0
 """If a copy of the state waits this long for its reader, the node's own snapshot comes first."""
@@ -71,7 +70,7 @@ log = Logger("comitia.snapshots")
 
 
 class SnapshotBusy(Exception):
-    """Another snapshot is under way, or this one took too long; the text says which."""
+    """The state cannot be copied now, or the copy was read too slowly; the text says which."""
 
 
 async def paced(
@@ -81,11 +80,11 @@ async def paced(
     longest_s: float = SLICE_S,
     urgent: Callable[[], bool] = lambda: False,
 ) -> AsyncIterator[list[bytes]]:
-    """Yield `chunks`, some at a time, with pauses that leave the loop's time to clients: `share`
-    times the duration by `clock`, which may or may not include the time of the reader.
+    """Yield `chunks` in slices, with pauses that leave the event loop to clients.
 
-    If long turns prolong a pause, the next slice grows in proportion, up to `longest_s`.  While
-    the work is `urgent`, slices are long and there are no pauses.
+    A pause is `share` times the duration of the slice, as measured by `clock`.  If long turns
+    prolong a pause, the next slice grows in proportion, up to `longest_s`.  While `urgent()` is
+    true, slices are long and there are no pauses.
     """
     slice_s = SLICE_S
     while True:
@@ -114,7 +113,7 @@ async def paced(
 
 
 class CpuTimer:
-    """The time that a snapshot has cost, without the time in which it waited for its turn."""
+    """Sums the processor time that a snapshot has cost, across threads."""
 
     def __init__(self) -> None:
         self.spent_s = 0.0
@@ -133,7 +132,7 @@ class CpuTimer:
 
 
 class StateCopy:
-    """A copy of the state for another reader."""
+    """Tracks the progress of a copy of the state that is being streamed, as for a backup."""
 
     def __init__(self, slot: Slot) -> None:
         self.slot = slot
@@ -141,7 +140,9 @@ class StateCopy:
 
     @property
     def stalled(self) -> bool:
-        """Return whether its time is over, so that a snapshot may be taken instead."""
+        """Whether the reader has made no progress for `STALLED_S`, so that a snapshot may preempt
+        it.
+        """
         return time.monotonic() - self.progress_s > STALLED_S
 
 
@@ -151,11 +152,13 @@ class Compaction:
     def __init__(self, host: NodeState, directory: Path) -> None:
         self._host, self._directory = host, directory
         self.log_bytes = LOG_BYTES
-        """The least growth of the log before it is cut, however much a snapshot costs."""
+        """The least growth of the log before it is compacted, however much a snapshot costs."""
         self.room = capacity(memory_limit())
         """The memory that the log may take."""
         self.early = True
-        """Whether cheap snapshots come early; their cost is unknown if another process has it."""
+        """Whether cheap snapshots may come early; false if a child process bears their unknown
+        cost.
+        """
         self._due_bytes = self._begun_bytes = 0
         self._early_bytes = self._early_s = math.inf  # the cost of the first snapshot is unknown
         self._taken: Compact | None = None  # the log before this snapshot is still needed
@@ -172,7 +175,7 @@ class Compaction:
         self._seen = 0  # `applied_bytes` at the last check
         self.applied_bytes = 0
         """Bytes applied since the last snapshot: memory holds them, and a restart repeats them."""
-        self._uncut_bytes = 0  # those before it, while the log is kept for a member that lags
+        self._uncut_bytes = 0  # bytes before the snapshot that are kept for a lagging member
         self._newest = 0, 0  # the slots of the last two snapshots
         self.durable: Slot = 0
         """The slot of the snapshot with which the log on disk starts."""
@@ -212,8 +215,10 @@ class Compaction:
         return self.applied_bytes + self._uncut_bytes > part * self.room
 
     def _is_needed(self) -> bool:
-        """Return whether the log is kept for a member that catches up.  This has a limit, and does
-        not apply with a full disk: then that member may need another snapshot.
+        """Return whether compaction must wait because a lagging member still needs the log.
+
+        It waits only up to a size limit, and not with a full disk; that member may then need
+        another snapshot.
         """
         host, behind = self._host, self.laggards.behind
         if isinstance(host.node, Replica) and host.node.keeps and not host.snapshot_slot:
@@ -228,7 +233,7 @@ class Compaction:
         return False
 
     def start(self) -> None:
-        """Begin to check for quiet moments."""
+        """Schedule the next check for a quiet period, in which the log is compacted early."""
         # Not all members should do it at the same moment.
         pause_s = QUIET_S * random.uniform(1, 2)
         self._timer = asyncio.get_running_loop().call_later(pause_s, self._check)
@@ -249,14 +254,16 @@ class Compaction:
             self.begin()
 
     def keep(self, slot: Slot) -> None:
-        """Save the present state, after `slot`, for a snapshot that the node wants."""
+        """Begin the snapshot of `slot` that the protocol has asked for, unless now is a
+        bad time.
+        """
         if self._closed:
-            return  # it would still be written when the folder has another user
+            return  # the write could outlast this process's lock on the directory
         if slot > self._host.snapshot_slot and not self._busy and not self._is_needed():
             self.begin((slot, self._host.application.snapshot()))
 
     def begin(self, kept: tuple[Slot, Iterator[bytes]] | None = None, brisk: bool = False) -> None:
-        """Begin a snapshot of the present state, or of the one that was `kept`."""
+        """Begin a snapshot of the current state, or write the (slot, chunks) given as `kept`."""
         assert self._task is None
         self._copying = None
         self._task = asyncio.create_task(self._take(kept, brisk))
@@ -286,8 +293,7 @@ class Compaction:
             self._uncut_bytes = applied_bytes
             self._plan(mark, began_s, effort.spent_s + writer.synced_s)
             log.info("snapshot", slot=slot, bytes=writer.size, seconds=round(self.last_s, 3))
-            # A node may continue with an older one for long: it needs that, and perhaps the last
-            # two.
+            # Keep the snapshot from which the node's log starts, and the newest two.
             self._forget(self._newest[0], but=(self.durable, host.snapshot_slot))
             self._newest = self._newest[1], slot
             host.on_settled()
@@ -305,14 +311,17 @@ class Compaction:
 
     @property
     def _busy(self) -> bool:
-        """Return whether the application gives its state to a reader: one at a time is possible."""
+        """Whether a snapshot or a copy is reading the application's state; only one may at
+        a time.
+        """
         copying = self._copying
         return self._task is not None or (copying is not None and not copying.stalled)
 
     async def copy(self) -> AsyncGenerator[tuple[Slot, bytes]]:
-        """Yield the application's present state, and its slot, for another reader.
+        """Yield (slot, chunk) for a copy of the application's current state, as for a backup.
 
-        Raises Busy, also half-way, if the reader takes too long.
+        Raises SnapshotBusy if another copy or snapshot is running, or later if the reader is too
+        slow.
         """
         try:
             await self._host.settled()
@@ -360,7 +369,7 @@ class Compaction:
         return writer
 
     def done(self, slot: Slot) -> None:
-        """The node's log on disk starts from the snapshot of `slot`: remove older data."""
+        """Remove older snapshots and log segments, now that the durable log starts after `slot`."""
         self.durable = slot
         self._forget(slot)
         self.io_thread.submit(
@@ -369,7 +378,9 @@ class Compaction:
         self._again()
 
     def _forget(self, slot: Slot, but: Collection[Slot] = ()) -> None:
-        """Remove the snapshots before that of `slot`, `but` keep these."""
+        """Remove the snapshots before `slot` in the background, except those of the slots
+        in `but`.
+        """
 
         def forget() -> None:
             try:
@@ -396,7 +407,7 @@ class Compaction:
             self._rewriting = None
 
     def abandon(self) -> None:
-        """Drop the snapshot being taken: the state from which it began has been replaced."""
+        """Cancel the snapshot in progress, because an installed snapshot has replaced the state."""
         self.applied_bytes = self._uncut_bytes = self._seen = 0
         self._taken = None
         if self._task is not None:

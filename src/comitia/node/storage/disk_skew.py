@@ -1,13 +1,13 @@
-"""Detects disks that were copied one after another, while the cluster ran, and show different
-moments.
+"""Detects members that were started from disk copies taken at different times from a running
+cluster.
 
 A value that a majority has stored is decided, and a later copy may show this, while the earlier
 copies of that majority lack the value.  If started from such copies, those members would decide
 another value, and the replicas would differ for ever.  The marks that members remember of each
 other do not reveal copies that are only seconds apart, because they are only written now and then.
-So every member reports where its log ended when its process started.  If a member finds a majority
-that had not yet come as far as its own disk shows to be decided, its disk is the later copy.  After
-a crash there is no such majority: its disks hold every decided value.
+So every member reports where its log ended when its process started.  If the logs of a majority
+ended before a slot that this member's disk shows as decided, then this member's disk is the later
+copy.  After a crash there is no such majority: its disks hold every decided value.
 """
 
 from __future__ import annotations
@@ -20,20 +20,22 @@ from comitia.node.transport.peer_status import PeerReport
 
 
 class DiskSkewDetector:
-    """A member's knowledge about the others' disks since its start."""
+    """Finds the peers that started with a shorter log than this member's disk shows as decided."""
 
     def __init__(
         self, id: NodeId, decided: Slot, voters: Collection[NodeId], known: Mapping[NodeId, Disk]
     ) -> None:
-        """The disk of member `id` shows that all slots up to `decided` are decided; `known` are the
-        others' disks as it knew them.
+        """`decided` is the last decided slot on the disk of member `id`; `known` are the peers'
+        disks as recorded there.
         """
         self._id, self._decided, self._known = id, decided, known
         self._voters = frozenset(voters)
         self._lost: set[NodeId] = set()
 
     def heard(self, peer: NodeId, report: PeerReport) -> tuple[NodeId, ...]:
-        """`peer` has sent its report; return a majority that lacks decided values, if any."""
+        """Record the report of `peer`; return a majority that lacks decided values, or () if there
+        is none.
+        """
         said, known = report.introduction, self._known.get(peer)
         if (
             peer in self._voters

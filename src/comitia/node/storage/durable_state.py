@@ -1,12 +1,13 @@
-"""Stores the durable state of a host's node; only this module knows when the disk syncs.
+"""Makes a node's stable attributes durable; only this module decides when the write-ahead log
+syncs.
 
-`commit` takes the stable attributes after a turn and calls back once they are on disk.  A thread
-writes and syncs.  If 9 of 10 syncs take less than about 1.5 ms, the loop waits for each,
-which is fastest; on slower disks, and when a sync takes long, the loop goes on, with a window of
-turns in flight that share the next sync.  Callbacks come in order.
+`commit` takes the stable attributes after a turn, and calls back once they are on disk.  Callbacks
+come in order.  A thread writes and syncs.  If 9 of 10 syncs take less than about 1.5 ms, the event
+loop blocks for each, which is fastest.  On slower disks, and when one sync takes long, the loop
+keeps running, and several turns in flight share the next sync (group commit).
 
 After a compaction the full state is written again, in parts that accompany later turns, so that
-earlier segments can be removed and no turn waits for it: see `net.disk.rewriting`.
+earlier segments can be removed and no turn waits for it: see `wal_rewrite.py`.
 """
 
 from __future__ import annotations
@@ -44,32 +45,30 @@ from comitia.system.periodic import aligned_delay
 WINDOW = 16
 """The most turns in flight while a thread syncs."""
 SLOW_SYNC_S, FAST_SYNC_S = 0.0015, 0.0012
-"""The time of the 9th of 10 syncs: above the first limit the loop goes on, below the second it
-waits.
+"""Thresholds for the 90th percentile of sync times: above the first the loop stops blocking for
+syncs, and below the second it blocks again.
 
 The median would hardly distinguish a disk that is busy with a snapshot, where some syncs take long,
-from one that three nodes share, where going on costs an eighth of the writes.
+from one that three nodes share, where not blocking costs an eighth of the writes.
 """
 SYNC_WAIT_S = 0.01
-"""How long the loop waits for one sync."""
+"""The longest that the event loop blocks for one sync."""
 HANGS_S = 2.0
-"""A disk that has accepted nothing for this long hangs."""
+"""A disk that has made no progress for this long counts as hanging."""
 LATE_S = 0.1
-"""If a write takes longer, others are notified, and again after each such time."""
+"""While a write takes longer than this, the node notifies its peers at this interval."""
 RETRY_S = 0.5
 """How often a full disk is tried again."""
 WATCH_S, RESTS = 1.0, 3
-"""How often the node checks that its files are still there; if it has written nothing, it leaves
-out this many checks in a row.
-"""
+"""How often the node checks that its files still exist, and how many checks an idle node skips."""
 PART_PAUSE_S = 0.004
-"""The time between two parts, so that the accompanying turns are not slowed."""
+"""The pause between two parts of a state rewrite, so that it does not slow the turns."""
 WAITING_BYTES = 4 << 20
-"""No further part is made while parts of this size wait for a slow disk, in memory."""
+"""A state rewrite pauses while this many of its bytes wait in memory for a slow disk."""
 NO_ROOM = frozenset(
     {errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EMFILE, errno.ENFILE, errno.ENOMEM}
 )
-"""These errors pass: the disk is full, or programs have too many files open."""
+"""The errors that are temporary, and so are retried: no disk space, file descriptors or memory."""
 GONE = "was removed while the node ran: put it back, or run `comitia backup` before the node stops"
 
 Done = Callable[[], None]
@@ -82,7 +81,9 @@ class DirectoryLocked(Error):
 
 
 class Storage:
-    """The stable attributes of one node, on disk."""
+    """Stores the stable attributes of one node in a write-ahead log, and locks its
+    data directory.
+    """
 
     def __init__(
         self,
@@ -91,11 +92,11 @@ class Storage:
         codec: StableCodec,
         segment_bytes: int = SEGMENT_BYTES,
     ) -> None:
-        """Raises Locked; reads nothing yet."""
+        """Lock `directory`, but read nothing yet.  Raises DirectoryLocked."""
         directory.mkdir(parents=True, exist_ok=True)
         self._loop = asyncio.get_running_loop()  # `recover` may run beside it in a thread
         self.lock = _lock(directory)
-        """The open file that shows other processes that `directory` is in use."""
+        """The file descriptor of the lock file, which keeps other processes out of `directory`."""
         self.wal = Wal(directory / datadir.WAL, identity, segment_bytes)
         self._codec = codec
         self._disk = IOThread("disk")
@@ -103,8 +104,8 @@ class Storage:
         self._queue: deque[tuple[list[Item], Done]] = deque()
         self._syncing = 0  # how many of the first in the queue the thread is making durable
         self._writing: IOJob[float] | None = None  # the thread's present work
-        self._hang_timer: asyncio.TimerHandle | None = None  # until the disk counts as hanging
-        self._busy_timer: asyncio.TimerHandle | None = None  # until others learn that it works
+        self._hang_timer: asyncio.TimerHandle | None = None  # checks whether the disk hangs
+        self._busy_timer: asyncio.TimerHandle | None = None  # reports a busy disk to peers
         self._state: Iterator[bytes] | None = None
         self._state_segment = 0
         self._recovered = False
@@ -121,22 +122,22 @@ class Storage:
         self.values: Values | None = None
         """The stable attributes as of the newest commit."""
         self.slow = False
-        """Whether the loop does not wait for syncs."""
+        """Whether syncs are so slow that the event loop does not block for them."""
         self.stuck: str | None = None
         """Why writes do not become durable: there is no room, or the disk hangs; else None."""
         self.low: str | None = None
         """Why the log should not grow: no further segment fits, or a file is gone; else None."""
         self.paces_threads = True
-        """Whether, on slow disks, all threads of the process take turns more often."""
+        """Whether to shorten the interpreter's thread switch interval while the disk is `slow`."""
         self.syncs = Durations()
         self.written_bytes = 0
         """The growth of the log, including the data found on disk at the start."""
         self.mark = 0
-        """How far the log is durable: this number only grows, whatever is removed."""
+        """The position up to which the log is durable; it only grows, also across compactions."""
         self.on_space: Callable[[], None] = lambda: None
         """Called when `stuck` or `low` changed."""
         self.works = False
-        """Whether a write takes long, and the disk makes progress with it."""
+        """Whether the current write is taking long, but is making progress."""
         self.on_works: Callable[[], None] = lambda: None
         """Called regularly while `works` is true."""
         self.on_failure: Callable[[BaseException], None] = _raise
@@ -154,7 +155,9 @@ class Storage:
 
     @property
     def busy(self) -> bool:
-        """Return whether the limit of turns in flight is reached."""
+        """Whether no further turn may be committed: the disk is stuck, or `WINDOW` turns are in
+        flight.
+        """
         return self.stuck is not None or len(self._queue) >= WINDOW
 
     @property
@@ -226,18 +229,18 @@ class Storage:
         writing.then(lambda: self._call_in_loop(self._synced, writing))
 
     def _call_in_loop(self, call: Callable[[IOJob[Any]], None], job: IOJob[Any]) -> None:
-        if not self._loop.is_closed():  # the state after a failure of the node
+        if not self._loop.is_closed():  # it is closed if the node has failed
             self._loop.call_soon_threadsafe(call, job)
 
     def _report_busy(self) -> None:
-        """The write under way is large, or the disk slow: notify others."""
+        """Report that the current write is slow but not stuck, and schedule the next report."""
         if self.stuck is None:
             self.works = True
             self.on_works()
             self._busy_timer = asyncio.get_running_loop().call_later(LATE_S, self._report_busy)
 
     def _check_progress(self, steps: int) -> None:
-        """Return whether the disk has written a part since it had done `steps`."""
+        """Declare the disk hanging unless the log's progress counter has moved on from `steps`."""
         if self.wal.steps == steps:
             self._hangs()
         else:
@@ -245,7 +248,9 @@ class Storage:
             self._hang_timer = loop.call_later(HANGS_S, self._check_progress, self.wal.steps)
 
     def _hangs(self) -> None:
-        """The write under way may still end: it is not repeated, and no other is begun."""
+        """Mark the disk as stuck.  The write may still finish, so it is not repeated, and no other
+        begins.
+        """
         self.works = False
         if self.stuck is None:
             self.stuck = f"{self.wal.directory}: a write has not ended for {HANGS_S:.0f} s"
@@ -290,7 +295,7 @@ class Storage:
     def _release(self, count: int, took_s: float) -> None:
         self.syncs.add(took_s)
         self.mark = self.wal.mark
-        self._p90_s *= 1.045 if took_s > self._p90_s else 0.995  # rests where 1 in 10 takes longer
+        self._p90_s *= 1.045 if took_s > self._p90_s else 0.995  # converges to the 90th percentile
         if self.slow != (self._p90_s > (FAST_SYNC_S if self.slow else SLOW_SYNC_S)):
             self.slow = not self.slow
             if self.paces_threads:
@@ -354,9 +359,11 @@ class Storage:
             self.on_space()
 
     def watch(self, others: Callable[[], list[Path]]) -> None:
-        """Check regularly that the log still exists, and the `others` that a start would need.
+        """Check periodically that the log's segments, and the files that `others` returns, still
+        exist.
 
-        The system lets a process write and sync a file that was removed, so no write tells.
+        A process can write and sync a deleted file without an error, so the writes would not reveal
+        it.
         """
 
         def needed() -> list[Path]:
@@ -378,7 +385,7 @@ class Storage:
             if self._closed or looking is self._last_check:
                 return
             self._last_check = looking
-            if looking.error is None:  # the next write tells whether the disk has failed
+            if looking.error is None:  # the next write shows whether the disk has failed
                 gone = [path for path in looking.result() if path in needed()]
                 self._gone = f"{gone[0]} {GONE}" if gone else None
                 self._note_low()
@@ -389,14 +396,14 @@ class Storage:
     def close(self, *others: IOThread) -> None:
         """Stop cleanly; writes that are not durable yet were not acknowledged either.
 
-        The folder stays locked while `others` still work on files there.
+        The directory stays locked until the I/O threads `others` have finished their work.
         """
         self._closed = True
         for timer in (self._retrying, self._watching):
             if timer is not None:
                 timer.cancel()
         stopping = self._disk.submit(self.wal.stop if self._recovered else lambda: None)
-        threads = *others, self._spares  # last: a `recover` that is under way begins a spare
+        threads = *others, self._spares  # last: a `recover` that is in flight begins a spare
         if not (stopping.wait(CLOSING_S) and all(each.drain(CLOSING_S) for each in threads)):
             log.error("stopped without waiting for the disk, which hangs")
             return  # files stay open: the thread still uses them
@@ -408,7 +415,7 @@ class Storage:
 
 def _lock(directory: Path) -> int:
     fd = os.open(directory / datadir.LOCK, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o640)
-    with contextlib.ExitStack() as opened:  # otherwise a full disk would leave the folder locked
+    with contextlib.ExitStack() as opened:  # otherwise a full disk would leave the directory locked
         opened.callback(os.close, fd)
         try:
             fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)

@@ -1,4 +1,4 @@
-"""Refuses a data folder with files of another user, as `sudo comitia restore` leaves them."""
+"""Refuses a data directory with files of another user, as `sudo comitia restore` leaves them."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def check_owners(directory: Path) -> None:
 def _found(directory: Path, pattern: str) -> list[Path]:
     try:
         return sorted(directory.glob(pattern))
-    except PermissionError:  # the folder above it is checked first
+    except PermissionError:  # the directory above it is checked first
         return []
 
 

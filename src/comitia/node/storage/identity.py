@@ -1,11 +1,8 @@
-"""The identity papers of a node on disk, and their check by peers: `comitia.kernel.admission`.
+"""Stores a node's disk identity, and checks its peers' identities by `comitia.kernel.admission`.
 
-    data/identity     magic, then one frame like those of a snapshot: `DiskIdentity`
-
-    data/successor    the name of the cluster that continues with these data, once it was met
-
-A node writes everything that it says of itself to disk first.  The progress of the others' logs is
-written when contact with one of them is lost, at a clean stop, and every few seconds if it grew.
+The file `identity` has a magic number and one checksummed frame with the `DiskIdentity`.  A node
+writes everything that it says about itself to disk first.  It writes the lengths of the peers' logs
+when it loses contact with one of them, at a clean stop, and every few seconds if they grew.
 """
 
 from __future__ import annotations
@@ -39,7 +36,7 @@ from comitia.system.logging import Logger
 
 MAGIC = b"CPAPERS\x01"
 MARKS_S = 5.0
-"""How often the progress of the others is written, if it grows."""
+"""How often the lengths of the peers' logs are saved, while they grow."""
 
 log = Logger("comitia.links")
 
@@ -52,7 +49,7 @@ class OutdatedDisk(Error):
 
 
 def read(directory: Path) -> DiskIdentity | None:
-    """Return the papers in a data folder, None when it has none.  Raises SnapshotError, OSError."""
+    """Return the identity stored in a data directory, or None.  Raises SnapshotError, OSError."""
     path = directory / datadir.IDENTITY
     try:
         file = path.open("rb")
@@ -68,7 +65,7 @@ def read(directory: Path) -> DiskIdentity | None:
 
 
 def write(directory: Path, disk_identity: DiskIdentity) -> None:
-    """Write `papers` to a data folder; they are on disk when this returns.  Raises OSError."""
+    """Store `disk_identity` durably in a data directory.  Raises OSError."""
     making = directory / f"{datadir.IDENTITY}.making"
     with making.open("wb") as file:
         file.write(MAGIC + framed(_encode(disk_identity), google_crc32c.value(MAGIC))[0])
@@ -79,7 +76,7 @@ def write(directory: Path, disk_identity: DiskIdentity) -> None:
 
 
 def read_or_create(directory: Path) -> DiskIdentity:
-    """Return the papers of a data folder; new ones if it is new, or older than papers."""
+    """Return the identity of a data directory; create one if the directory has none yet."""
     disk_identity = read(directory)
     if disk_identity is None:
         wal = directory / datadir.WAL
@@ -92,7 +89,7 @@ def read_or_create(directory: Path) -> DiskIdentity:
 
 
 class AdmissionGate:
-    """Admits or refuses peers, and records their reports about themselves."""
+    """Admits or refuses peers by their introductions, and stores what it learns from them."""
 
     def __init__(
         self,
@@ -102,9 +99,9 @@ class AdmissionGate:
         proved: bool = False,
         liars: int = 0,
     ) -> None:
-        """Where peers have `proved` their identity, up to `liars` of them may lie about everything
-        else.  Then the keys define the cluster, no member waits for all founders, and reports about
-        third members are ignored.
+        """`proved` means that peers authenticate by keys, and that up to `liars` of them may be
+        Byzantine.  The keys then define the cluster: no member waits for all initial members, and
+        reports about third members are ignored.
 
         Raises SnapshotError, OSError.
         """
@@ -139,24 +136,26 @@ class AdmissionGate:
         """Called when this node's introduction changes."""
         self.on_outdated: Callable[[str], None] = lambda reason: None
         """Called when this node must stop: it runs on an older copy of its disk."""
-        self._successors: set[NodeId] = set()  # members at whose address it was met
+        self._successors: set[NodeId] = set()  # addresses, by member, that named a successor
         path = directory / datadir.SUCCESSOR
         self.successor = path.read_text(encoding="utf-8").strip() if path.exists() else ""
-        """The cluster that continues with the data of this one, which was given up."""
+        """The name of the cluster that has taken over this one's data; empty if there is none."""
         self.on_succeeded: Callable[[], None] = lambda: None
         """Called when there is a successor: this node must not serve any more."""
         self.admission.asks = proved
-        if (failure := self.save()) is not None:  # a cluster of one is founded at once
+        if (failure := self.save()) is not None:  # a cluster of one is bootstrapped at once
             raise SnapshotError(failure)
         self._admit()
 
     @property
     def rejoins(self) -> bool:
-        """Return whether this member has lost a disk, and with it its promises."""
+        """Whether this member has lost an earlier disk, and with it its votes and promises."""
         return bool(self.admission.identity.after)
 
     def start(self, mark: int, new: bool = False) -> None:
-        """The log was read, up to `mark`, or is `new`.  Raises Outdated."""
+        """Record this process's start, with a log that ends at `mark` or is `new`.  Raises
+        OutdatedDisk.
+        """
         if not new or self.rejoins or not self._asked:
             self.admission.asks = False
             self._admit()
@@ -168,7 +167,7 @@ class AdmissionGate:
 
     @property
     def waiting(self) -> str | None:
-        """Return the members for which this node waits before it takes part; None once it does."""
+        """Why this node may not take part yet, with advice; None once it may."""
         if self.successor:
             return (
                 f"n{self.admission.id} holds data of a cluster that was given up and went on as "
@@ -199,9 +198,9 @@ class AdmissionGate:
     def heard(
         self, peer: NodeId, introduction: Introduction | None, dialled: bool = False
     ) -> str | None:
-        """`peer` introduces itself; return why it is refused, None if it is not."""
+        """Check and record the introduction of `peer`; return why the peer is refused, or None."""
         if introduction is None:
-            return None  # its version has no papers
+            return None  # its version has no disk identities
         if self._proved:
             self._learn(peer, introduction)
             introduction = replace(introduction, known=(), founders=(), founding=False)
@@ -239,17 +238,21 @@ class AdmissionGate:
             self.admission.identity = replace(disk_identity, known=tuple(sorted(known.items())))
 
     def forget_lives(self) -> None:
-        """Keep on disk what it said about others' when this process started, for the next one."""
+        """Restore the stored records of the peers' disks to those at this process's start, and
+        freeze them.
+
+        The next process can then detect the same disk skew again.
+        """
         self.admission.identity = replace(self.admission.identity, known=self.known_before)
         self.save()
         self._closed = True
 
     def heard_of_successor(self, peer: NodeId, name: str) -> None:
-        """At the address of `peer`, a node of the cluster `name` says that it continues with the
-        data.
+        """Record that a node at the address of `peer` says that the cluster `name` has replaced
+        this one.
 
-        This is on disk when the call returns, so that no later start serves beside the other
-        cluster.
+        Once more nodes have said so than may be Byzantine, this node stops serving.  It stores the
+        name, so that no later start serves beside the other cluster.
         """
         self._successors.add(peer)
         if self.successor or len(self._successors) <= self._liars:
@@ -271,7 +274,10 @@ class AdmissionGate:
         self.on_succeeded()
 
     def _learn(self, peer: NodeId, introduction: Introduction) -> None:
-        """Check whether this member had another disk before: more must say so than may lie."""
+        """Find out from `introduction` whether this member had another disk before.
+
+        It believes that only once more peers have said so than may be Byzantine.
+        """
         admission = self.admission
         known = dict(introduction.known).get(admission.id)
         if not admission.asks:
@@ -299,7 +305,9 @@ class AdmissionGate:
             self._admit()
 
     def begin_anew(self, number: NodeId) -> None:
-        """After the next start, this node is n`number` and has no data.  Raises OSError."""
+        """Store a new identity, so that the node restarts as member `number` without data.  Raises
+        OSError.
+        """
         instead_of = self.admission.identity.instead_of or self.admission.id
         disk_identity = DiskIdentity(os.urandom(16), number=number, instead_of=instead_of)
         self.io_thread.run_blocking(lambda: write(self._directory, disk_identity))
@@ -310,7 +318,9 @@ class AdmissionGate:
             self.admitted.set()
 
     def save(self) -> str | None:
-        """Write the papers; return why that failed, in which case the new facts are forgotten."""
+        """Write the identity to disk; if that fails, undo its unsaved changes and return the
+        reason.
+        """
         disk_identity = self.admission.identity
         if disk_identity != self._saved and not self.renumbered.is_set() and not self._closed:
             try:
@@ -323,7 +333,7 @@ class AdmissionGate:
         return None
 
     def save_later(self) -> None:
-        """Schedule the progress of others' logs to be written; no caller waits for it."""
+        """Write the identity in the background, for changes that need not be durable at once."""
         disk_identity, before = self.admission.identity, self._saved
 
         def noted() -> None:
@@ -339,14 +349,15 @@ class AdmissionGate:
             self.io_thread.submit(noted)
 
     def close(self) -> None:
-        """Write the last reports of others, and wait a moment for it."""
+        """Save the peers' latest reports, and wait briefly for the write."""
         self.save_later()
         self.io_thread.drain()
 
 
 def _urgent(disk_identity: DiskIdentity) -> tuple[object, ...]:
-    """Return the facts that are written before their sender is admitted: after a crash, it must be
-    known which processes this member has heard (`comitia.node.storage.disk_skew`).
+    """Return the fields that must be durable before a peer is admitted.
+
+    They include the peers' incarnations, which `disk_skew.py` needs after a crash.
     """
     return without_marks(disk_identity), tuple(disk.life for _, disk in disk_identity.known)
 
@@ -363,5 +374,7 @@ def _other_disk(id: NodeId) -> str:
 
 
 def _lasting(said: Introduction) -> tuple[object, ...]:
-    """Return the facts that peers must hear at once; the others change with every record."""
+    """Return the fields whose change peers must learn at once; the others change with
+    every write.
+    """
     return said.cluster, said.settled, said.founding, said.founders, said.ready

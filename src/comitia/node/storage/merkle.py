@@ -14,7 +14,7 @@ PIECE_BYTES = 128 << 10
 
 
 class MerkleTree:
-    """The tree of a file, which is read from its beginning to its end."""
+    """Builds the hash tree of a file, which is fed to it from beginning to end."""
 
     def __init__(self) -> None:
         self._leaves: list[bytes] = []
@@ -25,7 +25,7 @@ class MerkleTree:
         self._piece, self._left = blake2b(digest_size=32, person=b"piece"), PIECE_BYTES
 
     def add(self, data: bytes) -> None:
-        """The file goes on with `data`."""
+        """Hash the next bytes of the file."""
         rest = memoryview(data)
         while rest:
             part, rest = rest[: self._left], rest[self._left :]
@@ -36,7 +36,7 @@ class MerkleTree:
                 self._begin()
 
     def finish(self) -> bytes:
-        """Return the root; the file has ended."""
+        """Complete the tree at the end of the file, and return its root hash."""
         size = len(self._leaves) * PIECE_BYTES + PIECE_BYTES - self._left
         if self._left < PIECE_BYTES:
             self._leaves.append(self._piece.digest())
@@ -48,8 +48,8 @@ class MerkleTree:
         return _root(size, level[0])
 
     def path(self, offset: int) -> tuple[bytes, ...]:
-        """Return the path from the piece at `offset` to the root: its neighbour at each level, if
-        there is one.
+        """Return the proof for the piece at `offset`: its sibling's hash at each level that has
+        one.
         """
         index, found = offset // PIECE_BYTES, []
         for level in self._levels:
@@ -68,7 +68,9 @@ def _root(size: int, top: bytes) -> bytes:
 
 
 def verify_piece(piece: bytes, offset: int, size: int, path: Sequence[bytes], root: bytes) -> bool:
-    """Return whether `piece` stands at `offset` in the file with this size and root."""
+    """Return whether `path` proves that `piece` is at `offset` in the file with this size
+    and root.
+    """
     if offset % PIECE_BYTES or not 0 < len(piece) == min(PIECE_BYTES, size - offset):
         return False
     index, last = offset // PIECE_BYTES, (size - 1) // PIECE_BYTES

@@ -1,8 +1,8 @@
-"""A node whose disk was lost continues under a new number.
+"""Gives a node whose disk was lost a new number.
 
-It has forgotten its promises under the old number, which must therefore never vote again.  Its
-peers refuse the node until an operator gives it an unused number.  The papers hold that number,
-which takes precedence over the one in the configuration; the configuration may stay as it is.
+The node has forgotten its votes and promises, so its old number must never vote again.  Its peers
+refuse it until an operator assigns an unused number.  The disk identity stores that number, which
+overrides the configured one; so the configuration may stay as it is.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from comitia.node.storage.wal import identity_in
 
 
 def renumbered(config: Config) -> Config:
-    """Return `config` with the latest number of its node.
+    """Return `config` with the number that was assigned to its node after a lost disk, if any.
 
     Raises SnapshotError, OSError.
     """
@@ -34,9 +34,9 @@ def renumbered(config: Config) -> Config:
 
 
 def assign_node_id(host: Host, number: NodeId) -> None:
-    """Make the node of `host` n`number`, and let it start again at once.
+    """Give the node of `host` the new `number`, and make it restart.
 
-    Raises Refused if the node takes part, or may have promised something.  Raises OSError.
+    Raises OperationRefused if the node is part of a cluster or may have voted; raises OSError.
     """
     gate = host.links.gate
     assert gate is not None, "a node that is asked over HTTP has papers"
@@ -55,9 +55,9 @@ def assign_node_id(host: Host, number: NodeId) -> None:
 
 
 def forget_old_number(directory: Path, number: NodeId) -> None:
-    """Remove the files that the present n`number` wrote while it waited under another number.
+    """Remove the log and the address book that this node wrote before it got `number`.
 
-    Such a log holds no promises: its node belonged to no cluster.  Raises OSError.
+    That log holds no votes, because the node belonged to no cluster.  Raises OSError.
     """
     disk_identity, wal = read(directory), directory / datadir.WAL
     if disk_identity is None or disk_identity.number != number or disk_identity.cluster:

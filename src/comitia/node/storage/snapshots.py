@@ -1,4 +1,5 @@
-"""Snapshot files: the machine's state after a slot, in checksummed chunks, complete or absent.
+"""Snapshot files: the state machine's state after a slot, in checksummed chunks, written
+atomically.
 
     magic, then for each chunk: length, CRC32C, bytes; at the end: 0, CRC32C
 
@@ -48,10 +49,11 @@ class SnapshotId(Record):
 
 
 class SnapshotWriter:
-    """Writes one snapshot; it counts once `finish` has returned."""
+    """Writes one snapshot to a temporary file, which `finish` turns into a valid snapshot."""
 
     def __init__(self, directory: Path, slot: Slot, compared: bool = True) -> None:
-        """Unless the snapshot is `compared`, it gets no digest, which takes half of the time.
+        """A digest is computed only if members compare the snapshot (`compared`); it doubles the
+        cost.
 
         Raises OSError.
         """
@@ -61,10 +63,10 @@ class SnapshotWriter:
         self._crc = google_crc32c.value(MAGIC)
         self.size = 0
         self.synced_s = 0.0
-        """How long it has waited for the disk, without using the processor."""
+        """The time that the writer has spent waiting for syncs, excluding processor time."""
         self._tree = MerkleTree() if compared else None
         self.digest = b""
-        """The digest of the finished snapshot: snapshots of the same chunks share it."""
+        """The Merkle root of the finished snapshot; equal for snapshots with the same chunks."""
         try:
             self._write(MAGIC)
         except OSError:
@@ -107,7 +109,7 @@ class SnapshotWriter:
         sync_directory(self._directory)
 
     def _close(self) -> None:
-        fd, self._fd = self._fd, -1  # its number may soon belong to another file
+        fd, self._fd = self._fd, -1  # the descriptor may soon belong to another file
         if fd >= 0:
             os.close(fd)
 
@@ -122,7 +124,7 @@ class SnapshotWriter:
 
 
 def to_sync(size: int, more: int) -> bool:
-    """Return whether a file of `size` bytes must be synced when it has `more`.
+    """Return whether to sync a file of `size` bytes after appending `more` bytes.
 
     A large file is synced while it grows: if the disk had to write all of it at the end, the logs
     of all nodes on this disk would have to wait, and their clients.
@@ -131,7 +133,7 @@ def to_sync(size: int, more: int) -> bool:
 
 
 def extend(file: BinaryIO, piece: bytes) -> None:
-    """Add `piece` to a file that may become large.  Raises OSError."""
+    """Append `piece` to a file, and sync it every `SYNC_BYTES`.  Raises OSError."""
     synced = to_sync(file.tell(), len(piece))
     file.write(piece)
     if synced:
@@ -151,10 +153,10 @@ def framed(chunk: bytes, crc: int) -> tuple[bytes, int]:
 
 
 class FrameFileReader:
-    """The rest of an open file, frame by frame, each checked as it is read."""
+    """Reads checksummed frames from an open file, and verifies each."""
 
     def __init__(self, file: BinaryIO, path: Path, crc: int) -> None:
-        """`crc` covers the data read before."""
+        """`crc` is the checksum of the bytes before the file's current position."""
         self._file, self._path, self.crc = file, path, crc
         self.left = os.fstat(file.fileno()).st_size - file.tell()
 
@@ -218,7 +220,7 @@ def tidy(directory: Path, keep: Slot) -> None:
 
 
 def forget_before(directory: Path, slot: Slot, but: Collection[Slot] = ()) -> None:
-    """Remove the snapshots of slots before `slot`, `but` keep these."""
+    """Remove the snapshots before `slot`, except those of the slots in `but`."""
     for path in directory.iterdir():
         match = _NAME.fullmatch(path.name)
         if match and (of := int(match[1], 16)) < slot and of not in but:

@@ -1,13 +1,12 @@
-"""The write-ahead log: segments in a directory; append a frame, sync, begin a new segment, remove
-the oldest.
+"""The write-ahead log: a directory of segment files, to which frames are appended and synced.
 
-A segment is complete before it counts: zeroed to its full size (so that a sync has no metadata to
-write), given its header, synced, renamed, and the directory synced.  A file that is shorter than
-its header says has lost its end and is refused.
+A segment is fully prepared before it is used: zeroed to its full size (so that a sync has no
+metadata to write), given its header, synced, renamed, and the directory synced.  A file that is
+shorter than its header says has lost its end and is refused.
 
-Data read back may only be in the kernel's memory: a killed process leaves them there, and after a
-failed sync the kernel assumes that they were written.  So `recover` writes the last frame again,
-the only one in doubt, and syncs it and the directories before anything relies on it.
+Data that recovery reads may exist only in the page cache: a killed process leaves them there, and
+after a failed sync the kernel assumes that they were written.  So `recover` writes the last frame
+again, the only one in doubt, and syncs it and the directories before anything relies on it.
 """
 
 from __future__ import annotations
@@ -43,8 +42,8 @@ STOP_BYTES = 32
 PART_BYTES = 4 << 20
 """Larger frames are made durable in parts of this size, which shows a slow disk's progress."""
 LARGE_BYTES = 256 << 10
-"""After a segment with frames of this average size, the next one is only reserved: its zeros would
-double the work of the disk, and save little in each sync.
+"""If a segment's frames average this size, the next segment is allocated but not zeroed: the zeros
+would double the disk's work, and save little in each sync.
 """
 _ZEROS = bytes(1 << 20)
 _NAME = re.compile("[0-9a-f]{16}" + re.escape(datadir.SEGMENT_SUFFIX))
@@ -52,7 +51,9 @@ _sync = sync_data
 
 
 class Wal:
-    """The log of one node.  Not thread-safe, but `prepare` may run in a thread beside the rest."""
+    """The write-ahead log of one node.  Not thread-safe, except that `prepare` may run
+    concurrently.
+    """
 
     def __init__(
         self, directory: Path, identity: Identity, segment_bytes: int = SEGMENT_BYTES
@@ -70,7 +71,7 @@ class Wal:
         self.torn = False
         """Whether `recover` dropped a frame that a crash had cut short."""
         self.steps = 0
-        """Grows with each part of a large write that the disk has completed."""
+        """A progress counter, which grows with each completed part of a large write."""
         self._preparing = threading.Lock()
         self._stale: list[Path] = []
 
@@ -79,8 +80,8 @@ class Wal:
 
         Segments before a gap are skipped: a crash interrupted their removal.
 
-        The caller must exhaust it.  Raises Corrupt for anything but a torn last frame, ValueError
-        if the log belongs to another node, and OSError.
+        The caller must exhaust it.  Raises CorruptLog for anything but a torn last frame,
+        ValueError if the log belongs to another node, and OSError.
         """
         self.directory.mkdir(parents=True, exist_ok=True)
         for spare in self.directory.glob(f"{datadir.SPARE}*"):
@@ -134,7 +135,7 @@ class Wal:
         return self.directory / f"{id:016x}{datadir.SEGMENT_SUFFIX}"
 
     def _open(self, id: int, end: int, size: int) -> None:
-        fd = os.open(self.path(id), os.O_RDWR | os.O_CLOEXEC)  # first: it may be impossible
+        fd = os.open(self.path(id), os.O_RDWR | os.O_CLOEXEC)  # before `close`: it may fail
         self.close()
         self._fd = fd
         self._framing = Framing(self._identity, id)
@@ -207,7 +208,7 @@ class Wal:
         return self._append(items, STOP_BYTES)
 
     def stop(self) -> None:
-        """Mark a clean end, for which every segment has room.  Raises OSError."""
+        """Append the record of a clean stop; every segment keeps room for it.  Raises OSError."""
         self._append([(STOP, b"")], 0)
 
     def _append(self, items: list[Item], leaving: int) -> int:
@@ -249,7 +250,7 @@ class Wal:
 
     @property
     def mark(self) -> int:
-        """Return the end of the log, a number that only grows; not while another thread appends."""
+        """The position of the log's end, which only grows.  Do not read it during an append."""
         return self.segment << 40 | self.end
 
     @property
@@ -270,7 +271,7 @@ class Wal:
 
 
 def identity_in(directory: Path) -> Identity | None:
-    """Return the owner of the log in `directory`, None without one.  Raises Corrupt, OSError."""
+    """Return the owner of the log in `directory`, None without one.  Raises CorruptLog, OSError."""
     for path in _segments(directory):
         with path.open("rb") as file:
             return read_header(path, file.read(FIRST), path.stat().st_size).identity
@@ -285,9 +286,9 @@ def _segments(directory: Path) -> list[Path]:
 
 
 def _zeroed(path: Path, size: int, written: bool) -> Iterator[None]:
-    """Make a file of zeros, and yield after each part that is durable.
+    """Create a file of `size` zero bytes, and yield after each part that is synced.
 
-    Unless they must be `written`, it is enough that the file system reserves their room.
+    If `written` is false, only allocate the space, where the file system can.
     """
     fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o640)
     try:
@@ -323,7 +324,9 @@ def _reserve(fd: int, size: int) -> bool:
 
 
 def _settings(held: Identity, given: Identity) -> str:
-    """Return the settings that start a node whose log is `held`, and not the one `given`."""
+    """Return advice on the flags that match the log's owner `held`, where they differ
+    from `given`.
+    """
     flags = [
         f"--{name} {getattr(held, name)}"
         for name in ("cluster", "node", "protocol")

@@ -1,4 +1,5 @@
-"""The full state in a log: it is written again in parts between later changes, and read back.
+"""Rewrites a node's full state into the write-ahead log in parts, between later changes, and
+replays it.
 
     STATE_BEGIN part   CHANGE   STATE_PART part   CHANGE   ...   STATE_END
 
@@ -32,9 +33,10 @@ PART_ITEMS = 1000
 
 
 def parts(codec: StableCodec, now: Callable[[], Values]) -> Iterator[bytes]:
-    """Cut the difference between the empty and the present state into pieces of about PART_BYTES.
+    """Yield the full state as a series of differences of about `PART_BYTES` each.
 
-    `now` returns the present state; all changes since the first piece are written, too.
+    `now` returns the current state.  The caller must also log all changes made after the first
+    part.
     """
     values = now()
     state = tuple(_emptied(value) for value in values)
@@ -76,7 +78,7 @@ def _parts_of_table(
 
 
 def _weight(item: object) -> int:
-    """Return how much of a part an item takes.  Earlier items tell nothing about later ones."""
+    """Return how many bytes an item counts toward a part; each is measured, since sizes vary."""
     return max(_size(item), PART_BYTES // PART_ITEMS)
 
 
@@ -89,16 +91,18 @@ def _size(value: object) -> int:
 
 
 class _StateReplay:
-    """The state according to the records read so far."""
+    """Rebuilds a node's stable state from the records of its write-ahead log."""
 
     def __init__(self, codec: StableCodec) -> None:
         self._codec = codec
         self.known = False
-        """Whether `values` is the state: a rewriting was complete, or the log is."""
+        """Whether `values` is the full state: a rewrite was complete, or the log has all its
+        segments.
+        """
         self.values: Values | None = None
         self._rewritten: Values | None = None
         self._later: list[bytes] | None = None
-        """The changes since the newest beginning; None before there was one."""
+        """The changes since the last STATE_BEGIN record; None before the first one."""
 
     def take(self, kind: int, data: bytes) -> None:
         """Read the next record.  Raises DecodeError."""
@@ -122,7 +126,7 @@ class _StateReplay:
 def read_state(wal: Wal, codec: StableCodec) -> Values | None:
     """Recover `wal` and return its last durable state, None if the log is new.
 
-    Raises the exceptions of `Wal.recover`, and Corrupt if the records do not make up a state.
+    Raises the exceptions of `Wal.recover`, and CorruptLog if the records do not make up a state.
     """
     reading = _StateReplay(codec)
     for segment, items in wal.recover():

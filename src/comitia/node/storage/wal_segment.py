@@ -4,8 +4,8 @@
     frame   at 4096:  tag, length, CRC32C, MessagePack of [[kind, bytes], ...]
 
 A frame holds everything that one disk sync made durable.  The next frame is written only after that
-sync, so a broken frame with a sound one behind it was once acknowledged: this is corruption, and
-refused.  A broken frame with no sound one behind it is a write that a crash cut short, and is
+sync, so a broken frame with a valid one behind it was once acknowledged: this is corruption, and
+refused.  A broken frame with no valid one behind it is a write that a crash cut short, and is
 dropped.
 
 The tag and the checksums of frames are seeded with the cluster, the node and the segment's id, so
@@ -29,7 +29,8 @@ FIRST = 4096
 """The offset of the first frame: alone in its sectors, the header survives any torn frame."""
 
 CHANGE, STATE_BEGIN, STATE_PART, STATE_END, STOP = 1, 2, 3, 4, 5
-"""A difference; the full state, in parts, with differences in between; and a clean stop."""
+"""The kinds of record: a change; the beginning, a part and the end of a full state; a clean stop.
+"""
 
 Item = tuple[int, bytes]
 
@@ -49,7 +50,7 @@ class CorruptLog(Exception):
 
 
 class Identity(Record):
-    """The owner of a log."""
+    """The cluster, node and protocol to which a write-ahead log or a connection belongs."""
 
     cluster: str
     node: int
@@ -58,7 +59,7 @@ class Identity(Record):
 
 
 class SegmentHeader(Record):
-    """The facts that a segment stores about itself and its predecessor."""
+    """The header of a segment: its owner, id and size, and where the previous segment ends."""
 
     format: int
     identity: Identity
@@ -72,17 +73,17 @@ _decode_header = msgspec.msgpack.Decoder(SegmentHeader).decode
 
 
 class Framing:
-    """Frames of one segment of one node."""
+    """Encodes and verifies the frames of one segment, with checksums specific to that segment."""
 
     def __init__(self, identity: Identity, segment: int) -> None:
         self._seed = google_crc32c.value(_encode((identity, segment)))
         self._tag = struct.pack("<I", self._seed)
 
     def frame(self, items: Sequence[Item], offset: int) -> bytes:
-        """Return the frame of `items` for the place at `offset`.
+        """Return the frame of `items`, to be written at `offset`.
 
-        If the disk writes a frame to any other place, it is not sound: the checksum covers its
-        place.
+        The checksum covers the offset, so a frame that the disk writes to the wrong place is
+        invalid.
         """
         payload = _encode(items)
         return _FRAME.pack(self._tag, len(payload), self._checksum(payload, offset)) + payload
@@ -92,7 +93,9 @@ class Framing:
         return google_crc32c.extend(crc, payload)  # type: ignore[no-any-return]
 
     def read(self, data: bytes, offset: int) -> tuple[tuple[Item, ...], int] | None:
-        """Return the items and the end of the frame at `offset`; None if none there is sound."""
+        """Return the items and the end of the frame at `offset`; None if there is no
+        valid frame.
+        """
         if offset + HEAD > len(data):
             return None
         tag, length, crc = _FRAME.unpack_from(data, offset)
@@ -108,11 +111,11 @@ class Framing:
             return None
 
     def starts(self, data: bytes, offset: int) -> bool:
-        """Return whether a frame, sound or torn, was begun at `offset`."""
+        """Return whether a frame, valid or torn, begins at `offset`."""
         return data.startswith(self._tag, offset)
 
     def sound_frame_after(self, data: bytes, offset: int) -> int | None:
-        """Return the offset of a sound frame behind `offset`, or None."""
+        """Return the offset of the first valid frame after `offset`, or None."""
         found = data.find(self._tag, offset + 1)
         while found >= 0:
             if self.read(data, found) is not None:
@@ -132,7 +135,7 @@ def encode_header(header: SegmentHeader) -> bytes:
 def read_header(path: Path, data: bytes, size: int) -> SegmentHeader:
     """Return the header of the segment of `size` bytes that begins with `data`.
 
-    Raises Corrupt if it is damaged, or the file does not have its original length.
+    Raises CorruptLog if it is damaged, or the file does not have its original length.
     """
     if len(data) < FIRST:
         raise CorruptLog(path, len(data), "the file ends inside its header")
@@ -160,8 +163,8 @@ def read_frames(
 ) -> Iterator[tuple[tuple[Item, ...], int]]:
     """Yield the items and the end of every frame, up to `end`.
 
-    With `end` None, for the newest segment, the last sound frame is the end.  Raises Corrupt if a
-    frame before `end`, or with a sound one behind it, is broken.
+    With `end` None, for the newest segment, the last valid frame is the end.  Raises CorruptLog if
+    a frame before `end`, or with a valid one behind it, is broken.
     """
     offset = FIRST
     while offset != end and (found := framing.read(data, offset)) is not None:

@@ -1,8 +1,8 @@
-"""A development authority: creates and renews the certificates of a cluster's nodes.
+"""A certificate authority for development, which issues and renews the certificates of nodes.
 
-certs/ca.crt      by it clients know the nodes: public
-certs/ca.key      makes more certificates: keep it away from the nodes
-certs/n1/         what n1 needs: see `comitia.node.tls.certificates`
+certs/ca.crt      the authority's certificate, with which clients verify nodes: public
+certs/ca.key      the authority's private key: keep it away from the nodes
+certs/n1/         the files that n1 needs: see `comitia.node.tls.certificates`
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ _SKEW = timedelta(hours=1)  # the clocks of other machines may be behind
 
 
 class CertificateAuthority:
-    """The authority that vouches for the nodes' identities."""
+    """A certificate authority whose key and certificate are stored in a directory."""
 
     def __init__(self, directory: Path) -> None:
         """Read the authority in `directory`, or create one.  Raises CertificateError, OSError."""
@@ -100,7 +100,10 @@ class CertificateAuthority:
         )
 
     def _issue(self, name: str, hosts: Collection[str], days: int) -> None:
-        """Write the folder `name`; only a certificate with `hosts` can be that of a server."""
+        """Write a new key and certificate to the subdirectory `name`.
+
+        Without `hosts`, the certificate is valid for clients only.
+        """
         private = ec.generate_private_key(ec.SECP256R1())
         issuer = x509.AuthorityKeyIdentifier.from_issuer_public_key(self._key.public_key())
         purposes = [ExtendedKeyUsageOID.SERVER_AUTH] if hosts else []
@@ -141,7 +144,9 @@ def _named(name: str) -> x509.Name:
 
 
 def _usage(signs: bool) -> x509.KeyUsage:
-    """Return a key's purpose: an authority `signs` certificates, a node proves its identity."""
+    """Return the key usage extension; with `signs`, that of an authority which
+    signs certificates.
+    """
     return x509.KeyUsage(
         digital_signature=True, content_commitment=False, key_encipherment=False,
         data_encipherment=False, key_agreement=False, key_cert_sign=signs, crl_sign=signs,
@@ -150,7 +155,7 @@ def _usage(signs: bool) -> x509.KeyUsage:
 
 
 def _hosts(names: Iterable[str]) -> list[x509.GeneralName]:
-    """Return names and IP addresses in the form of certificates.  Raises CertificateError."""
+    """Convert host names and IP addresses to subjectAltName entries.  Raises CertificateError."""
     found: list[x509.GeneralName] = []
     for name in dict.fromkeys(names):
         try:

@@ -20,10 +20,11 @@ _HOST, _PURPOSE, _ISSUER = (62, 64), (26,), (2, 18, 19, 20, 21)
 def refusal(
     authority: Path, certificate: Path, key: Path, dials: bool, host: str = ""
 ) -> str | None:
-    """Return why some clients or nodes refuse a certificate, with advice; None if all accept it.
+    """Return why some clients or nodes would refuse a certificate, with advice; None if all accept
+    it.
 
-    A node `dials` others with the same certificate.  With a `host`: for clients that reach the node
-    by that name or IP address.
+    With `dials`, it must also be valid as a client certificate, because the node dials its peers
+    with it.  With `host`, it must be valid for that name or IP address.
     """
     server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     client = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
@@ -74,7 +75,7 @@ def _told(
 
 
 def _greeted(server: ssl.SSLContext, client: ssl.SSLContext, host: str | None) -> dict[str, object]:
-    """Make a handshake between the two; return the certificate that the client saw.
+    """Run a TLS handshake in memory; return the server's certificate as the client saw it.
 
     Raises SSLError.
     """

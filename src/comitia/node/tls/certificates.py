@@ -1,9 +1,9 @@
-"""Certificates, which prove a node's identity to clients and peers, in files that ordinary tools
-create.
+"""Loads and reloads the X.509 certificate with which a node authenticates itself to clients and
+peers.
 
     certs/n1/tls.crt     the certificate of n1, whose common name is n1
     certs/n1/tls.key     its private key: for the machine of n1 alone
-    certs/n1/ca.crt      the authority by which n1 identifies others
+    certs/n1/ca.crt      the certificate authority with which n1 verifies others
 
 Kubernetes, cert-manager and `comitia tls init` use the same file names.  A running node loads files
 that were replaced.
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 
 AUTHORITY, CERTIFICATE, KEY = "ca.crt", "tls.crt", "tls.key"
 EARLY_S = 14 * 86400
-"""How long before a certificate expires people are warned."""
+"""How long before a certificate expires the node starts to warn."""
 OPTIONAL = (
     "it also takes connections without TLS: restart it without tls_optional once nobody needs them"
 )
@@ -46,10 +46,12 @@ class CertificateError(KeysError):
 
 
 class Certificates:
-    """A node's own certificate, and the authority by which it identifies others."""
+    """A node's certificate and key, the authority that it trusts, and the TLS contexts made of
+    them.
+    """
 
     byzantine = False
-    """Members that prove their identity by certificates are trusted about third members."""
+    """Peers with a certificate are trusted, also in what they report about other members."""
 
     def __init__(
         self,
@@ -58,11 +60,12 @@ class Certificates:
         optional: bool = False,
         data: Path | None = None,
     ) -> None:
-        """The certificate must be that of one of `ids`.  Raises CertificateError.
+        """Load the files in `folder`; the certificate must name one of `ids`.  Raises
+        CertificateError.
 
-        `optional`: others may also connect without TLS. A certificate that only some clients accept
-        is refused at a first start; a node that has data in the folder `data` continues with it, as
-        earlier versions did, and `warning` reports it.
+        With `optional`, others may also connect without TLS. A certificate that only some clients
+        accept is refused at a first start.  A node that already has data in the directory `data`
+        continues with it, as earlier versions did, and `warning` reports it.
         """
         self._folder, self._ids, self.optional = folder, ids, optional
         self._peers = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
@@ -90,8 +93,8 @@ class Certificates:
         return self._clients
 
     def asking(self, protocols: list[str]) -> ssl.SSLContext:
-        """Return a TLS context for clients that may show a certificate of the authority, and may
-        choose one of the application `protocols`.
+        """Return a server context that accepts optional client certificates, and offers `protocols`
+        by ALPN.
         """
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.minimum_version, context.verify_mode = ssl.TLSVersion.TLSv1_2, ssl.CERT_OPTIONAL
@@ -132,7 +135,7 @@ class Certificates:
             self.renew()
 
     def keys_of(self, ids: Collection[NodeId]) -> tuple[tuple[NodeId, bytes], ...]:
-        """Return nothing: members do not sign their messages."""
+        """Return no keys, because members with certificates do not sign their messages."""
         return ()
 
     @property
@@ -160,7 +163,7 @@ class Certificates:
         return found
 
     def _take(self) -> None:
-        """Read the files; if they do not fit together, nothing changes."""
+        """Load the files into the TLS contexts; if they are invalid, raise and change nothing."""
         end_s = self._checked()
         flaw = self.refusal()
         if flaw is not None and not self._forgives:
@@ -170,14 +173,16 @@ class Certificates:
         self.end_s, self._flaw, self._forgives = end_s, flaw, flaw is not None
 
     def refusal(self, host: str = "") -> str | None:
-        """Return why some clients refuse the certificate; with a `host`, clients of that name."""
+        """Return why some clients would refuse the certificate, optionally for `host`;
+        else None.
+        """
         authority, certificate, key = (
             self._folder / name for name in (AUTHORITY, CERTIFICATE, KEY)
         )
         return refusal(authority, certificate, key, max(self._ids) > 0, host)
 
     def _checked(self) -> float:
-        """Return the expiry of the certificate.  Raises CertificateError."""
+        """Validate the files, and return when the certificate expires.  Raises CertificateError."""
         from cryptography import x509
 
         folder = self._folder
@@ -241,7 +246,7 @@ def has_expired(end_s: float) -> bool:
 def expiry_advice(end_s: float, folder: Path | None = None) -> str | None:
     """Return advice about a certificate that has expired or soon will; otherwise None.
 
-    For its own certificate, a node knows the `folder`.
+    `folder` is the certificate's directory, if it is on this machine.
     """
     if time.time() <= end_s - EARLY_S:
         return None
@@ -253,7 +258,7 @@ def expiry_advice(end_s: float, folder: Path | None = None) -> str | None:
 
 
 def clock_advice(error: ssl.SSLCertVerificationError) -> str:
-    """Return what to check before replacing a certificate that is refused for its dates."""
+    """Return advice to check the clock if a certificate was refused for its dates; otherwise ""."""
     if "expired" in error.verify_message or "not yet valid" in error.verify_message:
         return f"the clock shows {_day(time.time())}: set it if that is wrong, else "
     return ""
@@ -264,13 +269,12 @@ def _day(moment_s: float) -> str:
 
 
 def authority_in(path: Path) -> Path:
-    """Return the path of an authority's certificate: `path`, or ca.crt in that folder."""
+    """Return the path of an authority's certificate: `path`, or ca.crt in that directory."""
     return path / AUTHORITY if path.is_dir() else path
 
 
 def client_context(authority: Path) -> ssl.SSLContext:
-    """Return the TLS context with which a client identifies nodes by `authority`: ca.crt, or its
-    folder.
+    """Return a client's TLS context that trusts `authority`: a ca.crt file, or its directory.
 
     Raises CertificateError.
     """

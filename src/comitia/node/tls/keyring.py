@@ -1,4 +1,4 @@
-"""Keys, which prove the identity of a node or a client, in files that ordinary tools read.
+"""Signing keys, with which nodes and clients of a Byzantine protocol authenticate themselves.
 
     keys/members.pem     everybody's certificate: public, the same file on every machine
     keys/n1.pem          the private key of n1: for its machine alone, mode 0600
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
 MEMBERS = "members.pem"
 CLIENT: NodeId = -1
-"""c1, the first client: that of a cluster that creates its keys by itself."""
+"""The id of c1, the client whose key a local cluster generates for itself."""
 RENEW_S = 5.0
 """How often a process checks whether `members.pem` was replaced."""
 
@@ -50,7 +50,7 @@ class KeysError(Error, ValueError):
 
 
 def name_of(id: NodeId) -> str:
-    """Return the name for the number of a member, n1, or of a client, c1: clients count down."""
+    """Return the name of a member or client: n1 for the id 1, and c1 for the id -1."""
     return f"n{id}" if id > 0 else f"c{-id}"
 
 
@@ -63,15 +63,17 @@ def number_of(name: str) -> NodeId:
 
 
 class PeerCredentials(Protocol):
-    """The means by which nodes prove their identities to each other."""
+    """The interface of `Keyring` and `Certificates`, by which peers authenticate each other."""
 
     @property
     def byzantine(self) -> bool:
-        """Return whether a node that has proved its identity may say false things about others."""
+        """Whether an authenticated peer may be Byzantine, so that its reports about others are
+        ignored.
+        """
 
     @property
     def optional(self) -> bool:
-        """Return whether connections without encryption and proof are accepted as well."""
+        """Whether connections without TLS, and so without authentication, are accepted as well."""
 
     def context(self, serving: bool) -> ssl.SSLContext:
         """Return the TLS context for the `serving` or the dialling end of a connection."""
@@ -86,7 +88,7 @@ class PeerCredentials(Protocol):
         """Check regularly, until cancelled, whether files were replaced."""
 
     def keys_of(self, ids: Collection[NodeId]) -> tuple[tuple[NodeId, bytes], ...]:
-        """Return the public keys of these nodes, as far as they sign their messages."""
+        """Return the public signing keys of these nodes; empty if nodes do not sign messages."""
 
 
 class Keyring:
@@ -99,12 +101,12 @@ class Keyring:
         """Raises KeysError."""
         self.id, self._directory = id, directory
         self.own = directory / f"{name_of(id)}.pem"
-        """The file with its private key."""
+        """The path of the file with this node's private key."""
         self._members = directory / MEMBERS
         self.on_change: Callable[[Collection[NodeId]], None] = lambda ids: None
-        """Called when certificates have changed, with those whose earlier ones were replaced."""
+        """Called when certificates were added or replaced, with the ids of the replaced ones."""
         self.seed = _seed_in(self.own)
-        _signing_key(self.seed)  # says now if PyNaCl is missing, and not at the first message
+        _signing_key(self.seed)  # fails now if PyNaCl is missing, and not at the first message
         self._stamp = _stamp(self._members)
         self.certificates = certificates_in(self._members)
         self._ids = {certificate: id for id, certificate in self.certificates.items()}
@@ -128,7 +130,9 @@ class Keyring:
         return context
 
     def learn(self, certificates: Mapping[NodeId, bytes]) -> None:
-        """Replace the certificates of all owners."""
+        """Add `certificates` or replace the known ones by them, and call `on_change` if
+        any differ.
+        """
         new = {id: der for id, der in certificates.items() if self.certificates.get(id) != der}
         if not new:
             return
@@ -155,7 +159,7 @@ class Keyring:
             self.renew()
 
     def keys_of(self, ids: Collection[NodeId]) -> tuple[tuple[NodeId, bytes], ...]:
-        """Return the public keys of these, in order."""
+        """Return (id, public key) for each of `ids` that is known, sorted by id."""
         return tuple((id, key) for id, key in sorted(self.public.items()) if id in ids)
 
     def peer_id(self, tls: ssl.SSLObject) -> NodeId | None:
@@ -164,8 +168,8 @@ class Keyring:
 
 
 def generate(directory: Path, ids: Iterable[NodeId], anew: bool = False) -> list[NodeId]:
-    """Create the keys of `ids` that `directory` lacks, or all of them `anew`; return the new ones'
-    ids.
+    """Create keys for those `ids` that have none, or with `anew` for all; return the ids that got
+    one.
 
     Raises KeysError, OSError.
     """
@@ -210,8 +214,8 @@ def _stamp(path: Path) -> tuple[int, int]:
 
 
 def generate_at_once(directory: Path, ids: Iterable[NodeId]) -> None:
-    """Create the keys of a cluster whose nodes, on one machine, all start at once and may all call
-    this.
+    """Create the keys of a local cluster atomically, since all its nodes may call this at the same
+    time.
 
     Raises KeysError, OSError.
     """
@@ -225,7 +229,7 @@ def generate_at_once(directory: Path, ids: Iterable[NodeId]) -> None:
     except OSError:
         if not (directory / MEMBERS).exists():
             raise
-        for path in making.iterdir():  # another node was faster: its keys are used by all
+        for path in making.iterdir():  # another node created the keys first; use those
             path.unlink()
         making.rmdir()
     sync_directory(directory.parent)
@@ -311,7 +315,7 @@ def _pem(label: str, der: bytes) -> str:
 
 
 def write_atomically(path: Path, text: str, mode: int) -> None:
-    """Write a file, complete or not at all, that never gave more access than `mode` allows."""
+    """Write a file atomically and durably; its permissions never exceed `mode`."""
     making = path.with_name(f".{path.name}.making")
     making.unlink(missing_ok=True)
     with open(os.open(making, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode), "w") as file:

@@ -1,12 +1,12 @@
-"""The entrance of an encrypted port: a connection is accepted once both sides have agreed on keys.
+"""A TLS listener that limits the number, duration and rate of handshakes.
 
-A connection has limited time for this, and if many wait, the oldest is closed: so a program that
-can only open connections exhausts neither the files of a node nor its memory.
+A handshake has a timeout, and if too many are pending, the oldest is closed.  So a program that
+only opens connections exhausts neither the file descriptors of a node nor its memory.
 
-Agreeing on keys costs a node some milliseconds of work.  If thousands of clients connect at once,
-as after the loss of a node, it begins with only one of them per turn of its loop, so that a leader
-is heard and clients are served meanwhile; and with the latest, because earlier ones may have given
-up by then.
+A handshake costs a node some milliseconds of work.  If thousands of clients connect at once, as
+after the loss of a node, the listener starts only one handshake per iteration of the event loop, so
+that heartbeats and clients are still served.  It starts the newest first, because older clients may
+have timed out by then.
 """
 
 from __future__ import annotations
@@ -20,15 +20,15 @@ from typing import Final
 from comitia.system.logging import Logger
 
 HANDSHAKE_TIMEOUT_S: Final = 30.0
-"""The time limit for agreeing on keys: if thousands connect at once, some wait for long."""
+"""The timeout of a handshake; it is long, because thousands of clients may connect at once."""
 WAITING: Final = 64
-"""The default number of connections that may wait at a time."""
+"""The default limit on pending handshakes."""
 SPEAK_S: Final = 1.0
-"""Where TLS is optional: a client that sends nothing for this long does not speak it."""
+"""If TLS is optional, a client that sends nothing for this long is served without TLS."""
 HANDSHAKE: Final = b"\x16"
 """The first byte of TLS; no Redis client, peer or HTTP request begins with it."""
 ACCEPT_BATCH: Final = 100
-"""Connections that are accepted before the loop's other work."""
+"""The most connections that are accepted in one iteration of the event loop."""
 PAUSE_S: Final = 0.5
 """If there are no file descriptors left, no connection is accepted for this long."""
 
@@ -36,7 +36,7 @@ log = Logger("comitia.entrance")
 
 
 class TlsListener:
-    """Listens until it is closed, like a server of asyncio."""
+    """Accepts TLS connections on a socket until it is closed; it stands in for `asyncio.Server`."""
 
     def __init__(
         self,
@@ -46,8 +46,8 @@ class TlsListener:
         optional: bool = False,
         most: Callable[[], int] = lambda: WAITING,
     ) -> None:
-        """`make` makes the protocol object for one connection; `most` returns how many may wait at
-        present.
+        """`make` returns the protocol object for a connection; `most` returns the limit on pending
+        handshakes.
 
         With `optional`, connections without TLS are accepted as well.
         """
@@ -58,7 +58,7 @@ class TlsListener:
         self._loop = asyncio.get_running_loop()
         self._waiting: dict[asyncio.Task[None], None] = {}  # in the order of their arrival
         self._begun: list[asyncio.Future[None]] = []
-        """The connections that have begun to speak TLS, and wait for their turn."""
+        """One future for each connection that waits for its turn to start the handshake."""
         self._again: asyncio.TimerHandle | None = None
         listen.setblocking(False)
         listen.listen(1024)
@@ -66,7 +66,7 @@ class TlsListener:
 
     @property
     def waiting(self) -> int:
-        """Return the number of connections that have not agreed on keys yet."""
+        """The number of connections whose handshake has not finished."""
         return len(self._waiting)
 
     def _open(self) -> None:
@@ -105,7 +105,9 @@ class TlsListener:
             log.debug("not encrypted", reason=str(error))
 
     async def _encrypts(self, connection: socket.socket) -> bool:
-        """Wait for the turn of a connection; return whether it uses TLS."""
+        """Return whether the connection uses TLS; if so, first wait until its handshake
+        may start.
+        """
         try:
             async with asyncio.timeout(HANDSHAKE_TIMEOUT_S):
                 if self._optional and not await self._speaks_tls(connection):
@@ -135,7 +137,7 @@ class TlsListener:
             self._loop.remove_reader(connection.fileno())
 
     async def _turn(self) -> None:
-        """Wait for a turn of the loop in which no other connection begins."""
+        """Wait for an iteration of the event loop in which no other handshake starts."""
         if not self._begun:
             self._loop.call_soon(self._next)
         self._begun.append(self._loop.create_future())
@@ -161,6 +163,6 @@ class TlsListener:
         self._listen.close()
 
     async def wait_closed(self) -> None:
-        """Wait until no connection waits any more."""
+        """Wait until all pending handshakes have ended."""
         if self._waiting:
             await asyncio.wait([*self._waiting])

@@ -1,1 +1,1 @@
-"""The communication between nodes: their identities, their addresses, and their connections."""
+"""The connections between nodes: addresses, handshakes, frames and snapshot transfers."""

@@ -1,4 +1,4 @@
-"""The address book of the members.  It is stored on disk, and nodes tell each other their entries.
+"""The address book of the members.  It is stored on disk, and nodes send each other their entries.
 
 The protocol decides which nodes are *members*; the book only says how to reach them.  Of two
 entries for one node, the one with the later stamp wins, so all books become equal.
@@ -30,7 +30,7 @@ class AddressEntry(Record):
     gone: bool = False
     """The node was removed from the cluster: it is not dialled any more."""
     listed: NodeId = 0
-    """Its number in configurations, if they have an older one: its disk was lost once."""
+    """The node's old number, under which configurations still list it after it lost its disk."""
 
 
 log = Logger("comitia.links")
@@ -40,18 +40,18 @@ _decode = msgspec.msgpack.Decoder(tuple[AddressEntry, ...]).decode
 
 
 class AddressBookError(ValueError):
-    """These bytes are no address book."""
+    """The bytes cannot be decoded as an address book."""
 
 
 class AddressBook:
     """The addresses that this node knows."""
 
     def __init__(self, path: Path, configured: Collection[AddressEntry]) -> None:
-        """Read the file at `path` and add `configured`.  Raises BookError."""
+        """Read the file at `path` and add `configured`.  Raises AddressBookError."""
         self._path = path
         self._configured = {place.id: place.peer for place in configured}
         self._own = {place.id: place for place in configured if place.http is not None}
-        """Facts about this node itself that no other node needs."""
+        """This node's own entry, the only configured one that has an HTTP address."""
         self._places: dict[NodeId, AddressEntry] = {}
         self.on_change: Callable[[], None] = lambda: None
         self.io_thread = IOThread("address book")
@@ -64,11 +64,11 @@ class AddressBook:
 
     @property
     def places(self) -> tuple[AddressEntry, ...]:
-        """Return every place, in order of the ids."""
+        """All entries, sorted by node id."""
         return tuple(place for _, place in sorted(self._places.items()))
 
     def place(self, id: NodeId) -> AddressEntry | None:
-        """Return the place of `id`, if it is known and the node is still a member."""
+        """Return the entry of `id`; None if the node is unknown or was removed."""
         place = self._places.get(id)
         return None if place is None or place.gone else place
 
@@ -79,8 +79,8 @@ class AddressBook:
     def addresses(self, id: NodeId) -> tuple[Address, ...]:
         """Return the possible addresses of `id`: the configured one, and its last one.
 
-        Nothing if it is no longer a member.  After all nodes have moved, only the configuration is
-        right; after one has moved, the others' configurations are out of date.
+        The result is empty if it is no longer a member.  After all nodes have moved, only the
+        configuration is right; after one has moved, the others' configurations are out of date.
         """
         place = self.place(id)
         if place is None:
@@ -89,10 +89,9 @@ class AddressBook:
         return (configured,) if configured == place.peer else (configured, place.peer)
 
     def note(self, places: Iterable[AddressEntry], now_ms: int) -> None:
-        """The time is `now_ms`, and from now on nodes are at `places`.
+        """Enter `places` as the current addresses, stamped with the time `now_ms`.
 
-        This entry is later than all earlier ones, even if one of those came from a clock that was
-        ahead.
+        Each new stamp exceeds the old one, even if that came from a clock that was ahead.
         """
         known = self._places
         self.learn(
@@ -101,8 +100,7 @@ class AddressBook:
         )
 
     def learn(self, places: Iterable[AddressEntry]) -> None:
-        """Take over the newer entries of `places`; they are on disk when this returns, if the disk
-        works.
+        """Adopt those of `places` that are newer than the known entries, and try to save the book.
 
         An operator who adds a node only gives its peer address; the node itself announces the rest,
         at once or when it hears of its entry.
@@ -148,7 +146,7 @@ def encode(places: tuple[AddressEntry, ...]) -> bytes:
 
 
 def decode(data: bytes) -> tuple[AddressEntry, ...]:
-    """Return the places in `data`; raises BookError."""
+    """Return the places in `data`; raises AddressBookError."""
     try:
         return _decode(data)
     except msgspec.MsgspecError as error:

@@ -1,4 +1,4 @@
-"""Connections to hosts by their names, each of which may have several addresses.
+"""Opens TCP connections to hosts by name, without letting a slow name server block the process.
 
 Any of these may be unreachable: the former address of a machine, or an IPv6 address that no packet
 reaches.  So they are tried one after another, a moment apart, and the first that answers is used.
@@ -24,9 +24,10 @@ AddressInfo: TypeAlias = tuple[socket.AddressFamily, socket.SocketKind, int, str
 
 
 class Dialer:
-    """Looks up names in threads of its own: a name server may take long, or never answer.
+    """Connects to hosts, and resolves each name in a daemon thread of its own.
 
-    Other names are looked up meanwhile, and no process waits for such a thread at its end.
+    A name server may take long, or never answer.  Other names are resolved meanwhile, and the
+    process can exit without waiting for it.
     """
 
     def __init__(self) -> None:
@@ -45,8 +46,8 @@ class Dialer:
                 protocol, sock=made, ssl=tls, server_hostname=None if tls is None else host
             )
         except Exception:
-            # Not if the caller gives up: the transport then still says goodbye, and closes the
-            # socket itself.  The loop would confuse it with the next socket of the same number.
+            # Not on cancellation: the transport then shuts down and closes the socket itself, and
+            # the loop would confuse it with the next socket that gets the same descriptor.
             made.close()
             raise
 
@@ -79,7 +80,7 @@ class Dialer:
     async def _find(self, host: str, port: int) -> list[AddressInfo]:
         """Return the addresses of a host, given by IP address or name.
 
-        A caller that gives up and asks again gets the answer to its earlier question.
+        A caller that times out and calls again joins the lookup that is still running.
         """
         asked = self._asked.get((host, port))
         if asked is None:
@@ -92,9 +93,9 @@ class Dialer:
 
 
 def connect_blocking(host: str, port: int, patience_s: float | None) -> socket.socket:
-    """Return a connection to a port of `host`, for callers that may block.
+    """Return a socket connected to `host` and `port`, blocking meanwhile.
 
-    The name lookup may take `patience_s`, and each address as well.  Raises the exceptions of
+    `patience_s` is the timeout for the name lookup, and for each address.  Raises the exceptions of
     `Dialer.open`.
     """
     try:

@@ -1,4 +1,4 @@
-"""Frames on a connection: length, CRC32C, kind, payload.  Any bytes give frames or a FrameError."""
+"""The frames on a connection between nodes: length, CRC32C, kind, payload."""
 
 from __future__ import annotations
 
@@ -13,11 +13,9 @@ BOOK = 8
 OFFER, CHUNK, PROGRESS = 9, 10, 11
 """An offer of a snapshot, a piece of it, and the number of bytes that have arrived."""
 REPORT = 12
-"""The sender's report; only for peers whose greeting contained a report."""
+"""The sender's report; only for peers whose handshake contained a report."""
 SUCCESSOR = 13
-"""The other side's cluster was lost, and this one, given by name, continues with its data; only for
-peers whose greeting says that they understand this.
-"""
+"""Names the cluster that has replaced the receiver's lost one; sent only if `Handshake.heeds`."""
 
 LIMIT = 64 << 20
 """The largest payload."""
@@ -29,7 +27,7 @@ HEAD = _HEAD.size
 
 
 class FrameError(ValueError):
-    """These bytes are no frame; the text gives the reason."""
+    """A frame is damaged, too large or unexpected; the text says which."""
 
 
 def frame(kind: int, payload: bytes) -> bytes:
@@ -39,7 +37,7 @@ def frame(kind: int, payload: bytes) -> bytes:
 
 
 class FrameReader:
-    """Cuts a stream of bytes into frames; holds at most one unfinished frame."""
+    """Splits a byte stream into frames, and buffers at most one incomplete frame."""
 
     def __init__(self, limit: int = HANDSHAKE_LIMIT) -> None:
         self.limit = limit
@@ -47,7 +45,7 @@ class FrameReader:
 
     @property
     def unfinished(self) -> bool:
-        """Return whether part of a frame is here."""
+        """Whether an incomplete frame is buffered."""
         return bool(self._rest)
 
     def feed(self, data: bytes) -> list[tuple[int, bytes]]:

@@ -1,4 +1,6 @@
-"""The first messages between two nodes: their identities, and the reasons to part at once."""
+"""The handshake with which two nodes identify themselves, and the mismatches that end
+aconnection.
+"""
 
 from __future__ import annotations
 
@@ -12,17 +14,17 @@ from comitia.node.transport.address_book import AddressEntry
 from comitia.node.transport.peer_status import PeerReport
 
 WIRE = 1
-"""Grows when the meaning of frames or of their kinds changes."""
+"""The version of the frame protocol; it grows when the meaning of a frame changes."""
 
 
 class Handshake(Record):
-    """Names the dialling and the dialled node (in a HELLO), or the reached one (in a WELCOME)."""
+    """The first message from each side of a connection: the payload of a HELLO or a WELCOME."""
 
     wire: int
     identity: Identity
     to: NodeId
     nonce: bytes
-    """A random number drawn when a process starts; a WELCOME repeats the dialler's."""
+    """Random bytes that identify the dialling process; a WELCOME echoes them."""
     places: tuple[AddressEntry, ...]
     """The members' addresses as this node knows them."""
     report: PeerReport | None = None
@@ -32,7 +34,7 @@ class Handshake(Record):
 
 
 class HandshakeError(ValueError):
-    """These bytes are no greeting."""
+    """A handshake cannot be decoded, or comes from the wrong node."""
 
 
 _encode = msgspec.msgpack.Encoder().encode
@@ -45,7 +47,7 @@ def encode(greeting: Handshake) -> bytes:
 
 
 def decode(payload: bytes) -> Handshake:
-    """Return the greeting in `payload`; raises GreetingError."""
+    """Return the handshake in `payload`; raises HandshakeError."""
     try:
         return _decode(payload)
     except msgspec.MsgspecError as error:
@@ -59,7 +61,7 @@ def disk_of(said: Handshake) -> bytes | None:
 
 
 def objection(theirs: Handshake, mine: Identity) -> str | None:
-    """Return why the node `mine` does not talk to the sender of `theirs`; None if it does.
+    """Return why the node `mine` refuses the sender of the handshake `theirs`; None if it does not.
 
     The text begins with the name of the node concerned.
     """

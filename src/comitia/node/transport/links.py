@@ -1,8 +1,8 @@
 """Links between nodes: TCP, one connection each way, so that each direction can fail alone.
 
-A node dials every other node and sends on the connection that it dialled; there it only reads the
-other's welcome and the answers to its pings.  By contract, messages may be lost: if a message
-cannot be sent, or would overfill a queue, it is dropped and counted.
+A node dials every other node and sends on the connection that it dialled; from that one it only
+reads the peer's handshake and the answers to its pings.  By contract, messages may be lost: if a
+message cannot be sent, or would overfill a queue, it is dropped and counted.
 """
 
 from __future__ import annotations
@@ -44,21 +44,21 @@ from comitia.system.memory import memory_limit
 from comitia.system.periodic import PeriodicTimer
 
 QUEUE_BYTES, QUEUE_PART = 64 << 20, 16
-"""The bytes that may wait to be sent to one peer, but at most one in so many of the process's
+"""The send queue of a peer holds at most `QUEUE_BYTES`, and at most 1/`QUEUE_PART` of the process's
 memory; further messages are dropped.
 """
 PING_S = 1.0
 UNREACHED = 3
-"""A peer that was dialled in vain this many times in a row is down."""
+"""A peer counts as down after this many failed connection attempts in a row."""
 BACKOFF_S = (0.05, 2.0)
 """The first and the longest pause before a peer is dialled again; up to half of it is random."""
 ALIVE_S = 2.5
-"""A process heard from this lately runs: a second one with its identity is refused."""
+"""A process that was heard within this time is alive: a second one with its identity is refused."""
 LATELY_S = 0.25
-"""Longer than TCP takes to repeat lost data, or a peer to say that it continues reading."""
+"""How long a sign of a peer's progress is valid: longer than a TCP retransmission takes."""
 HELD_UP_S = 5.0
-"""How long a peer may be silent while its loop is held up: it cannot speak during a call into C,
-such as the sorting of a million elements.
+"""How long a peer may be silent after reporting a blocked event loop: it cannot send during a call
+into C, such as the sorting of a million elements.
 """
 
 log = Logger("comitia.links")
@@ -68,10 +68,10 @@ class Receiver(Protocol):
     """Receives the messages of peers."""
 
     def on_frame(self, src: NodeId, kind: int, payload: bytes) -> None:
-        """`src` has sent `payload`."""
+        """Handle a frame from the peer `src`."""
 
     def on_linked(self, peer: NodeId) -> None:
-        """Messages to `peer` have a connection from now on."""
+        """Called when the connection for sending to `peer` is established."""
 
 
 class PeerLinks:
@@ -92,17 +92,17 @@ class PeerLinks:
         if isinstance(keyring, Keyring):
             keyring.on_change = self._forget_keys
         self.byzantine = keyring is not None and keyring.byzantine
-        """Whether peers' statements about others are not to be believed."""
+        """Whether peers may be Byzantine, so that their reports about other nodes are ignored."""
         self._queue_bytes = min(QUEUE_BYTES, memory_limit() // QUEUE_PART)
         self.nonce = os.urandom(16)
         self.unidentified: dict[InboundConnection, None] = {}  # in the order of their arrival
         self.bad_bytes = self.sent_bytes = self.sent_frames = self.received_bytes = 0
         self.arrivals = 0
-        """How often each peer has connected: it may run other code than before."""
+        """How many connections peers have opened; after each, a peer may run another version."""
         self.dropped: Counter[NodeId] = Counter()
         self.rtt_ms: dict[NodeId, float] = {}
         self.refusals: dict[NodeId, str] = {}
-        """Peers with which this node does not talk, and the reasons."""
+        """The reason for each peer that this node refuses, or that refuses this node."""
         self.reports: dict[NodeId, PeerReport] = {}
         """The latest reports of peers; versions without reports are missing."""
         self.reporter: Callable[[], PeerReport] = PeerReport
@@ -116,8 +116,8 @@ class PeerLinks:
         self._writing_s: dict[NodeId, float] = {}
         """When each peer last said that its disk or its application was busy."""
         self.predecessors: dict[str, float] = {}
-        """Advice about nodes that run on the data from which this cluster was made, and the time of
-        the last message from each.
+        """Warnings about running nodes of the cluster from which this one was restored, each with
+        the time at which that node last dialled.
         """
         self._complaints: dict[tuple[str, NodeId], str] = {}
         self._inbound: dict[NodeId, InboundConnection] = {}
@@ -128,7 +128,7 @@ class PeerLinks:
         self._nudges: dict[NodeId, asyncio.Event] = {}
         self._server: asyncio.Server | TlsListener | None = None
         self._unreached: Counter[NodeId] = Counter()
-        """How often in a row each peer was dialled in vain."""
+        """The number of failed connection attempts in a row, for each peer."""
         self._plain: set[NodeId] = set()
         """Peers to dial without TLS the next time, where TLS is optional."""
         self._receiver: Receiver | None = None
@@ -159,7 +159,9 @@ class PeerLinks:
         self.dial(receiver)
 
     def dial(self, receiver: Receiver) -> None:
-        """Dial all nodes in the book: a client does nothing else."""
+        """Start to dial all nodes in the address book, without listening; a client needs
+        no more.
+        """
         self._receiver = receiver
         self.book.on_change = self._book_changed
         if self.gate is not None:
@@ -201,7 +203,7 @@ class PeerLinks:
         return inbound is not None and lately(inbound.arriving_s)
 
     def taking(self, peer: NodeId) -> bool:
-        """Return whether a message to `peer` was still arriving there a moment ago."""
+        """Return whether `peer` was still receiving a large message from this node a moment ago."""
         outbound = self._outbound.get(peer)
         return outbound is not None and lately(outbound.taking_s)
 
@@ -213,7 +215,7 @@ class PeerLinks:
         return asyncio.get_running_loop().time() - said_s < (HELD_UP_S if held_up else LATELY_S)
 
     def pause(self, paused: bool) -> None:
-        """Stop or continue reading from peers: the node cannot keep up."""
+        """Pause or resume reading from all peers, as backpressure when the node cannot keep up."""
         if paused == self._paused:
             return
         self._paused = paused
@@ -253,7 +255,7 @@ class PeerLinks:
                 pause_s = BACKOFF_S[0]
             else:
                 tries += 1
-            # A node that dials in can be reached: so the pause is over.
+            # A node that dials in can be reached: so that ends the backoff.
             nudge = self._nudges[peer] = asyncio.Event()
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(pause_s * random.uniform(0.5, 1)):
@@ -264,7 +266,9 @@ class PeerLinks:
         self.refusals.pop(peer, None)  # it is no longer a member
 
     async def _dialled(self, peer: NodeId, address: Address) -> bool:
-        """Dial `peer` and stay until the connection is lost; return whether it was ever usable."""
+        """Connect to `peer`, and wait until the connection is lost; return whether its handshake
+        succeeded.
+        """
         outbound = OutboundConnection(self, peer)
         plain = self.keyring is None or peer in self._plain
         tls = None if plain or self.keyring is None else self.keyring.context(serving=False)
@@ -314,7 +318,9 @@ class PeerLinks:
         return self.keyring.keys_of((peer,)) != keys
 
     def _may_be_plain(self, peer: NodeId, tls: ssl.SSLContext | None) -> bool:
-        """`peer` was dialled in vain with `tls`: return whether to try without."""
+        """After a failed attempt with `tls`, arrange to dial `peer` without TLS next, if that is
+        allowed; return whether it is.
+        """
         if tls is None or self.keyring is None or not self.keyring.optional:
             return False
         self._plain.add(peer)
@@ -327,7 +333,7 @@ class PeerLinks:
         self.flush()
 
     def _learn(self, src: NodeId, places: Iterable[AddressEntry]) -> None:
-        """`src` has sent members' addresses."""
+        """Merge the addresses that `src` has sent; from a possibly Byzantine peer, only its own."""
         if self.byzantine:
             places = [place for place in places if place.id == src and not place.gone]
         self.book.learn(places)
@@ -362,7 +368,9 @@ class PeerLinks:
         return f"{name_of(peer)} has the key of {whose}"
 
     def _renumbered(self, proved: NodeId, said: Handshake) -> bool:
-        """Return whether the node `proved` got its number in `said` later than its certificate."""
+        """Return whether the sender of `said` has a new number, and a certificate for its old one,
+        `proved`.
+        """
         peer = said.identity.node
         return (
             not self.byzantine
@@ -427,7 +435,7 @@ class PeerLinks:
     def on_inbound(self, src: NodeId, inbound: InboundConnection, hello: Handshake) -> None:
         older = self._inbound.get(src)
         if older is not None:
-            older.close()  # a peer dials again when it has given up on its earlier connection
+            older.close()  # a peer dials again when its earlier connection has timed out
         self._inbound[src] = inbound
         self.arrivals += 1
         inbound.pause(self._paused)
@@ -463,12 +471,14 @@ class PeerLinks:
             reason = self._heard(src, reports.decode(payload))
         except ReportError as error:
             raise FrameError(str(error)) from error
-        if reason is not None:  # since the greeting one of the two has learned new facts
+        if reason is not None:  # since the handshake one of the two has learned new facts
             self._complain("peer refused", src, reason)
             self._disconnect(src)
 
     def _forget_keys(self, ids: Iterable[NodeId]) -> None:
-        """These nodes have new keys: if they connected with old ones, they must do so again."""
+        """Disconnect the nodes `ids`, whose keys were replaced, and accept the new keys from now
+        on.
+        """
         if isinstance(self._server, TlsListener) and self.keyring is not None:
             self._server.tls = self.keyring.context(serving=True)
         for id in ids:
@@ -488,7 +498,7 @@ class PeerLinks:
             self._disconnect(peer)
             return
         if self.refusals.pop(peer, None) is not None:
-            self._complaints.clear()  # later events are news
+            self._complaints.clear()  # so that a later problem is logged again
         inbound = self._inbound.get(peer)
         if inbound is not None and inbound.disk != disk_of(welcome):
             inbound.close()  # it only claims to be `peer`, which was just met at its own address
@@ -514,7 +524,7 @@ class PeerLinks:
 
 
 def lately(moment_s: float) -> bool:
-    """Return whether this time, on the loop's clock, is within TCP's time to repeat data."""
+    """Return whether the loop time `moment_s` lies within the last `LATELY_S`."""
     return asyncio.get_running_loop().time() - moment_s < LATELY_S
 
 
@@ -524,7 +534,9 @@ def runs_already(id: NodeId) -> str:
 
 
 def predecessor_advice(node: str, origin: SourceCluster, successor: str) -> str:
-    """Return why `node` is refused, from whose cluster's data `successor` was made."""
+    """Return why `node` is refused: it belongs to the cluster from which `successor`
+    was restored.
+    """
     if origin.lost:
         return (
             f"{node} holds data of the cluster {origin.name}, which was given up and went on as "
@@ -537,7 +549,7 @@ def predecessor_advice(node: str, origin: SourceCluster, successor: str) -> str:
 
 
 def unknown_key_advice(peer: NodeId) -> str:
-    """Return why this node does not talk to `peer`, which must prove itself by its own key."""
+    """Return the message for a peer whose key is not in this node's members.pem."""
     return (
         f"n{peer} has a key that is not in members.pem here: generate the keys of newcomers beside "
         "those that there are, and copy members.pem to every machine"
@@ -545,8 +557,10 @@ def unknown_key_advice(peer: NodeId) -> str:
 
 
 def unknown(client: NodeId, peer: NodeId) -> str:
-    """Return why `peer` closes the connection of `client` without a message: in TLS 1.3 the
-    dialling side has finished before the other side checks its certificate.
+    """Return the message for a `peer` that has closed the connection of `client` without a reply.
+
+    That is how an unknown key shows: in TLS 1.3 the client finishes its handshake before the server
+    checks the client's certificate.
     """
     return (
         f"n{peer} hangs up on {name_of(client)} without a word, so its members.pem seems to lack "

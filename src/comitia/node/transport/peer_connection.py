@@ -1,5 +1,5 @@
-"""One TCP connection with a peer: the greeting, then frames.  Any bytes from the other side lead to
-a frame or a closed connection.
+"""One TCP connection with a peer: a handshake, then frames.  Invalid input closes
+theconnection.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ log = Logger("comitia.links")
 
 
 class ConnectionOwner(Protocol):
-    """The owner of the connections."""
+    """What a connection needs from `PeerLinks`: checks of the handshake, and callbacks."""
 
     identity: Identity
     nonce: bytes
@@ -37,49 +37,54 @@ class ConnectionOwner(Protocol):
     closed: bool
 
     def greet(self, to: NodeId, nonce: bytes) -> bytes:
-        """Return a greeting for `to`."""
+        """Return this node's encoded handshake for the peer `to`."""
 
     def objection(self, src: NodeId, hello: Handshake) -> str | None:
         """Return why `src`, which dialled in, is refused; None if it is not."""
 
     def objection_to_origin(self, hello: Handshake, address: object) -> tuple[str, str] | None:
-        """Return why a node that dialled in is refused if this cluster was made from the data of
-        its own, and the successor to name to it, if there is one.
+        """Refuse a node of the cluster from which this one was restored; return None for others.
+
+        The result is the reason, and this cluster's name if the other one was declared lost.
         """
 
     def on_successor(self, peer: NodeId, name: str) -> None:
-        """`peer` was replaced by a member of the cluster `name`, which continues with the data."""
+        """Called when the node at the address of `peer` says that the cluster `name` has replaced
+        ours.
+        """
 
     def unproved(self, said: Handshake, transport: asyncio.Transport) -> str | None:
-        """Return why the other end has not proved the identity that it claims; None if it has."""
+        """Return why the other end is not authenticated as the node that it claims to be; else
+        None.
+        """
 
     def on_inbound(self, src: NodeId, inbound: InboundConnection, hello: Handshake) -> None:
-        """`src` has dialled in."""
+        """Called when `src` has dialled this node, and its handshake is accepted."""
 
     def on_inbound_lost(self, src: NodeId, inbound: InboundConnection) -> None:
-        """A connection of `src` is gone."""
+        """Called when a connection that `src` had dialled is closed."""
 
     def on_frame(self, src: NodeId, kind: int, payload: bytes) -> None:
-        """`src` has sent this frame."""
+        """Handle a frame from `src`."""
 
     def on_welcome(self, peer: NodeId, welcome: Handshake) -> None:
-        """`peer` accepts frames from now on."""
+        """Called when `peer` has accepted this node's handshake, and takes frames."""
 
     def on_refusing(self, src: NodeId, address: object, reason: str) -> None:
-        """A node that claims to be `src` was refused."""
+        """Called when this node has refused a connection that claims to come from `src`."""
 
     def on_refused(self, peer: NodeId, reason: str) -> None:
-        """`peer` has refused this node."""
+        """Called when `peer` has refused this node."""
 
     def on_pong(self, peer: NodeId, rtt_s: float) -> None:
-        """The answer to a ping has arrived."""
+        """Called with the round-trip time when `peer` has answered a ping."""
 
     def report(self) -> bytes:
         """Return this node's report for its peers."""
 
 
 class PeerConnection(asyncio.Protocol):
-    """A connection on which frames are sent, once per turn."""
+    """A connection that buffers outgoing frames, and writes them once per turn."""
 
     def __init__(self) -> None:
         self.transport: asyncio.Transport | None = None
@@ -89,7 +94,9 @@ class PeerConnection(asyncio.Protocol):
         self._loop = asyncio.get_running_loop()
 
     def queued(self) -> int:
-        """Return the bytes that the peer has not received yet, without those of this turn."""
+        """Return the bytes in the transport's write buffer, without the frames that
+        await `flush`.
+        """
         return 0 if self.transport is None else self.transport.get_write_buffer_size()
 
     def flush(self) -> None:
@@ -101,13 +108,13 @@ class PeerConnection(asyncio.Protocol):
             self.transport.write(data)
 
     def close(self) -> None:
-        """Close at once, whatever is waiting."""
+        """Abort the connection, and discard unsent frames."""
         if self.transport is not None:
             self.transport.abort()
 
 
 class InboundConnection(PeerConnection):
-    """A connection that a peer dialled: greeting first, then its frames.
+    """A connection that a peer dialled: handshake first, then its frames.
 
     Answers to a client use the same connection, because nodes do not dial clients.
     """
@@ -120,9 +127,9 @@ class InboundConnection(PeerConnection):
         self._deadline: asyncio.TimerHandle | None = None
         self.nonce = b""
         self.disk: bytes | None = None
-        """The disk of the process that dialled in; a version without papers names none."""
+        """The disk id of the peer; None if its version has no disk identities."""
         self.heard_s = self.arriving_s = self._signed_s = 0.0
-        """When data arrived last; and when, with that, part of a frame was here."""
+        """When data last arrived; and when data last arrived that left a frame incomplete."""
         self._pong = b""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -133,9 +140,7 @@ class InboundConnection(PeerConnection):
             return
         no_delay(transport)
         unidentified = self._links.unidentified
-        if (
-            len(unidentified) >= MAX_UNIDENTIFIED
-        ):  # peers speak at once: the longest silent one goes
+        if len(unidentified) >= MAX_UNIDENTIFIED:  # real peers greet at once: drop the oldest
             oldest = next(iter(unidentified))
             del unidentified[oldest]
             oldest.close()
@@ -171,7 +176,9 @@ class InboundConnection(PeerConnection):
             self.transport.abort()
 
     def _show_life(self) -> None:
-        """While a frame arrives piece by piece, repeat the last pong."""
+        """Repeat the last pong while a large frame is arriving, so that the sender
+        sees progress.
+        """
         assert self.transport is not None
         if not self._reader.unfinished:
             self._signed_s = self.heard_s
@@ -278,7 +285,7 @@ class OutboundConnection(PeerConnection):
             self.ready = self.welcomed = True
             self.reports = welcome.report is not None
             self._reader.limit = frames.LIMIT
-            # Before all answers that it may owe while the message arrives.
+            # Ping before any message, so that the peer has a pong to repeat during a large one.
             self.ping(self._links.report())
             self._links.on_welcome(self._peer, welcome)
         elif kind == frames.REFUSED:
@@ -293,15 +300,19 @@ class OutboundConnection(PeerConnection):
 
     @property
     def hung_up(self) -> bool:
-        """Return whether the peer, after agreeing on keys, hung up without a message."""
+        """Whether the peer has closed the connection after the TLS handshake without sending
+        anything.
+        """
         silent_s = self._loop.time() - self.heard_s
         return self.lost.done() and not self.answered and silent_s < SILENCE_S
 
     def ping(self, report: bytes) -> None:
-        """Ask for a sign of life, with `report`; give up on a peer that has given none for long."""
+        """Send a ping with `report`, or abort the connection if the peer was silent for
+        `SILENCE_S`.
+        """
         assert self.transport is not None
         now_s = self._loop.time()
-        if now_s - self._pinged_s > SILENCE_S / 2:  # this node was held up, and has not asked
+        if now_s - self._pinged_s > SILENCE_S / 2:  # this node was stalled, and sent no pings
             self.heard_s = now_s
         self._pinged_s = now_s
         if now_s - self.heard_s > SILENCE_S:

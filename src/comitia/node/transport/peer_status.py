@@ -11,24 +11,29 @@ from comitia.system.addresses import Address
 
 
 class MemoryReport(Record):
-    """The facts that decide the quotas of a node's services: see `comitia.service.quota`."""
+    """A node's memory limit and configured quotas, from which `comitia.service.quota` derives
+    quotas.
+    """
 
     limit: int
     """The bytes that its process may use."""
     quotas: dict[str, int]
     """The quotas that its settings give, by service."""
     served: tuple[str, ...]
-    """The services with a quota for which it has a port."""
+    """The services with a quota for which the node has a listener."""
 
 
 class PeerReport(Record):
-    """A node at one moment.  New fields go last, with defaults: versions differ in an upgrade."""
+    """A node's status, as it sends it to its peers.
+
+    New fields go last and need defaults, because members run different versions during an upgrade.
+    """
 
     introduction: Introduction | None = None
     now_ms: int = 0
     """The time of its wall clock, in ms since 1970."""
     sync_ms: float = 0.0
-    """The time within which 9 of 10 syncs of its disk finish."""
+    """The 90th percentile of its recent sync times."""
     disk: str | None = None
     """Why its disk accepts no writes, or soon will not."""
     committed: int = 0
@@ -40,34 +45,32 @@ class PeerReport(Record):
     linked: tuple[NodeId, ...] | None = None
     """The members that it can send to; None from a version that does not report them."""
     knows: int = 0
-    """The feature level of its application: see `Application.supported_level`."""
+    """The newest feature level that it supports: see `Application.supported_level`."""
     served: Address | None = None
     """The address for its Redis clients; None if it only serves its own machine."""
     certified_s: float = 0.0
     """The expiry of its certificate, in s since 1970; 0 if it has none."""
     writes: bool = False
-    """Whether its disk or its application is busy for long, and making progress."""
+    """Whether its disk or its application is in a long operation that is making progress."""
     doors: tuple[tuple[str, Address], ...] = ()
-    """The addresses of its other front doors, by name."""
+    """The addresses of its other front ends, by name."""
     passwords: tuple[bytes, ...] | None = None
-    """Marks of the passwords in its configuration that clients need, as
-    `net.operators.passwords.marks`; None from a version that does not report them.
-    """
+    """Fingerprints of its client passwords; None from a version that does not report them."""
     began: int | None = None
     """The last slot of its log when its process started; None from a version that does not report
-    it, and where there is no log, or members may lie.
+    it, and where there is no log, or members may be Byzantine.
     """
     ahead_of: tuple[NodeId, ...] = ()
     """A majority whose disks are older copies than its own: see
     `comitia.node.storage.disk_skew`."""
     held_up: bool = False
-    """Whether its application holds up its event loop; it reports again when that is over."""
+    """Whether its application is blocking its event loop; it reports again when that ends."""
     memory: MemoryReport | None = None
     """None from a version without quotas."""
 
 
 class ReportError(ValueError):
-    """These bytes are no report."""
+    """The bytes cannot be decoded as a report."""
 
 
 encode = msgspec.msgpack.Encoder().encode

@@ -6,11 +6,12 @@ sender                              receiver
   CHUNK(which, offset, data)  ->      ... and a PROGRESS for each
                                       all here: checked, synced, renamed, handed over
 
-A receiver that has come as far by itself says so at once, even in the middle of a snapshot, and the
-sender continues from there.  It receives one snapshot at a time.
+A receiver that has caught up to the snapshot's slot by itself declines it at once, even in the
+middle of a transfer.  It receives one snapshot at a time.
 
-Where members may lie, each piece has a proof (`net.disk.pieces`).  A false piece does no harm: true
-pieces stay, and the next member that offers the same snapshot continues from there.
+If members may be Byzantine, each piece has a Merkle proof (`comitia.node.storage.merkle`).  A
+forged piece does no harm: verified pieces stay, and the next member that offers the same snapshot
+continues from there.
 """
 
 from __future__ import annotations
@@ -45,7 +46,7 @@ from comitia.system.io_thread import CLOSING_S, IOThread
 from comitia.system.logging import Logger
 
 WINDOW_BYTES = 1 << 20
-"""The most bytes under way to one peer, so that messages never wait long behind a snapshot."""
+"""The most bytes in flight to one peer, so that messages never wait long behind a snapshot."""
 STALLED_S = 1.0
 """After this time without progress, a repeated offer asks where to continue."""
 
@@ -62,7 +63,7 @@ class Chunk(Record):
     offset: int
     data: bytes
     path: tuple[bytes, ...] = ()
-    """The proof that it belongs to the snapshot, where members may lie."""
+    """The proof that it belongs to the snapshot, if members may be Byzantine."""
 
 
 class Progress(Record):
@@ -77,12 +78,12 @@ _progress = msgspec.msgpack.Decoder(Progress).decode
 
 
 class OutgoingSnapshot:
-    """One snapshot under way to one peer."""
+    """The progress of a snapshot that is being sent to one peer."""
 
     def __init__(self, which: SnapshotId, message: bytes, fd: int, now_s: float) -> None:
         self.which, self.message, self.fd = which, message, fd
         self.tree: MerkleTree | None = None
-        """The proofs of the pieces, where members may lie."""
+        """The proofs of the pieces, if members may be Byzantine."""
         self.sent = self.acknowledged = 0
         self.asked = True
         self.progress_s = now_s
@@ -91,10 +92,10 @@ class OutgoingSnapshot:
 
 
 class IncomingSnapshot:
-    """One snapshot under way from one peer."""
+    """The progress of a snapshot that is being received from one peer."""
 
     def __init__(self, offer: Offer, path: Path, digest: bytes, now_s: float) -> None:
-        """Where members may lie, the digest is known beforehand."""
+        """`digest` is the expected Merkle root if members may be Byzantine, and otherwise empty."""
         self.progress_s = now_s
         self.offer, self.path, self.digest = offer, path, digest
         self.fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o640)
@@ -104,7 +105,7 @@ class IncomingSnapshot:
         """The error that prevented a part from becoming durable; the disk reports it only once."""
 
     def accepts(self, chunk: Chunk) -> bool:
-        """Return whether this is the next piece, and true."""
+        """Return whether `chunk` is the next piece and, if proofs are needed, has a valid one."""
         which, here = self.offer.which, self.here
         if chunk.offset != here or here + len(chunk.data) > which.size:
             return False
@@ -114,7 +115,7 @@ class IncomingSnapshot:
 
 
 class SnapshotTransfers:
-    """All snapshots under way to and from this node."""
+    """Sends snapshots to peers, and receives theirs."""
 
     def __init__(
         self,
@@ -126,12 +127,15 @@ class SnapshotTransfers:
         needless: Callable[[NodeId, bytes], None] = lambda src, message: None,
         describes: Callable[[bytes, Slot], bool] = lambda message, slot: True,
     ) -> None:
-        """`arrived(src, message, slot, digest)` is called when the snapshot of `slot` is complete
-        here; it is used once it is accepted.  `expected(src, message)` returns the digest that it
-        must have, or b"" where no member lies; None if it is useless, and so not received.
-        `here()` is the slot up to which this node has everything; `needless(src, message)` is
-        called, where no member lies, with the message of a snapshot that is not received for that
-        reason.  `describes(message, slot)` tells whether the message is about that slot.
+        """The host supplies these callbacks:
+
+        - `arrived(src, message, slot, digest)` is called when a snapshot is complete; `accept`
+          installs it.
+        - `expected(src, message)` returns the digest that the snapshot must have, b"" for any, or
+          None if the node does not want it.
+        - `here()` returns the slot up to which this node needs no snapshot.
+        - `needless(src, message)` is called for a declined offer, unless members may be Byzantine.
+        - `describes(message, slot)` returns whether the message is about that slot.
         """
         self._describes = describes
         self._links, self._directory, self._arrived = links, directory, arrived
@@ -149,7 +153,7 @@ class SnapshotTransfers:
         return bool(self._receiving)
 
     def send(self, to: NodeId, message: bytes, slot: Slot) -> None:
-        """Send the snapshot of `slot` with `message` to `to`; resume it if it is under way.
+        """Send the snapshot of `slot` with `message` to `to`; resume it if it is in flight.
 
         Raises SnapshotError, OSError.
         """
@@ -177,8 +181,10 @@ class SnapshotTransfers:
         self._send_offer(to, sending)
 
     def _is_unwanted(self, sending: OutgoingSnapshot) -> bool:
-        """Return whether this offer was in vain.  An absent peer does not answer, nor does one that
-        receives another; and where members may lie, no peer answers an offer without a proof.
+        """Return whether the offer has gone unanswered, so that a newer snapshot may replace it.
+
+        A peer does not answer if it is down, is receiving another snapshot, or cannot verify the
+        offer's digest.
         """
         in_vain = self._links.byzantine or not sending.acknowledged
         return in_vain and self._is_ready(sending) and sending.asked
@@ -201,17 +207,17 @@ class SnapshotTransfers:
             self._links.flush()
 
     def on_linked(self, peer: NodeId) -> None:
-        """The connection is new: messages on the old one may be lost."""
+        """Offer the snapshot again on the new connection to `peer`: earlier frames may be lost."""
         if (sending := self._sending.get(peer)) is not None:
             self._send_offer(peer, sending)
 
     def _is_ready(self, sending: OutgoingSnapshot) -> bool:
-        """Return whether its pieces can be proved already, if they must be."""
+        """Return whether sending can begin: the Merkle tree is built, or none is needed."""
         return sending.tree is not None or not self._links.byzantine
 
     def _send_offer(self, to: NodeId, sending: OutgoingSnapshot) -> None:
         if not self._is_ready(sending):
-            return  # soon they can
+            return  # `_prove` sends the offer when the tree is built
         sending.asked, sending.progress_s = True, asyncio.get_running_loop().time()
         self._links.send(to, frames.OFFER, _encode(Offer(sending.which, sending.message)))
 
@@ -264,7 +270,9 @@ class SnapshotTransfers:
         del self._sending[to]
 
     def _decline(self, src: NodeId, offer: Offer) -> None:
-        """This node already knows everything that `src` offers, including its node's message."""
+        """Notify `src` that this node does not need the offered snapshot, and abort
+        its transfer.
+        """
         receiving = self._receiving.get(src)
         if receiving is not None and not receiving.checking:
             self._abort(src, receiving)
@@ -335,7 +343,9 @@ class SnapshotTransfers:
     def _resume_from(
         self, src: NodeId, offer: Offer, peer: NodeId, begun: IncomingSnapshot
     ) -> None:
-        """`src` sends the rest of the snapshot that `peer` began to send, unless all is here."""
+        """Let `src` send the rest of the snapshot that `peer` began to send, unless it
+        is complete.
+        """
         if begun.checking:
             return
         del self._receiving[peer]
@@ -345,7 +355,10 @@ class SnapshotTransfers:
         self._send_progress(src, offer.which, begun.here)
 
     def _has_room(self, which: SnapshotId, src: NodeId) -> bool:
-        """Where members may lie, return whether the disk keeps enough room for true data."""
+        """Return whether the snapshot fits into half of the free disk space.
+
+        This is checked only if the sender may be Byzantine, and so could try to fill the disk.
+        """
         if not self._links.byzantine:
             return True
         free = self.files.run_blocking(lambda: shutil.disk_usage(self._directory.parent).free)
@@ -414,9 +427,9 @@ class SnapshotTransfers:
         return src in self._done and self._done[src][0].slot == slot
 
     def accept(self, src: NodeId, slot: Slot) -> None:
-        """The node takes over the snapshot that arrived from `src`: from here on it is its own.
+        """Rename the snapshot received from `src` to its final name, now that the node installs it.
 
-        Not earlier: a false snapshot would replace the true one.  Raises OSError.
+        Renaming it earlier could let a forged snapshot replace a valid one.  Raises OSError.
         """
         path = self._received(src, slot)
 
@@ -433,7 +446,7 @@ class SnapshotTransfers:
         del self._receiving[src]
 
     def _close(self, fd: int) -> None:
-        """Close a file after all work on it: its number may soon belong to another file."""
+        """Close `fd` after all queued work on it, since the descriptor may be reused at once."""
         self.files.submit(partial(os.close, fd))
 
     async def close(self) -> None:
@@ -462,7 +475,7 @@ def _tree_of(file: BinaryIO) -> MerkleTree:
 
 
 def _sync(receiving: IncomingSnapshot, fd: int) -> None:
-    """Make the received bytes durable; `fd` belongs to this call, as the file may be given up."""
+    """Sync the received bytes, and close `fd`: a duplicate, since the transfer may be aborted."""
     try:
         sync(fd)
     except OSError as error:
