@@ -140,7 +140,7 @@ def test_settings_come_from_the_environment_and_are_checked(tmp_path, monkeypatc
     with pytest.raises(ValueError, match="which of the members 1, 2, 3 is this process"):
         comitia.open(Stock, tmp_path)
     monkeypatch.setenv("COMITIA_NODE", "3")
-    waiting = pytest.raises(comitia.NotExecuted, match="founding members n1, n2")
+    waiting = pytest.raises(comitia.NotExecuted, match="initial members n1, n2")
     with comitia.open(Stock, tmp_path) as stock, comitia.within(0.01), waiting:
         stock.put("chair")
     monkeypatch.delenv("COMITIA_MEMBERS")
@@ -189,7 +189,7 @@ def test_hosts_may_start_in_any_order_and_say_whom_they_wait_for(tmp_path):
     members = addresses()
     first = opened(tmp_path, members, 2)
     assert first.of.local("chair") == 0
-    with comitia.within(0.1), pytest.raises(comitia.NotExecuted, match="founding members n1, n3"):
+    with comitia.within(0.1), pytest.raises(comitia.NotExecuted, match="initial members n1, n3"):
         first.put("chair")
     others = [opened(tmp_path, members, node) for node in (3, 1)]
     assert first.put("chair") == 1

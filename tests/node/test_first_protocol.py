@@ -125,10 +125,10 @@ SENTENCES: dict[type[Counter], str] = {
     ListFromTheStart: "ListFromTheStart.log holds a list, which can change; use a tuple or a Log",
     ListLater: "ListLater.log holds a list, which can change; use a tuple or a Log",
     ListWithin: "ListWithin.log holds a dict, which can change; use a Table",
-    Gambler: "Gambler.greeting calls random.randint, but a node has no dice; what is left to "
+    Gambler: "Gambler.greeting calls random.randint, but a node has no rng; what is left to "
     "chance is when a timer fires: set_timer(name, after=(low, high)), and out.choose(options)",
-    GamblerAtHome: "GamblerAtHome.dice holds dice, which no node has; what is left to chance is "
-    "when a timer fires: set_timer(name, after=(low, high)), and out.choose(options)",
+    GamblerAtHome: "GamblerAtHome.dice holds an rng, which no node may have; what is left to "
+    "chance is when a timer fires: set_timer(name, after=(low, high)), and out.choose(options)",
     Punctual: "Punctual.greeting calls time.time, but a node has no clock; set a timer, or ask "
     "out.now",
     Stranger: "Pong is not among the messages of the codec; write "

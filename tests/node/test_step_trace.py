@@ -128,7 +128,7 @@ def test_a_file_cannot_run_code(tmp_path):
     [
         (lambda folder: None, "holds no steps: start the nodes with --trace"),
         (lambda folder: started(folder, "a"), "begins when n1 had data already"),
-        (lambda folder: started(folder, founders=(1, 2)), "was founded by n1, n2"),
+        (lambda folder: started(folder, founders=(1, 2)), "was bootstrapped by n1, n2"),
         (lambda folder: (folder / "n1-0001.steps").write_text("hello\n" * 9), "cannot be read"),
     ],
 )

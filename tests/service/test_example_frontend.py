@@ -157,7 +157,7 @@ def test_a_door_has_a_setting_of_its_own_which_a_protocol_without_it_refuses() -
     config = Config(protocol="abd", etcd="127.0.0.1:2379", doors={"zookeeper": "127.0.0.1:2181"})
     ports = {name: at.port for name, at in config.listens().items()}
     assert ports == {"redis": 7001, "etcd": 2379, "zookeeper": 2181}
-    with pytest.raises(ConfigError, match="etcd: with abd there is no front door 'etcd' here"):
+    with pytest.raises(ConfigError, match="etcd: with abd there is no front end 'etcd' here"):
         config.opened(["redis", "zookeeper"])
     with pytest.raises(ConfigError, match=r"^zookeeper: "):
         Config(zookeeper="nonsense").check()

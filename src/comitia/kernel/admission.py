@@ -260,7 +260,7 @@ class Admission:
         for one, its, other, others in ((peer, intro, self.id, own), (self.id, own, peer, intro)):
             if its.founding and others.cluster and its.founders != others.founders:
                 return PeerRefusal(
-                    f"n{one} has an empty disk and is to found a cluster, and n{other} has the "
+                    f"n{one} has an empty disk and is to bootstrap a cluster, and n{other} has the "
                     f"data of one: if n{one} lost its disk, replace it: comitia members replace "
                     f"n{one}; if it is new, start it under a new number that is not among --members"
                 )

@@ -88,7 +88,8 @@ def check_node(node: Node) -> None:
     for name, value in vars(node).items():
         if type(value).__module__ == "random":
             raise LawBroken(
-                f"{kind}.{name} holds dice, which no node has; {RANDOMNESS_ADVICE}", "Determinism"
+                f"{kind}.{name} holds an rng, which no node may have; {RANDOMNESS_ADVICE}",
+                "Determinism",
             )
     ImmutabilityCheck(node)
 

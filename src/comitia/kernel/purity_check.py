@@ -41,7 +41,7 @@ def find_impure_call(kind: type) -> str:
             for called, known_as in _calls(function.__code__, function.__globals__):
                 where = f"{kind.__name__}.{name} calls {called}"
                 if RANDOM_CALLS.match(known_as):
-                    return f"{where}, but a node has no dice; {RANDOMNESS_ADVICE}"
+                    return f"{where}, but a node has no rng; {RANDOMNESS_ADVICE}"
                 if CLOCK_CALLS.match(known_as):
                     return f"{where}, but a node has no clock; set a timer, or ask out.now"
     return ""

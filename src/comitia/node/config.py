@@ -179,7 +179,7 @@ class Config(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
             if name not in offered and (name != "redis" or name in self.doors):
                 raise ConfigError(
                     f"{'doors' if name in self.doors else name}: with {self.protocol} there is no "
-                    f"front door {name!r} here, only {', '.join(offered)}"
+                    f"front end {name!r} here, only {', '.join(offered)}"
                 )
         return {name: at for name, at in listens.items() if name in offered}
 

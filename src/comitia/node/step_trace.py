@@ -184,8 +184,8 @@ class TraceReader:
         founders = next(iter(starts.values())).founders
         if {*starts} != {*founders}:
             raise TraceError(
-                f"{self._folder} holds steps of {_names(starts)}, but the cluster was founded by "
-                f"{_names(founders)}: the steps of all founders are needed, and of no other node"
+                f"{self._folder} holds steps of {_names(starts)}, but the cluster was bootstrapped "
+                f"by {_names(founders)}: the steps of exactly these nodes are needed"
             )
         kind = type(protocol.make(founders[0], founders))
         return {id: _node(kind, id, _after({}, starts[id].attributes)) for id in founders}

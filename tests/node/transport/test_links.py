@@ -178,7 +178,7 @@ def test_a_node_that_does_not_know_what_is_stored_is_no_peer_any_more(tmp_path: 
         b"GET / HTTP/1.1\r\nHost: x\r\n\r\n",
         b"\0" * 64,
         b"*1\r\n$1073741824\r\n",
-        frames.frame(frames.MESSAGE, b"before any greeting"),
+        frames.frame(frames.MESSAGE, b"before the handshake"),
         frames.frame(frames.HELLO, b"\xc1"),
     ],
 )

@@ -110,7 +110,7 @@ def _troubles_of_peer(host: Host, id: NodeId) -> Iterator[str]:
     if (report := links.reports.get(id)) is None:
         return  # its version does not report it
     if report.introduction is not None and report.introduction.founding:
-        yield f"n{id} waits for its cluster to be founded"
+        yield f"n{id} waits for its cluster to be bootstrapped"
     if (
         report.certified_s
         and has_expired(report.certified_s)

@@ -57,7 +57,7 @@ def read(directory: Path) -> DiskIdentity | None:
         return None
     with file:
         if file.read(len(MAGIC)) != MAGIC:
-            raise SnapshotError(f"{path}, offset 0: not the identity of a data folder")
+            raise SnapshotError(f"{path}, offset 0: not the identity of a data directory")
         try:
             return _decode(FrameFileReader(file, path, google_crc32c.value(MAGIC)).next())
         except msgspec.MsgspecError as error:
@@ -127,7 +127,7 @@ class AdmissionGate:
         self.admission = Admission(identity.node, identity.cluster, disk_identity, named)
         self._saved, self._closed = saved, False
         self._saved_s = 0.0
-        self.io_thread = IOThread("papers")
+        self.io_thread = IOThread("identity")
         self.admitted = asyncio.Event()
         """Set once this node may take part."""
         self.renumbered = asyncio.Event()
@@ -191,7 +191,7 @@ class AdmissionGate:
             )
         missing = _named(self.admission.missing) or "the others"
         return (
-            f"waiting for the founding members {missing}. If one of them will join later, "
+            f"waiting for the initial members {missing}. If one of them will join later, "
             "remove it from --members and add it afterwards"
         )
 
@@ -328,7 +328,7 @@ class AdmissionGate:
                 self._saved = disk_identity
             except OSError as error:
                 self.admission.identity = self._saved
-                log.error("papers not kept", error=str(error))
+                log.error("identity not saved", error=str(error))
                 return f"{self._directory / datadir.IDENTITY}: {error.strerror}"
         return None
 
@@ -369,7 +369,7 @@ def _named(members: Iterable[NodeId]) -> str:
 def _other_disk(id: NodeId) -> str:
     return (
         f"n{id} has another disk than before, or an older copy of it: start it with an empty data "
-        "folder, and it rejoins"
+        "directory, and it rejoins"
     )
 
 

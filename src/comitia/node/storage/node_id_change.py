@@ -39,18 +39,20 @@ def assign_node_id(host: Host, number: NodeId) -> None:
     Raises OperationRefused if the node is part of a cluster or may have voted; raises OSError.
     """
     gate = host.links.gate
-    assert gate is not None, "a node that is asked over HTTP has papers"
+    assert gate is not None, "a node that is asked over HTTP has an admission gate"
     disk_identity, members = gate.admission.identity, gate.admission.members
     if disk_identity.cluster:
         raise OperationRefused(f"n{host.id} has data of its cluster: its number stays")
     if disk_identity.founders:
         raise OperationRefused(
-            f"n{host.id} is about to found a cluster with others: its number stays"
+            f"n{host.id} is about to bootstrap a cluster with others: its number stays"
         )
     if not host.links.refusals:
         raise OperationRefused(f"nobody refuses n{host.id}: its number may stay")
     if number < 1 or number in members:
-        raise OperationRefused(f"n{number} is the number of a founder: choose one that nobody had")
+        raise OperationRefused(
+            f"n{number} is the number of an initial member: choose one that nobody had"
+        )
     gate.begin_anew(number)
 
 

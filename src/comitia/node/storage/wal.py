@@ -332,7 +332,7 @@ def _settings(held: Identity, given: Identity) -> str:
         for name in ("cluster", "node", "protocol")
         if getattr(held, name) != getattr(given, name)
     ]
-    return f"; start it with {' '.join(flags)}, or with another folder" if flags else ""
+    return f"; start it with {' '.join(flags)}, or with another directory" if flags else ""
 
 
 def _name(identity: Identity) -> str:

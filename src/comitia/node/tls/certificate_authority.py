@@ -42,7 +42,7 @@ class CertificateAuthority:
             if certificate.exists():
                 raise CertificateError(
                     f"{certificate} is there and {key} is not: only who has that key can make more "
-                    "certificates; choose another folder for a new authority"
+                    "certificates; choose another directory for a new authority"
                 )
             self._found(key, certificate)
         try:

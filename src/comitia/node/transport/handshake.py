@@ -51,7 +51,7 @@ def decode(payload: bytes) -> Handshake:
     try:
         return _decode(payload)
     except msgspec.MsgspecError as error:
-        raise HandshakeError(f"no greeting: {error}") from error
+        raise HandshakeError(f"no handshake: {error}") from error
 
 
 def disk_of(said: Handshake) -> bytes | None:

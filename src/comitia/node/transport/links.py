@@ -506,7 +506,7 @@ class PeerLinks:
         self._receiver.on_linked(peer)
 
     def on_refusing(self, src: NodeId, address: object, reason: str) -> None:
-        self._complain("greeting refused", src, reason, peer=address)
+        self._complain("handshake refused", src, reason, peer=address)
 
     def on_refused(self, peer: NodeId, reason: str) -> None:
         self.refusals[peer] = reason
@@ -540,7 +540,7 @@ def predecessor_advice(node: str, origin: SourceCluster, successor: str) -> str:
     if origin.lost:
         return (
             f"{node} holds data of the cluster {origin.name}, which was given up and went on as "
-            f"{successor}: stop it; it may join {successor} with an empty data folder"
+            f"{successor}: stop it; it may join {successor} with an empty data directory"
         )
     return (
         f"{node} belongs to the cluster {origin.name}, and {successor} was made of a backup of it: "

@@ -199,7 +199,7 @@ class InboundConnection(PeerConnection):
     def _greeted(self, kind: int, payload: bytes) -> None:
         assert self.transport is not None
         if kind != frames.HELLO:
-            raise FrameError(f"a frame of kind {kind} before any greeting")
+            raise FrameError(f"a frame of kind {kind} before the handshake")
         hello = handshake.decode(payload)
         address = self.transport.get_extra_info("peername")
         origin = self._links.objection_to_origin(hello, address)
