@@ -23,7 +23,7 @@ class Codec:
     """Encodes and decodes the messages of one protocol."""
 
     def __init__(self, protocol: str, version: int, messages: Iterable[type[Message]]) -> None:
-        """Increase `version` whenever the fields of a message change their meaning."""
+        """List all types of `messages`; increase `version` whenever their fields change meaning."""
         self.protocol, self.version = protocol, version
         self.messages = tuple(messages)
         assert self.messages, f"{protocol} declares no messages"

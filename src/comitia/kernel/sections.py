@@ -26,7 +26,7 @@ M = TypeVar("M", bound=Message)
 def received(
     kind: type[M],
 ) -> Callable[[Callable[[N, NodeId, M, Out], None]], Callable[[N, NodeId, M, Out], None]]:
-    """Declare the method of a node that handles messages of type `kind`."""
+    """Return a decorator that marks a node's method as the handler of messages of type `kind`."""
 
     def declare(
         handler: Callable[[N, NodeId, M, Out], None],
@@ -38,7 +38,7 @@ def received(
 
 
 def fired(timer: Timer) -> Callable[[Callable[[N, Out], None]], Callable[[N, Out], None]]:
-    """Declare the method of a node that handles `timer`."""
+    """Return a decorator that marks a node's method as the handler of `timer`."""
 
     def declare(handler: Callable[[N, Out], None]) -> Callable[[N, Out], None]:
         vars(handler)["handles"] = timer

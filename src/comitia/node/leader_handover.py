@@ -28,9 +28,9 @@ CHECK_S = 1.0
 FULL_CHECKS = 3
 """A leader hands over after this many checks of a full disk, so that peers can report theirs."""
 SLOW_CHECKS = 20
-"""A disk counts as slow after this many checks, with writes before each."""
+"""A leader hands over after this many checks in a row have found its disk slow under writes."""
 SLOWER, SLOWER_MS = 4.0, 5.0
-"""Another disk must be this many times as fast, and faster by at least this much."""
+"""A leader hands over only to a disk that is `SLOWER` times as fast, and `SLOWER_MS` faster."""
 TRY_S = 15.0
 LEAVE_S = 1.0
 """How long a stopping leader tries to hand over; the other members may be stopping, too."""

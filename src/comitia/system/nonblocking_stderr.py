@@ -44,7 +44,7 @@ class NonBlockingStream(io.TextIOBase):
         return True
 
     def write(self, text: str) -> int:
-        """Schedule `text` to be written."""
+        """Queue `text` for the writer thread, or drop it if the queue is full."""
         data = text.encode(self.encoding, self.errors)
         with self._changed:
             if self._bytes + len(data) > WAITING_BYTES:

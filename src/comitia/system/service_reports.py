@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from prometheus_client.core import Metric
 
 EXCERPT_ITEMS: Final = 50
-"""The number of keys, and of locks, in an excerpt."""
+"""The most keys, and the most locks, that the dashboard gets from one service."""
 LENGTH: Final = 200
 """The number of bytes shown of a value."""
 EXAMINED: Final = 5000

@@ -36,13 +36,13 @@ class PeerStatus(msgspec.Struct, kw_only=True):
     """Why the handshake with that node was refused."""
     dropped: int
     committed: int | None = None
-    """The last slot that it knew to be decided, a second ago at most."""
+    """The last slot that the peer knew to be decided, as of its latest report."""
     certificate: str | None = None
-    """Advice about its certificate, if that has expired or soon will."""
+    """A warning if the peer's certificate has expired or soon will."""
     passwords: str | None = None
-    """Advice if its clients need another password than those of this node."""
+    """A warning if the peer asks clients for another password than this node does."""
     level: int | None = None
-    """The feature level of its version, if it has reported one."""
+    """The feature level that the peer supports, if it has reported one."""
 
 
 class NodeStatus(msgspec.Struct, kw_only=True):
@@ -87,7 +87,7 @@ class NodeStatus(msgspec.Struct, kw_only=True):
     certificate: str | None = None
     """A present or coming problem with the node's certificate, with advice."""
     address: str = ""
-    """The address at which its peers reach it."""
+    """The address at which peers reach this node."""
     free: int = 0
     """An unused node number, as far as this node knows."""
     quorum: int = 0
@@ -103,7 +103,7 @@ class NodeStatus(msgspec.Struct, kw_only=True):
     extension: str = ""
     """Whether the node uses the extension in C, or why not; empty from an earlier version."""
     level: int | None = None
-    """The feature level of its version; None from an earlier version."""
+    """The feature level that the node supports; None from an earlier version."""
     services: dict[str, Summary] = {}
     """The figures and alarms of each service, by name."""
     budget: dict[str, Usage] = {}

@@ -188,7 +188,9 @@ class Backup:
             raise BackupError(str(error)) from error
 
     def chunks(self) -> Iterator[bytes]:
-        """Yield the state.  Raises BackupError, possibly after some chunks."""
+        """Yield the chunks of the state machine's snapshot.  Raises BackupError, possibly after
+        some.
+        """
         with self._frames() as (header, frames):
             count = size = 0
             while chunk := frames.next():

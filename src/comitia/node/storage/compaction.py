@@ -51,8 +51,8 @@ QUIET_S, QUIET_BYTES = 10.0, 1 << 20
 REST_BYTES = 8 << 20
 """A quiet node compacts once it has applied this many bytes, and an eighth of the last snapshot."""
 SLICE_S, BRISK_S, URGENT_S = 0.0005, 0.01, 0.03
-"""How long chunks are made without a pause: usually, at most in a brisk snapshot, and when the log
-is about to outgrow its room.
+"""How long one slice of a snapshot may run: normally, at most when brisk, and when the log is about
+to outgrow its memory.
 """
 SLICE_BYTES = 4 << 20
 """A slice also ends with this many bytes, which wait in memory for the disk."""
@@ -301,7 +301,9 @@ class Compaction:
             host.wake()
 
     def _plan(self, mark: int, began_s: float, cost_s: float) -> None:
-        """Decide when the next snapshot is due; the last began when the log had `mark` bytes."""
+        """Decide when the next snapshot is due; the last began when `mark` bytes of log were
+        written.
+        """
         later = random.random()  # not all members should do it at the same moment
         self._begun_bytes = mark
         self._due_bytes = mark + int(max(self.log_bytes, self._size) * (1 + later / 2))

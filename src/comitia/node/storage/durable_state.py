@@ -135,11 +135,11 @@ class Storage:
         self.mark = 0
         """The position up to which the log is durable; it only grows, also across compactions."""
         self.on_space: Callable[[], None] = lambda: None
-        """Called when `stuck` or `low` changed."""
+        """Called when the disk becomes full or stuck, and when it recovers."""
         self.works = False
         """Whether the current write is taking long, but is making progress."""
         self.on_works: Callable[[], None] = lambda: None
-        """Called regularly while `works` is true."""
+        """Called periodically during a slow write, so that the host can notify its peers."""
         self.on_failure: Callable[[BaseException], None] = _raise
         """Called when the disk failed for another reason than space: the node must stop."""
 

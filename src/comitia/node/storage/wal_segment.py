@@ -125,7 +125,7 @@ class Framing:
 
 
 def encode_header(header: SegmentHeader) -> bytes:
-    """Return the first bytes of a segment."""
+    """Return `header` with its magic number and checksum, as it begins a segment file."""
     body = _encode(header)
     data = _HEADER.pack(MAGIC, len(body), google_crc32c.value(body)) + body
     assert len(data) <= FIRST, "names too long for a segment's header"

@@ -60,12 +60,12 @@ class Certificates:
         optional: bool = False,
         data: Path | None = None,
     ) -> None:
-        """Load the files in `folder`; the certificate must name one of `ids`.  Raises
-        CertificateError.
+        """Load the files in `folder`; the certificate must name one of `ids`.
 
         With `optional`, others may also connect without TLS. A certificate that only some clients
         accept is refused at a first start.  A node that already has data in the directory `data`
-        continues with it, as earlier versions did, and `warning` reports it.
+        continues with it, as earlier versions did, and `warning` reports it.  Raises
+        CertificateError.
         """
         self._folder, self._ids, self.optional = folder, ids, optional
         self._peers = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)

@@ -75,7 +75,7 @@ class Receiver(Protocol):
 
 
 class PeerLinks:
-    """Every connection of one node with its peers."""
+    """Manages one node's connections with its peers: dials, accepts, pings and sends frames."""
 
     def __init__(
         self,
@@ -198,7 +198,7 @@ class PeerLinks:
         self._dirty.clear()
 
     def arriving(self, peer: NodeId) -> bool:
-        """Return whether a message of `peer` was still arriving a moment ago."""
+        """Return whether a large message from `peer` was partly received a moment ago."""
         inbound = self._inbound.get(peer)
         return inbound is not None and lately(inbound.arriving_s)
 

@@ -329,7 +329,7 @@ class OutboundConnection(PeerConnection):
 
 
 def no_delay(transport: asyncio.Transport) -> None:
-    """Send small frames at once, and detect a peer whose machine has vanished."""
+    """Set TCP_NODELAY, to send small frames at once, and SO_KEEPALIVE, to detect dead peers."""
     sock = transport.get_extra_info("socket")
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)

@@ -16,9 +16,9 @@ class MemoryReport(Record):
     """
 
     limit: int
-    """The bytes that its process may use."""
+    """The bytes of memory that the node's process may use."""
     quotas: dict[str, int]
-    """The quotas that its settings give, by service."""
+    """The quotas in the node's configuration, by service."""
     served: tuple[str, ...]
     """The services with a quota for which the node has a listener."""
 
@@ -31,42 +31,44 @@ class PeerReport(Record):
 
     introduction: Introduction | None = None
     now_ms: int = 0
-    """The time of its wall clock, in ms since 1970."""
+    """The sender's wall clock, in ms since 1970."""
     sync_ms: float = 0.0
-    """The 90th percentile of its recent sync times."""
+    """The 90th percentile of the sender's recent sync times."""
     disk: str | None = None
-    """Why its disk accepts no writes, or soon will not."""
+    """Why the sender's disk accepts no writes, or soon will not; None if it is fine."""
     committed: int = 0
-    """The last slot that it knows to be decided."""
+    """The last slot that the sender knows to be decided."""
     time_ms: int = 0
     """Cluster time at the same moment as `now_ms`; 0 if it is unknown.
 
     The difference of the two is the error of its wall clock."""
     linked: tuple[NodeId, ...] | None = None
-    """The members that it can send to; None from a version that does not report them."""
+    """The members to which the sender is connected; None from a version that does not report them.
+    """
     knows: int = 0
-    """The newest feature level that it supports: see `Application.supported_level`."""
+    """The newest feature level that the sender supports: see `Application.supported_level`."""
     served: Address | None = None
     """The address for its Redis clients; None if it only serves its own machine."""
     certified_s: float = 0.0
-    """The expiry of its certificate, in s since 1970; 0 if it has none."""
+    """When the sender's certificate expires, in seconds since 1970; 0 if it has none."""
     writes: bool = False
-    """Whether its disk or its application is in a long operation that is making progress."""
+    """Whether the sender's disk or application is in a long operation that is making progress."""
     doors: tuple[tuple[str, Address], ...] = ()
     """The addresses of its other front ends, by name."""
     passwords: tuple[bytes, ...] | None = None
-    """Fingerprints of its client passwords; None from a version that does not report them."""
+    """Fingerprints of the sender's client passwords; None from a version that does not report them.
+    """
     began: int | None = None
-    """The last slot of its log when its process started; None from a version that does not report
-    it, and where there is no log, or members may be Byzantine.
+    """The last slot in the sender's log when its process started, for `disk_skew.py`.
+
+    None from an older version, and in protocols without a log or with Byzantine members.
     """
     ahead_of: tuple[NodeId, ...] = ()
-    """A majority whose disks are older copies than its own: see
-    `comitia.node.storage.disk_skew`."""
+    """A majority whose disks are older copies than the sender's; usually empty."""
     held_up: bool = False
-    """Whether its application is blocking its event loop; it reports again when that ends."""
+    """Whether the sender's application is blocking its event loop; it reports again afterwards."""
     memory: MemoryReport | None = None
-    """None from a version without quotas."""
+    """The sender's memory limit and quotas; None from a version without quotas."""
 
 
 class ReportError(ValueError):

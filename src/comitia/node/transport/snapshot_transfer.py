@@ -88,7 +88,7 @@ class OutgoingSnapshot:
         self.asked = True
         self.progress_s = now_s
         self.newest = which.slot
-        """The slot of the newest available snapshot."""
+        """The slot of the sender's newest snapshot, which may be later than the one being sent."""
 
 
 class IncomingSnapshot:
@@ -423,7 +423,7 @@ class SnapshotTransfers:
         return self._directory / f"{slot:016x}-from-{src}{datadir.RECEIVED_SUFFIX}"
 
     def holds(self, src: NodeId, slot: Slot) -> bool:
-        """Return whether the snapshot that arrived is still here: the next offer replaces it."""
+        """Return whether the snapshot of `slot` from `src` is still here; new offers evict it."""
         return src in self._done and self._done[src][0].slot == slot
 
     def accept(self, src: NodeId, slot: Slot) -> None:
