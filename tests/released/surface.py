@@ -20,6 +20,7 @@ from typing import Any
 import click
 
 import comitia
+from comitia._deprecated.aliases import METHODS
 from comitia.cli import main
 from comitia.node.admin.http_server import AdminApi
 
@@ -47,12 +48,14 @@ def of_call(path: str, thing: Any) -> Iterator[str]:
         parameters = inspect.signature(thing).parameters.values()
     except (TypeError, ValueError):  # made in C
         return
+    old = getattr(thing.__init__ if inspect.isclass(thing) else thing, "old_keywords", ())
     for place, each in enumerate(parameters):
         if each.kind in (each.VAR_POSITIONAL, each.VAR_KEYWORD):
             continue
-        yield f"{path} {each.name}="
-        if each.kind is not each.KEYWORD_ONLY:
-            yield f"{path} argument {place} {each.name}"
+        for name in (each.name, *(name for name in old if METHODS[name] == each.name)):
+            yield f"{path} {name}="
+            if each.kind is not each.KEYWORD_ONLY:
+                yield f"{path} argument {place} {name}"
         if each.default is each.empty:
             yield f"!{path} {each.name}"
 

@@ -44,6 +44,7 @@ def old_keywords(*names: str) -> Callable[[F], F]:
         vars(call)["__signature__"] = signature.replace(
             parameters=[*signature.parameters.values(), rest]
         )
+        vars(call)["old_keywords"] = names  # for the check of released signatures
         return cast(F, call)
 
     return decorate
