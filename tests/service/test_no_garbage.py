@@ -92,7 +92,7 @@ async def starts_again():
     print("gone" if hosts[0]() is None else "still there", flush=True)
     os.kill(os.getpid(), signal.SIGTERM)
 
-class Noted(process.Member):
+class Noted(process.ServerMember):
     def __init__(self, *given):
         super().__init__(*given)
         members.append(weakref.ref(self))
@@ -100,7 +100,7 @@ class Noted(process.Member):
 async def main():
     at = {name: "127.0.0.1:0" for name in ("redis", "http")}
     config = Config(data=sys.argv[1], protocol=sys.argv[2], peer="127.0.0.1:" + sys.argv[3], **at)
-    process.Member = Noted
+    process.ServerMember = Noted
     playing = asyncio.create_task(starts_again())
     await process.run(config, *server_factory(protocols.load(config.protocol)))
     await playing
