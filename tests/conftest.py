@@ -1,8 +1,8 @@
-"""Tests that need a program of the operating system name it: `@pytest.mark.peer("redis-server")`.
+"""Shared fixtures, and the rules for skipping tests.
 
-Where the program is missing such a test is skipped with the reason; with COMITIA_REQUIRE_PEERS set
-(as in CI, which installs them all) it fails instead.  With COMITIA_SKIPS, a file of regular
-expressions, every skip fails whose reason is not in that file.
+A test that needs an external program names it: `@pytest.mark.peer("redis-server")`.  If the program
+is missing, the test is skipped; it fails instead if COMITIA_REQUIRE_PEERS is set, as in CI.
+COMITIA_SKIPS names a file of regular expressions: a skip whose reason matches none of them fails.
 """
 
 from __future__ import annotations
@@ -51,9 +51,10 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 
 
 def pytest_collection_finish() -> None:
-    """Looking for garbage among all that was collected stops a slow machine for seconds.
+    """Exclude the objects created during collection from garbage collection.
 
-    Members, leases and clients in this process would take that for a failure, in whatever test.
+    Scanning them stalls a slow machine for seconds, which members, leases and clients in this
+    process would treat as a failure in some unrelated test.
     """
     gc.collect()
     gc.freeze()
@@ -61,7 +62,7 @@ def pytest_collection_finish() -> None:
 
 @pytest.hookimpl(optionalhook=True)
 def pytest_xdist_auto_num_workers() -> int:
-    """`-n auto` is more than there are processors: tests often wait for processes and clocks."""
+    """Make `-n auto` start more workers than processors, because tests often wait."""
     return 3 * (os.cpu_count() or 1) // 2 or 1
 
 
@@ -97,7 +98,7 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
 
 @pytest.fixture(autouse=True, scope="module")
 def no_member_is_left() -> Iterator[None]:
-    """An embedded member that goes on running takes time from later tests, and writes to them."""
+    """Check that no embedded member outlives its test, since it would disturb later tests."""
     before = set(threading.enumerate())
     yield
     for thread in set(threading.enumerate()) - before:
@@ -108,16 +109,16 @@ def no_member_is_left() -> Iterator[None]:
 
 @pytest.fixture
 def patience(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Nodes wait out a slow disk or an election: for tests in which every command must succeed."""
+    """Lengthen the nodes' timeouts, so that commands survive a slow disk or an election."""
     for name, value in PATIENT.items():
         monkeypatch.setenv(name, value)
 
 
 @pytest.fixture
 def steady(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
-    """`patience`, and no election because a process is late: for tests that rely on who leads.
+    """Like `patience`, with a long election timeout too, for tests that need a stable leader.
 
-    The nodes run the test's parameter `protocol`, or Raft.
+    The timeout is set for the test's parameter `protocol`, or for Raft.
     """
     parameters = request.node.callspec.params if hasattr(request.node, "callspec") else {}
     for name, value in steady_variables(parameters.get("protocol", "raft")).items():
@@ -126,6 +127,6 @@ def steady(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> N
 
 @pytest.fixture
 def quick_disk(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Syncs of this process take no time: for hosts whose test cuts no power, but times them."""
+    """Make syncs in this process no-ops, for timing-sensitive tests without power failures."""
     for sync in ("os.fsync", "comitia.node.storage.wal._sync"):
         monkeypatch.setattr(sync, lambda fd: None)

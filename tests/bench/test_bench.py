@@ -1,4 +1,4 @@
-"""`comitia bench` measures and compares servers, and writes down histories that can be judged."""
+"""`comitia bench` measures and compares servers, and records histories that can be checked."""
 
 from __future__ import annotations
 

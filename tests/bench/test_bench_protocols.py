@@ -1,4 +1,4 @@
-"""`comitia bench --protocol`: protocols compared on real nodes, as a table and as a picture."""
+"""`comitia bench --protocol` compares protocols on real nodes, in a table and a chart."""
 
 from __future__ import annotations
 

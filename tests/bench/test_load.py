@@ -1,4 +1,4 @@
-"""The load generator counts what each protocol's server has executed, and every error."""
+"""The load generator counts the completed requests and the errors of each driver."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A program whose key replicas refuse hears so, and what to do."""
+"""A client whose key the replicas reject gets an error with the cause and the remedy."""
 
 from __future__ import annotations
 

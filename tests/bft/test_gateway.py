@@ -1,4 +1,4 @@
-"""The client's part of PBFT: a reply counts when f + 1 replicas have given it alike."""
+"""The PBFT gateway accepts a reply once f + 1 replicas have sent the same one."""
 
 from __future__ import annotations
 
@@ -497,7 +497,7 @@ def test_tentative_replies_count_when_a_quorum_gives_them_with_one_vote() -> Non
 
 
 def test_of_what_one_replica_answers_to_a_request_only_the_last_is_kept() -> None:
-    """Else a liar could fill the memory of a gateway."""
+    """Otherwise a Byzantine replica could fill the gateway's memory."""
     poll, right = ReplyQuorum(2), pack_replies([b"OK"])
     for number in range(9):
         packed = pack_replies([b"%d" % number])

@@ -1,4 +1,4 @@
-"""A replica's part of serving clients that ask all of them: digests, and what only reads."""
+"""How a PBFT replica answers clients: reply digests and read-only requests."""
 
 from __future__ import annotations
 

@@ -1,3 +1,5 @@
+"""The fixture that gives campaign tests a user's own protocols."""
+
 from __future__ import annotations
 
 import sys
@@ -11,7 +13,7 @@ from .user_project import write_tokens
 
 @pytest.fixture
 def tokens(tmp_path, monkeypatch):
-    """Write the user's protocols into the current folder; return a maker of their loaders."""
+    """Write a user's protocols to the current directory; return a factory for their loaders."""
     write_tokens(tmp_path)
     monkeypatch.chdir(tmp_path)
     monkeypatch.syspath_prepend(tmp_path)

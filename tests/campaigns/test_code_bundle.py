@@ -1,4 +1,4 @@
-"""A campaign knows all code that runs, however it is loaded."""
+"""A campaign versions and ships all code that it runs, however that code is imported."""
 
 from __future__ import annotations
 

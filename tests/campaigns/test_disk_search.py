@@ -1,4 +1,4 @@
-"""A search on disk is the search in memory, state for state, however its work is divided."""
+"""The search on disk visits the same states as the one in memory, however it is divided."""
 
 from __future__ import annotations
 

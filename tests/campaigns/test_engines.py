@@ -1,4 +1,4 @@
-"""The three kinds of campaigns on real Dask and Spark clusters, each with two workers on loopback.
+"""Seed, search and history campaigns on real Dask and Spark clusters with two local workers.
 
 `.ci/nightly engines` runs these tests, except the long ones named `test_full_...`.
 """

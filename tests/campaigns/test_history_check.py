@@ -1,4 +1,4 @@
-"""A history that is split gets the verdict of the whole, wherever the borders fall."""
+"""A history that is checked in parts gets the same verdict, wherever it is split."""
 
 from __future__ import annotations
 

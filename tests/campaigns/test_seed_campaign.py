@@ -1,4 +1,4 @@
-"""Campaigns of seeds on the processes of this machine, and on executors that misbehave."""
+"""Seed campaigns on local processes, and on executors that misbehave."""
 
 from __future__ import annotations
 

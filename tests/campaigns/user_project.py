@@ -1,4 +1,4 @@
-"""A user's own files, and the command as a user runs it."""
+"""A user's project for campaign tests: protocols, histories, and helpers to run the command."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Registers with clients that are nodes: one server alone, and Attiya, Bar-Noy and Dolev's."""
+"""Registers for the model checker, with clients as nodes: a single server, and ABD."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A small single-decree Paxos (Lamport, Paxos Made Simple, 2001, section 2), and wrong ones."""
+"""A small single-decree Paxos (Lamport, Paxos Made Simple, section 2) and broken variants."""
 
 from __future__ import annotations
 

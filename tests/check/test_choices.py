@@ -1,4 +1,4 @@
-"""A node's random choices, in every runtime."""
+"""A node's random choices work in the model checker, the simulator and on real hosts."""
 
 from __future__ import annotations
 

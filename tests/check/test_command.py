@@ -1,4 +1,4 @@
-"""`comitia check`, as people type it."""
+"""The command line of `comitia check`: options, output and exit codes."""
 
 from __future__ import annotations
 

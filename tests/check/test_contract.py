@@ -1,4 +1,4 @@
-"""What every replicated log owes is asked of it, though its model asks for nothing."""
+"""The checker applies the invariants of replicated logs even if a model lists none."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Counts that others have published, reproduced exactly."""
+"""The model checker reproduces published state counts exactly."""
 
 from __future__ import annotations
 

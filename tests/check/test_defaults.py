@@ -1,4 +1,4 @@
-"""Attributes whose default stands in the class, and steps that change nothing."""
+"""The checker handles attributes with class-level defaults, and steps that change nothing."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Equal searches say equal things, whatever the hashes of the day."""
+"""State counts and counterexamples do not depend on Python's hash seed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What left before the disk had the step outlives a crash; so does the request that brought it."""
+"""A message sent before the sync survives a crash, and so does the request behind it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Runs that end where they should not, and runs that never come to what they owe."""
+"""The checker finds deadlocks, and runs that end without reaching their goal."""
 
 from __future__ import annotations
 

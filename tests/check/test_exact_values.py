@@ -1,4 +1,4 @@
-"""Values that Python takes for equal are not one to a search when nodes behave otherwise."""
+"""The checker distinguishes values that Python considers equal, such as 1 and 1.0."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A model of another form than it must have is refused in one line, with the right form."""
+"""A malformed model is rejected with one line that shows the correct form."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`LinearizableLog`: what the clients of a replicated log saw, while it is searched."""
+"""`LinearizableLog` checks during a search that the clients of a log see a linear history."""
 
 from __future__ import annotations
 

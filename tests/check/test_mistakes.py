@@ -1,4 +1,4 @@
-"""Mistakes in a model are named: none of them is a verdict."""
+"""A mistake in a model is reported as an error, never as a verdict."""
 
 from __future__ import annotations
 

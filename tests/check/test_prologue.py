@@ -1,4 +1,4 @@
-"""A search that begins in the middle of a run."""
+"""A prologue fixes the first steps of a run, and the search starts after them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Each reduction against the full search, on models that are drawn from a seed."""
+"""Each reduction gives the verdict of the full search on randomly generated models."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What makes a search smaller must not change what it says."""
+"""State-space reductions do not change the verdict."""
 
 from __future__ import annotations
 

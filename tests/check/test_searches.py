@@ -1,4 +1,4 @@
-"""Depth first, at random, limits, reachability and liveness."""
+"""Depth-first and random search, search limits, reachability and liveness."""
 
 from __future__ import annotations
 

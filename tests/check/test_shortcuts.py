@@ -1,4 +1,4 @@
-"""The search saves steps and states, and still finds what only the saved ones would show."""
+"""The search skips steps and states without missing a violation that depends on them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A symmetry that a model claims and does not have is refused, however late it shows itself."""
+"""A symmetry that a model declares wrongly is rejected, even if it fails only late in a run."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ class Candidate(Node):
 
 
 class FirstNeverVotes(Invariant):
-    """A promise about one of several nodes that are said to be alike."""
+    """An invariant about one of several nodes that are declared symmetric."""
 
     def on_step(self, node: Candidate, nodes: Mapping[NodeId, Candidate]) -> None:
         if nodes[1].voted:

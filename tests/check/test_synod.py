@@ -1,4 +1,4 @@
-"""The checker on a small Paxos: right ones hold, wrong ones fail at their shortest depth."""
+"""The checker passes a correct Paxos and finds the shortest counterexample for broken ones."""
 
 from __future__ import annotations
 

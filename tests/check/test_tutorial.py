@@ -1,4 +1,4 @@
-"""The code of the tutorial, run as it is printed."""
+"""The code in the model checker's tutorial runs as printed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Specifications of the TLA+ Examples as Python: small algorithms whose states others have counted.
+"""Python versions of small specifications from the TLA+ Examples, with known state counts.
 
 Each function is named after its module or the algorithm, and follows its actions and constants.
 """
@@ -189,7 +189,7 @@ def scheduling_allocator(clients: int = 3, resources: int = 2) -> System:
 
 
 def termination_detection(nodes: int = 4, pending: int = 3) -> System:
-    """AsyncTerminationDetection: at most so many messages are under way to each node."""
+    """AsyncTerminationDetection: at most so many messages are in flight to each node."""
 
     def over(active: tuple[bool, ...], under_way: tuple[int, ...]) -> bool:
         return not any(active) and not any(under_way)

@@ -1,4 +1,4 @@
-"""Files as people save them, and files whose names Python has too."""
+"""Input files in various encodings, and user modules whose names clash with other modules."""
 
 from __future__ import annotations
 

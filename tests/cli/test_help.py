@@ -1,4 +1,4 @@
-"""`comitia --help` leads people to a command by what they want to do."""
+"""`comitia --help` groups the subcommands by task."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What only Linux can do is not tried elsewhere."""
+"""Features that need Linux are not attempted on other platforms."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a newcomer types wrongly is answered with the cause, the next command and code 2 or 1."""
+"""A usage error prints its cause and the command to try next, and exits with 1 or 2."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Servers that keep locks: a Comitia member of a fake log, and independent Redis masters."""
+"""Lock servers and sessions: a Comitia member on a fake log, and independent Redis masters."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from comitia.coordination.session import LockSession
 
 
 class Masters(RedisLauncher):
-    """Independent redis-servers that keep nothing on disk."""
+    """Independent redis-servers with persistence turned off."""
 
     @property
     def url(self) -> str:
@@ -26,7 +26,7 @@ class Masters(RedisLauncher):
         return [redis.Redis(port=port) for port in self.ports]
 
     def restart(self, index: int) -> None:
-        """One master forgets everything."""
+        """Restart one master, which loses all its keys."""
         self.kill(index)
         self.start(index)
         wait_for_port(self.processes[index], self.ports[index])
@@ -40,7 +40,7 @@ def all_masters(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Masters]:
 
 @pytest.fixture
 def masters(all_masters: Masters) -> Masters:
-    """Three of them, empty."""
+    """Three empty Redis masters."""
     for client in all_masters.clients():
         client.flushall()
         client.close()
@@ -49,7 +49,7 @@ def masters(all_masters: Masters) -> Masters:
 
 @pytest.fixture
 def member() -> Iterator[str]:
-    """The URL of one Comitia member whose log decides at once."""
+    """The URL of one Comitia member whose fake log commits immediately."""
     stage = Stage()
     stage.open()
     yield f"comitia://127.0.0.1:{stage.port}"
@@ -66,9 +66,10 @@ def url(request: pytest.FixtureRequest) -> str:
 
 @pytest.fixture
 def attentive(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Sessions ask their servers five times a second, as if the clock jumped ahead all the time.
+    """Make sessions poll their servers five times a second, as they do after a clock jump.
 
-    So they learn of a loss soon, without a `ttl` so short that a busy machine ends them first.
+    They then detect a loss quickly, without a `ttl` so short that it would expire on a busy
+    machine.
     """
     monkeypatch.setattr(lease, "wall_clock_offset_s", lease.elapsed_s)
     monkeypatch.setattr(lease, "MAX_SLEEP_S", 0.2)
@@ -77,7 +78,7 @@ def attentive(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.fixture
 def connect() -> Iterator[Callable[..., LockSession]]:
-    """Makes sessions, which are closed in the end."""
+    """A function that opens sessions, which are closed after the test."""
     made: list[LockSession] = []
 
     def make(url: str, ttl: float = 10) -> LockSession:

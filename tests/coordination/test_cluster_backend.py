@@ -1,4 +1,4 @@
-"""What only a Comitia cluster has: semaphores, barriers, counters and a registry."""
+"""Features of the Comitia backend alone: semaphores, barriers, counters and the registry."""
 
 from __future__ import annotations
 

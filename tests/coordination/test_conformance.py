@@ -1,6 +1,6 @@
-"""What every kind of server must keep of a lock, on real processes.
+"""The lock guarantees that every backend must give, tested against real servers.
 
-A server that cannot promise something is left out there by name, with the reason.
+A backend that cannot give a guarantee is excluded from that test by name, with the reason.
 """
 
 from __future__ import annotations

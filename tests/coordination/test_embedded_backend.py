@@ -1,4 +1,4 @@
-"""Locks beside an object that `comitia.open` keeps: no server is needed."""
+"""Locks that are kept by the members of a `comitia.open` object, without a server."""
 
 from __future__ import annotations
 

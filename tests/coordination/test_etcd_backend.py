@@ -1,4 +1,4 @@
-"""What a member of etcd does late, and what becomes of what it says."""
+"""The etcd backend: late requests, and the errors that etcd returns."""
 
 from __future__ import annotations
 

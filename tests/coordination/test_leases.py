@@ -1,4 +1,4 @@
-"""A loss is known by this process's clock alone, whatever servers and client libraries do."""
+"""A client detects a lost lease by its own clock, whatever servers and libraries do."""
 
 from __future__ import annotations
 

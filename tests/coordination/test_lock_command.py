@@ -1,4 +1,4 @@
-"""`comitia lock` and `comitia elect`, as a shell sees them."""
+"""`comitia lock` and `comitia elect`: exit codes, signals and error messages."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Blocks that hold a lock, with every kind of server behind them."""
+"""Acquiring and releasing locks in `with` blocks, on each backend."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""docs/locks.md, run as it is printed."""
+"""The examples in docs/locks.md run as printed."""
 
 from __future__ import annotations
 

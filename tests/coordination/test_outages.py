@@ -1,4 +1,4 @@
-"""A session lasts through an outage of the cluster, and so does every lock that nobody gave up."""
+"""A session and the locks that it still holds survive an outage of the cluster."""
 
 from __future__ import annotations
 

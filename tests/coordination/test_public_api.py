@@ -1,4 +1,4 @@
-"""What a program finds in `comitia` before it has read a page."""
+"""The top-level names of `comitia` are discoverable, with signatures and one base exception."""
 
 from __future__ import annotations
 

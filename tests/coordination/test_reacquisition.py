@@ -1,4 +1,4 @@
-"""Entries in a registry, and leadership, that come back by themselves after a loss."""
+"""Registry entries and leadership are reacquired automatically after they were lost."""
 
 from __future__ import annotations
 

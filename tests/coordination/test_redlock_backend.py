@@ -1,4 +1,4 @@
-"""Independent Redis masters that do not keep what they were given."""
+"""The Redlock backend does not rely on Redis masters that may evict keys."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A renewal counts once a quorum has confirmed it: one server may have been replaced by now."""
+"""A renewal counts only if a quorum confirms it, since one server may be a deposed leader."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What users of other libraries have reported must not happen here: each has a test of its own."""
+"""Bugs that users reported against other libraries, each mapped to the test that covers it."""
 
 from __future__ import annotations
 

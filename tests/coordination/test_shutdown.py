@@ -1,4 +1,4 @@
-"""What a process holds is free as soon as the process ends, however it does."""
+"""A process releases its locks as soon as it exits, however it exits."""
 
 from __future__ import annotations
 

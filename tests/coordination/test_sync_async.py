@@ -1,4 +1,4 @@
-"""Locks as programs call them: with and without blocks, in threads, coroutines and notebooks."""
+"""Locks work with and without `with`, in threads, coroutines and notebooks."""
 
 from __future__ import annotations
 

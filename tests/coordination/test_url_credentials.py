@@ -1,4 +1,4 @@
-"""Users, passwords and certificates in the URLs of servers that others make."""
+"""Users, passwords and certificates in the URLs of third-party lock servers."""
 
 from __future__ import annotations
 

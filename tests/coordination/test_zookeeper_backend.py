@@ -1,4 +1,4 @@
-"""For how long a session of ZooKeeper may be relied on."""
+"""The ZooKeeper backend relies on a session no longer than is safe."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The class that the tests replicate."""
+"""The example class that the embedded tests replicate."""
 
 from __future__ import annotations
 

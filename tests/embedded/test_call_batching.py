@@ -1,4 +1,4 @@
-"""What is asked for at a time goes together, and nobody waits long for others."""
+"""Concurrent calls are batched, and no call waits long for others."""
 
 from __future__ import annotations
 

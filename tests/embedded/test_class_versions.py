@@ -1,4 +1,4 @@
-"""The next version of a class, while members still run the one before."""
+"""Upgrading to the next version of a class while members still run the previous one."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The examples of docs/embedded.md and its neighbours, as they stand there."""
+"""The examples in docs/embedded.md and related pages run as printed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""An object that takes long to write down is written down by a copy of the process."""
+"""A forked process writes the snapshot of a large object while the member keeps serving."""
 
 from __future__ import annotations
 

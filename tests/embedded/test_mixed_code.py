@@ -1,4 +1,4 @@
-"""Members that run different code for a while: what some of them do not know waits for all."""
+"""In a rolling update, calls that older members do not know wait until all are updated."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A query that changes the object by mistake is named, and members do not stay different."""
+"""A query that mutates the object is reported, and the members do not stay divergent."""
 
 from __future__ import annotations
 

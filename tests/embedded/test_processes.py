@@ -1,4 +1,4 @@
-"""Several processes of one program share a folder: one has the member, the others use it."""
+"""Processes share a data directory: one runs the member, and the others connect to it."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ def test_a_forked_child_uses_the_member_of_its_parent(tmp_path):
 
         child(work)
         assert stock.of("chair") == 2
-    # Had the child kept anything open, the folder would still be in use.
+    # Had the child kept anything open, the directory would still be in use.
     with comitia.open(Stock, tmp_path) as stock:
         assert stock.of("chair") == 2
 

@@ -1,4 +1,4 @@
-"""Classes that declare fields, in two versions of a program: each value stays in its field."""
+"""Values keep their fields when two versions of a program declare different fields."""
 
 from __future__ import annotations
 

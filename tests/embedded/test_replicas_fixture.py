@@ -1,4 +1,4 @@
-"""The fixture `replicas`: mistakes in a class that would part its members fail a test."""
+"""The `replicas` fixture fails a test if the class would make its members diverge."""
 
 from __future__ import annotations
 

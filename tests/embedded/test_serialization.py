@@ -1,4 +1,4 @@
-"""Values come back as they were: types, order, and what is kept in two places."""
+"""Serialization preserves the types of values, their order and shared references."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""An object without any configuration: one member in this process, durable."""
+"""An embedded object without configuration: one durable member in this process."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Three members, here in one process: each takes every call."""
+"""Three embedded members in one process: each accepts every call."""
 
 from __future__ import annotations
 

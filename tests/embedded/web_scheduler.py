@@ -1,4 +1,4 @@
-"""A web application that does something once in the cluster, whoever of its workers does it."""
+"""A web application whose scheduled job runs once per cluster, in any one of its workers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A web application whose every process opens the same object: for gunicorn and uvicorn."""
+"""A web application for gunicorn and uvicorn in which every process opens the same object."""
 
 from __future__ import annotations
 

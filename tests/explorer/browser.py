@@ -1,4 +1,4 @@
-"""The explorer, and a real browser in whose tabs nothing may go wrong unseen."""
+"""Fixtures: the explorer's server, and real browser tabs in which any error fails the test."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What people expect of any page: its back button, links, keyboard, wheel and paper."""
+"""The page supports the back button, links, the keyboard, the mouse wheel and printing."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the page of a running cluster tells, and when."""
+"""Which events and warnings the dashboard's cluster monitor reports, and when."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The page of a running cluster, in a real browser and on real processes."""
+"""The dashboard, in a real browser and against a cluster of real processes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the page shows before anybody has learnt how it works."""
+"""What a first-time visitor sees when the explorer opens."""
 
 from __future__ import annotations
 

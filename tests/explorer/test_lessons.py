@@ -1,4 +1,4 @@
-"""Every lesson can be learnt: its hints reach its goals."""
+"""Following the hints of a lesson reaches all of its goals."""
 
 from __future__ import annotations
 

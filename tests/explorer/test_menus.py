@@ -1,4 +1,4 @@
-"""What a lesson asks for can be done by hand, with the menus of the page."""
+"""Every lesson can be completed with the menus of the page."""
 
 from __future__ import annotations
 

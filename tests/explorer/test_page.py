@@ -1,4 +1,4 @@
-"""The page in a real browser: played with as a person does."""
+"""The explorer's page, operated in a real browser as a user would."""
 
 from __future__ import annotations
 

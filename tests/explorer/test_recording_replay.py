@@ -1,4 +1,4 @@
-"""A recording goes on as a live run."""
+"""A recorded run can be continued as a live simulation."""
 
 from __future__ import annotations
 

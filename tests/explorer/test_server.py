@@ -1,4 +1,4 @@
-"""What the page asks, and who else might."""
+"""The explorer's HTTP routes, and who may access them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A run that one can go back in, and what a person may do to it."""
+"""An explorer session: the user's actions on a run, and going back in time."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A TLA+ specification on its page: walked through as a person does."""
+"""Stepping through a TLA+ specification on its page in the explorer."""
 
 from __future__ import annotations
 

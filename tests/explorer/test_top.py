@@ -1,4 +1,4 @@
-"""`comitia top` shows what `Watch` sees, in a terminal."""
+"""`comitia top` shows the state of a cluster in a terminal."""
 
 from __future__ import annotations
 

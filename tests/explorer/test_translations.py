@@ -1,4 +1,4 @@
-"""The page says the same in both languages."""
+"""The Chinese texts of the explorer cover everything that the English ones do."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Fixtures of this folder."""
+"""The fixture that provides the C extension."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from comitia import extension
 
 @pytest.fixture
 def native():
-    """The extension.  With COMITIA_EXTENSION=required, as in CI, a test fails without it."""
+    """The C extension.  Without it the test is skipped, or fails if COMITIA_EXTENSION=required."""
     if not extension.USED:
         end = pytest.fail if os.environ.get(extension.SWITCH) == "required" else pytest.skip
         end(f"the extension is {extension.described()}")

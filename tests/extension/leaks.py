@@ -1,6 +1,7 @@
-"""Calls every function of the extension 20 times a round:  python leaks.py ROUNDS
+"""Checks the C extension for leaks: `python leaks.py ROUNDS`.
 
-It prints the growth in the number of memory blocks, and of references to six shared objects.
+Each round calls every function 20 times.  The script prints the growth in the number of memory
+blocks, and in the reference counts of six shared objects.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Random commands: most are those that the extension knows, at the edges of what it handles."""
+"""Random Redis commands, mostly edge cases of those that the C extension handles."""
 
 from __future__ import annotations
 

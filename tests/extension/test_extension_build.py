@@ -1,4 +1,4 @@
-"""Comitia installs with and without a compiler.  pip fetches the build tools from its index."""
+"""Comitia installs with and without a compiler.  pip downloads the build tools."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The extension reads and writes the same bytes as the code in Python, or declines."""
+"""The C extension reads and writes the same bytes as the Python code, or declines the input."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A process says whether it uses the extension, and works in any case."""
+"""A process reports whether it uses the C extension, and works either way."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from comitia import extension
 
 @pytest.fixture
 def copy(tmp_path: Path) -> Path:
-    """The folder of the extension, in a package that has nothing else."""
+    """The directory of the extension, in a package that has nothing else."""
     source, target = Path(extension.__file__).parent, tmp_path / "comitia" / "extension"
     return shutil.copytree(source, target, ignore=shutil.ignore_patterns("__pycache__"))
 

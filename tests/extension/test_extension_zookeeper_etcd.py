@@ -1,4 +1,4 @@
-"""ZooKeeper's tree, etcd's keys and gRPC are the same with and without the extension."""
+"""ZooKeeper, etcd and gRPC behave the same with and without the C extension."""
 
 from __future__ import annotations
 
@@ -97,7 +97,7 @@ def test_trees_stay_equal_and_hand_out_the_same_replies_at_the_same_moments(take
             path, at = read_string(request, 0)
             assert found == READS[GET_DATA](machines[1].tree, path, b"") and request[at] == 0
             read += 1
-        if step % 50 == 0:  # writes go on while a snapshot is under way
+        if step % 50 == 0:  # writes go on while a snapshot is being written
             snapshots = [(each.snapshot(), [*each.tree.chunks()]) for each in machines]
         elif step % 50 == 10:
             first, second = ([*chunks] for chunks, _ in snapshots)
@@ -209,7 +209,7 @@ def test_records_follow_each_other_alike_at_every_length_of_their_numbers(native
 
 
 class Connection:
-    """A client of the etcd door without a socket, whose commands are answered on demand."""
+    """An etcd front end's client without a socket, whose commands are answered on demand."""
 
     def __init__(self) -> None:
         self.machine, self.written, self.waiting = Etcd(), b"", []

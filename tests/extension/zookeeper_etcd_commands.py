@@ -1,4 +1,4 @@
-"""Random commands for the machines of ZooKeeper and etcd; the extension takes only some."""
+"""Random ZooKeeper and etcd commands, of which the C extension handles only some."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Random histories: served by a correct object at random moments, then perhaps spoiled."""
+"""Generates random histories from a correct object, and optionally corrupts them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The definition of linearizability as a program: try every order.  Slow, and easy to believe."""
+"""A brute-force linearizability checker that tries every order: slow, but easy to verify."""
 
 from __future__ import annotations
 

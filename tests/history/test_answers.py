@@ -1,4 +1,4 @@
-"""What a client's answer says, what only repeats the question, and what nobody could answer."""
+"""How the checker reads results: real answers, echoed arguments and impossible values."""
 
 from __future__ import annotations
 

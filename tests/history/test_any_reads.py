@@ -1,4 +1,4 @@
-"""Isolation of transactions that read anything at all, even what no store could have shown them.
+"""Isolation checks on transactions with arbitrary reads, including impossible ones.
 
 Each level is compared with its definition: the stronger ones by trying every order of begins and
 commits, the weaker ones by trying every order of versions.
@@ -88,7 +88,7 @@ class Versions:
 
 
 def explained_by_versions(found: list[Txn], lost: set[int], failed: set[int], level: str) -> bool:
-    """Is there an order of the versions of every key that leaves no circle?"""
+    """Is there an order of the versions of every key that leaves no cycle?"""
     dirty = level == "read-uncommitted"
     sure = set(range(len(found))) - lost - failed
     on_lists = any(f == "append" for txn in found for f, *_ in txn)

@@ -1,4 +1,4 @@
-"""`comitia history` as people type it."""
+"""The command line of `comitia history`: options, output and exit codes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Queues, stacks and priority queues: decrease and conquer against the definition."""
+"""The checkers for queues, stacks and priority queues agree with the brute-force oracle."""
 
 from __future__ import annotations
 

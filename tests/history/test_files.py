@@ -1,4 +1,4 @@
-"""Histories as people have them on disk: one small run, wrong on purpose, in every form."""
+"""One small history with a stale read is rejected in every file format and encoding."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Sets that only grow: against the definition, and told apart as lost, stale and too early."""
+"""The checker for grow-only sets matches the oracle and names lost, stale and early reads."""
 
 from __future__ import annotations
 

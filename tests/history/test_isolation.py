@@ -1,4 +1,4 @@
-"""Isolation of transactions on lists: every anomaly by name, and against serial executions."""
+"""Isolation of list-append transactions: each anomaly is named, and serial histories pass."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Isolation levels against their definitions: by trying every order of begins and commits."""
+"""Each isolation level agrees with a brute-force search over all orders of begins and commits."""
 
 from __future__ import annotations
 

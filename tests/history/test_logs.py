@@ -1,4 +1,4 @@
-"""Logs: the answer, and why not, in the log's own words."""
+"""Histories of append-only logs: the verdict, and explanations that name the items."""
 
 from __future__ import annotations
 

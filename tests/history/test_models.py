@@ -1,4 +1,4 @@
-"""Every model through `comitia history verify`: a right history, and one that must not pass."""
+"""`comitia history verify` accepts a correct history and rejects a wrong one for each model."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Checking while a history grows: the same answers, in bounded memory."""
+"""Online checking gives the same verdicts as checking the whole history, in bounded memory."""
 
 from __future__ import annotations
 

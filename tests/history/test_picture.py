@@ -1,4 +1,4 @@
-"""The picture: one file, nothing from elsewhere, readable by people and machines."""
+"""The HTML report is one self-contained file that people and programs can read."""
 
 from __future__ import annotations
 

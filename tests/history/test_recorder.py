@@ -1,4 +1,4 @@
-"""The recorder around clients of several kinds: threads, asyncio tasks, redis-py, one's own."""
+"""The history recorder with threads, asyncio tasks, redis-py and custom clients."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The register engines against the definition and against the general search."""
+"""The register checkers agree with the brute-force oracle and with the general search."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The general search against the definition, for every model."""
+"""The general linearizability search agrees with the brute-force oracle for every model."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Counters that count one way: against the definition, and many clients at once."""
+"""The checker for monotonic counters agrees with the oracle and scales to many clients."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Elements of a set, totals of a bank, items of an unordered queue, and what a drain took."""
+"""Checks of set elements, bank totals, and the items of unordered and drained queues."""
 
 from __future__ import annotations
 

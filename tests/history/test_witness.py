@@ -1,4 +1,4 @@
-"""Orders that servers tell."""
+"""An order reported by the server is verified before use, and never changes the verdict."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A member with one deliberate mistake, for `comitia torture` and `comitia trace check` to find.
+"""A member with one deliberate bug, for `comitia torture` and `comitia trace check` to find.
 
 python buggy_member.py MISTAKE serve ...
 """

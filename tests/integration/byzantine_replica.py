@@ -1,9 +1,9 @@
-"""A replica that lies, as a process: `comitia serve`, but for what it says.
+"""Runs `comitia serve` as a Byzantine PBFT replica.
 
     python byzantine_replica.py ATTACKS serve --protocol pbft ...
 
-Attacks are those of `comitia.protocols.pbft.byzantine_nodes`, `all` of them by turns, and one of
-its own: `replies` tells clients what is not true.
+ATTACKS are those of `comitia.protocols.pbft.byzantine_nodes`, `all` for each of them in turn, or
+`replies`, which sends false replies to clients.
 """
 
 from __future__ import annotations

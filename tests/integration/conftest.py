@@ -1,4 +1,4 @@
-"""Fixtures of this folder."""
+"""Fixtures for the tests that run real processes."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ __all__ = ["redis_server"]
 
 @pytest.fixture(autouse=True)
 def signals() -> Iterator[None]:
-    """Give back the signals that a library has taken charge of, as rq and huey do.
+    """Restore the signal handlers that a library such as rq or huey has replaced.
 
-    Else processes that later tests fork do not end by them.
+    Otherwise those signals would not terminate the processes that later tests fork.
     """
     before = {number: signal.getsignal(number) for number in signal.valid_signals()}
     yield

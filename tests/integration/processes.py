@@ -1,4 +1,4 @@
-"""Three `comitia serve` processes, a load of writes on them, and what was acknowledged."""
+"""A cluster of `comitia serve` processes, and a write load that records acknowledgements."""
 
 from __future__ import annotations
 
@@ -258,7 +258,7 @@ class Load:
 
 
 def values_of(client: redis.Redis, keys: list[str]) -> list[bytes | None]:
-    """Read `keys`, and again if an election or a slow disk has made the node give that up."""
+    """Read `keys`; retry if the read timed out because of an election or a slow disk."""
 
     def read() -> Any:
         try:

@@ -1,4 +1,4 @@
-"""Nodes move: their data serve behind other ports, all at once or one after the other."""
+"""Nodes restart with their data on new ports, all at once or one by one."""
 
 from __future__ import annotations
 

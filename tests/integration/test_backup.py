@@ -1,4 +1,4 @@
-"""Backups of clusters that serve, and what grows from them: for every protocol with a log."""
+"""Backing up a running cluster and restoring it, for every log-based protocol."""
 
 from __future__ import annotations
 

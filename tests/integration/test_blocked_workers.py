@@ -1,4 +1,4 @@
-"""Workers at all members wait for jobs, and get each of them once, although leaders are killed."""
+"""Workers that block on all members get each job exactly once while leaders are killed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Clients that keep copies see what others wrote, a moment later, while the leader is killed."""
+"""Client-side caches see other clients' writes promptly, even while the leader is killed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What docs/applications.md promises to programs, on real processes: examples, a clean stop."""
+"""The guarantees of docs/applications.md on real processes: its examples and clean shutdown."""
 
 from __future__ import annotations
 

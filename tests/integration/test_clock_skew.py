@@ -1,4 +1,4 @@
-"""Processes on one machine, of which one is told that it is an hour later, or earlier."""
+"""Locks keep their time to live when one process's clock is an hour ahead or behind."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The fixture `cluster` of `comitia.testing`, as a project of somebody else's uses it."""
+"""The `cluster` fixture of `comitia.testing`, used from another project."""
 
 from __future__ import annotations
 

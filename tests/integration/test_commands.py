@@ -1,4 +1,4 @@
-"""The commands a newcomer and an operator type, on real processes."""
+"""The subcommands for newcomers and operators, run against real processes."""
 
 from __future__ import annotations
 
@@ -128,7 +128,7 @@ def test_up_starts_a_killed_node_again_and_serves_without_a_lost_folder(tmp_path
     assert "n4 has taken the place of n2" in comitia("members", "replace", "n2", "--yes", *node)
     assert redis.Redis(port=port + 1).get("x") == b"1"
     down(process)
-    process, shown = up(data, port)  # what is n4 now lies in the folder of n2
+    process, shown = up(data, port)  # what is n4 now lies in the directory of n2
     assert "n4 ✔" in shown
     down(process)
 

@@ -1,4 +1,4 @@
-"""Processes killed and paused under load: nothing acknowledged is lost, replicas end up equal."""
+"""Killing and pausing nodes under load loses no acknowledged write, and replicas converge."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The operators' pages, typed word by word, make a cluster that strangers can do nothing with."""
+"""The commands of the deployment guide, run as printed, give a cluster that rejects strangers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What etcd's clients notice when operators restore a cluster or remove their member."""
+"""What etcd clients see when an operator restores the cluster or removes their member."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ KEY = b64encode(b"key").decode()
 
 
 class Etcd(Cluster):
-    """A cluster with etcd's door, and a client of its JSON."""
+    """A cluster with the etcd front end, and a client of its JSON gateway."""
 
     def __init__(self, directory: Path, size: int, name: str = "") -> None:
         super().__init__(directory, size)

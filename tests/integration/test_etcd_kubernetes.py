@@ -1,4 +1,4 @@
-"""The control plane of Kubernetes on three members, through kills of the leader and a bad day.
+"""The Kubernetes control plane runs on three members through leader kills and other faults.
 
 The members have TLS and a password, and the API server has a certificate, as in docs/etcd.md.
 It needs the programs of conda-forge's package kubernetes-server on the PATH.

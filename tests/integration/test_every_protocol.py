@@ -1,4 +1,4 @@
-"""The operator's commands on every protocol that serves clients; what one cannot do is said."""
+"""The operator's subcommands work with every serving protocol, or say why they cannot."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""What others wrote for Redis does its work on a cluster whose leader is killed meanwhile.
+"""Third-party Redis libraries keep working while the cluster's leader is killed.
 
-Their packages are those of the extra `frameworks`.  Each test asks for what people use the program
-for: a lock has one owner at a time, a limit holds.
+The extra `frameworks` installs them.  Each test checks what the library is used for: for example,
+that a lock has one owner at a time, or that a rate limit holds.
 """
 
 from __future__ import annotations
@@ -525,7 +525,7 @@ def test_channels_deliver_messages(layer: str, port: int) -> None:
     pytest.importorskip("channels_redis")
     heard = asyncio.run(talk(port, layer))
     assert 49 in heard
-    assert len(set(heard)) > 40  # what is under way when the leader is lost may be lost, too
+    assert len(set(heard)) > 40  # what is in flight when the leader is lost may be lost, too
 
 
 IOREDIS = """

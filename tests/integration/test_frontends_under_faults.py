@@ -1,4 +1,4 @@
-"""The front doors of ZooKeeper and etcd under faults, and members whose mistakes must be found."""
+"""The ZooKeeper and etcd front ends pass torture runs, and members with planted bugs fail."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def test_a_door_comes_through_a_few_faults(door: str, tmp_path: Path) -> None:
 
 @pytest.mark.slow
 def test_a_member_with_further_doors_can_be_replaced(tmp_path: Path) -> None:
-    """The new member starts again within its process, and needs the ports of all doors again."""
+    """The new member restarts within its process, and must bind all its listeners again."""
     cluster = LocalCluster(tmp_path, Ports.free(3))
     cluster.doors = {door: free_block(range(3)) for door in DOORS}
     try:

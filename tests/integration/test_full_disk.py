@@ -1,4 +1,4 @@
-"""A full disk: writes stop with an error that says so, reads go on, nothing is lost."""
+"""On a full disk, writes fail with a clear error, reads continue, and nothing is lost."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A disk that hangs, under real processes: told at once, and nobody else's trouble."""
+"""A leader process whose disk hangs reports it at once, and another member takes over."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Queues that others built on Redis' streams do their jobs on a cluster whose leader is killed."""
+"""Third-party job queues on Redis streams finish their jobs while the leader is killed."""
 
 from __future__ import annotations
 

@@ -239,7 +239,7 @@ def test_members_come_and_go_by_command_under_load_and_every_increment_counts_on
                     cluster, "add", f"n{id}", "--address", address
                 )
             assert len(operate(cluster, "list").splitlines()) == 5
-            for id in (1, 2):  # and 5 to 4 to 3: none of the founders but one is left
+            for id in (1, 2):  # and 5 to 4 to 3: only one of the initial members is left
                 assert "no longer a member" in operate(cluster, "remove", f"n{id}", "--yes")
                 cluster.signal(id, SIGKILL)
             assert "is a member already" in operate(cluster, "add", "n4", code=1)

@@ -1,4 +1,4 @@
-"""Real members in trouble end no session or lease, and go on renewing them on a full disk."""
+"""Sessions and leases survive a lost majority, and are renewed even on a full disk."""
 
 from __future__ import annotations
 

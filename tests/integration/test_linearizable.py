@@ -1,4 +1,4 @@
-"""What clients of real processes saw, through kills and pauses, judged by the history checker."""
+"""Histories recorded from real processes stay linearizable through kills and pauses."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ KEYS = ("x", "y", "z")
 
 
 class NotExecuted(Exception):
-    """The server promises that nothing happened."""
+    """The server guarantees that nothing happened."""
 
 
 class Clients:

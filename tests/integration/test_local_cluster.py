@@ -1,4 +1,4 @@
-"""The processes behind `comitia up`, the fixture `cluster` and benchmarks."""
+"""The local cluster of processes behind `comitia up`, the `cluster` fixture and benchmarks."""
 
 from __future__ import annotations
 

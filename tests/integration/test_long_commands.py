@@ -1,4 +1,4 @@
-"""A command that holds up the leader for longer than the election timeout causes no election."""
+"""A command that blocks the leader for longer than the election timeout causes no election."""
 
 from __future__ import annotations
 

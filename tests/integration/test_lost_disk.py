@@ -1,4 +1,4 @@
-"""A member whose disk is lost for good is replaced, by command; a log in memory is recovered."""
+"""A member that lost its disk is replaced by command, and in-memory logs are recovered."""
 
 from __future__ import annotations
 

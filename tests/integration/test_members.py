@@ -1,4 +1,4 @@
-"""Members are reached before they count, and what was interrupted is taken up again."""
+"""Membership changes contact a new member first, and resume after an interruption."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Clients that write more than a member can hold are refused, and the member lives on."""
+"""A member that runs short of memory rejects writes and stays up."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Real processes whose links are cut, one way or both, so that two of three nodes stay in touch."""
+"""Real processes under one-way and two-way partitions that leave two of three connected."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Four replicas as processes: PBFT on a network."""
+"""PBFT with four replicas as real processes."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ def test_primaries_killed_again_and_again_cost_no_acknowledged_write(tmp_path: P
 
 
 class Gated(Cluster):
-    """Four replicas, some of them liars, and a gateway that all clients use."""
+    """Four replicas, some of them Byzantine, and a gateway that all clients use."""
 
     def __init__(
         self,
@@ -82,7 +82,7 @@ class Gated(Cluster):
         return redis.Redis(port=self.gateway.port, socket_timeout=timeout_s, retry=None)  # type: ignore[arg-type]
 
     def leader(self, among: list[int] | None = None) -> int:
-        """A dead primary is replaced once somebody asks for something; a liar may be left alone."""
+        """A dead primary is replaced at the next request; a Byzantine one may stay."""
         wait(lambda: written(self.client(1), "asked"), "an answer")
         honest = [id for id in self.ids if id not in self._local.programs]
 
@@ -104,7 +104,7 @@ class Gated(Cluster):
 def test_clients_are_served_correctly_while_one_replica_lies(
     tmp_path: Path, attacks: str, authenticator: str
 ) -> None:
-    """The liar is the first primary."""
+    """The Byzantine node is the first primary."""
     cluster = Gated(tmp_path, liars={1: attacks}, authenticator=authenticator)
     with serving(cluster):
         with Clients(cluster) as clients:

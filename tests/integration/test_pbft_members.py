@@ -1,4 +1,4 @@
-"""Members of a PBFT cluster come and go while clients are served."""
+"""Members join and leave a PBFT cluster while it serves clients."""
 
 from __future__ import annotations
 
@@ -87,7 +87,7 @@ def test_members_change_while_one_of_them_lies_and_clients_are_served(
         wait(lambda: cluster.status(id), f"n{id}")
 
     def change(said: str, *words: str) -> None:
-        """On a busy machine members may lose patience with each other, and say so: ask again."""
+        """On a busy machine members may time out on each other and report it: ask again."""
         wait(lambda: said in comitia("members", *words, *at, code=None), said)
 
     def end(id: int, *members: int) -> None:
@@ -120,7 +120,7 @@ def test_members_change_while_one_of_them_lies_and_clients_are_served(
 def test_a_lost_disk_and_a_stolen_key_are_made_good_while_another_replica_lies(
     tmp_path: Path, authenticator: str
 ) -> None:
-    """Seven bear two: the liar, and who is away."""
+    """Seven replicas tolerate two faults: the Byzantine one and the absent one."""
     cluster = Gated(tmp_path, 7, {7: "all"}, authenticator)
 
     def lose(id: int) -> None:

@@ -1,4 +1,4 @@
-"""Subscribers at all members hear the same, in the same order, while leaders are killed."""
+"""Subscribers on all members get the same messages in the same order across leader kills."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Python hashes differently in each process: no member may show it."""
+"""The state and replies of the Redis state machine do not depend on Python's hash seed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A member whose disk was lost: refused by name, and replaced by one command while others serve."""
+"""A member that lost its disk is rejected, and one command replaces it while others serve."""
 
 from __future__ import annotations
 

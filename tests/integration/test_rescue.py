@@ -1,4 +1,4 @@
-"""Most disks of a cluster are lost: what one survivor holds becomes a new cluster."""
+"""When most disks of a cluster are lost, a survivor's data bootstrap a new cluster."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A client that finds the leader as it finds a master of Redis goes on when that is killed."""
+"""A Sentinel client finds the new leader after the old one is killed."""
 
 from __future__ import annotations
 

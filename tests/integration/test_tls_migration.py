@@ -1,4 +1,4 @@
-"""A cluster that runs without encryption goes over to it as docs/deployment.md says, and serves."""
+"""A plaintext cluster migrates to TLS as the manual describes, and keeps serving."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The steps that real processes record are steps of their protocol's specification."""
+"""Traces recorded by real processes conform to the protocol's TLA+ specification."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Atomic commitment between real processes, with a coordinator that is killed (-9)."""
+"""Atomic commitment between real processes whose coordinator is killed with SIGKILL."""
 
 from __future__ import annotations
 

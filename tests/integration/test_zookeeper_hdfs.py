@@ -1,6 +1,6 @@
-"""HDFS with automatic failover, whose two controllers use three members as their ZooKeeper.
+"""HDFS with automatic failover, using three members as its ZooKeeper ensemble.
 
-It needs Java 8 on the PATH, and COMITIA_HADOOP_JARS: a folder with the jars of Hadoop 2.7.
+It needs Java 8 on the PATH, and COMITIA_HADOOP_JARS set to a directory with the jars of Hadoop 2.7.
 `.ci/nightly hdfs` installs both.
 """
 
@@ -45,7 +45,7 @@ pytestmark = [
 
 
 class Host:
-    """One machine of HDFS: a NameNode, its failover controller, and their folder."""
+    """One machine of HDFS: a NameNode, its failover controller, and their directory."""
 
     def __init__(self, folder: Path) -> None:
         self.folder, self.name = folder, folder.name

@@ -1,4 +1,4 @@
-"""Over TLS, each reply of the ZooKeeper door has a record of its own."""
+"""The ZooKeeper front end sends each reply in a TLS record of its own."""
 
 from __future__ import annotations
 

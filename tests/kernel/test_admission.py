@@ -1,4 +1,4 @@
-"""Who may take part: lost disks, older copies, foreign clusters, and founding by all or nobody."""
+"""Admission of members: lost disks, stale copies, foreign clusters, all-or-nothing bootstrap."""
 
 from __future__ import annotations
 
@@ -236,7 +236,7 @@ def test_data_older_than_papers_settle_on_one_cluster_in_any_order() -> None:
 
 
 class Hasty(Admission):
-    """Mutant: a founder that has met all others begins, and does not ask whom they have met."""
+    """Mutant: an initial member starts once it has met all others, without asking whom they met."""
 
     def _found(self) -> None:
         if self.founding and (met := self._met()):
@@ -245,7 +245,7 @@ class Hasty(Admission):
 
 
 def found_in_any_order(kind: type[Admission], seed: int) -> int:
-    """Founders meet in any order, words arrive late, disks are lost; return how many clusters
+    """Members meet in any order, messages arrive late, disks are lost; return how many clusters
     are left in the end.
     """
     dice = random.Random(seed)

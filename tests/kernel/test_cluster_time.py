@@ -1,4 +1,4 @@
-"""Cluster time: right on right clocks, and elapsed time whatever one of them shows."""
+"""Cluster time follows correct clocks, and measures elapsed time even if one clock is wrong."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Any bytes give a message or a DecodeError; a message survives its bytes."""
+"""Messages round-trip through the codec, and any bytes give a message or a DecodeError."""
 
 from __future__ import annotations
 

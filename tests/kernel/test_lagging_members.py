@@ -1,4 +1,4 @@
-"""The log is kept for members that catch up, from the moment when they are first heard."""
+"""The log is retained for a lagging member from the moment that it is first heard from."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""A map is a value: its items alone decide what it equals and how it iterates, at every size."""
+"""A `Map`'s equality and iteration order depend only on its items, at every size."""
 
 from __future__ import annotations
 

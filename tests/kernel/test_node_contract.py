@@ -1,4 +1,4 @@
-"""Both laws are checked, and the checks do catch who breaks them."""
+"""The checks of the node contract catch nodes that violate it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A `Log` is a value: whatever is done to one version, every other stays as it was."""
+"""`Log` is a persistent data structure: changing one version leaves all others intact."""
 
 from __future__ import annotations
 

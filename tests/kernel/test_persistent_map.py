@@ -1,4 +1,4 @@
-"""Versions of a table are values: a change to one is never seen in another."""
+"""Changing one version of a persistent map leaves all other versions intact."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A replica's sections declare what they handle."""
+"""A replica dispatches to the handlers that its sections declare."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The differences that reach the disk, replayed, give the state back."""
+"""Replaying the differences that were written to disk restores the stable state."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A small type of container, for tests of what all types have in common."""
+"""A minimal Redis container type, for testing what all container types share."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Fixtures of this folder."""
+"""Imports the fixtures for comparing state machines with redis-server."""
 
 from redis_peer import peer, redis_server
 

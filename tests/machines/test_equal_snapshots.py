@@ -1,4 +1,4 @@
-"""Replicas that may lie compare their snapshots: equal machines write equal ones, byte for byte."""
+"""Equal state machines write identical snapshots, because BFT replicas compare them."""
 
 from __future__ import annotations
 

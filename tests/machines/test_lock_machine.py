@@ -1,4 +1,4 @@
-"""Locks, semaphores, barriers, the registry and counters, as every member executes them."""
+"""The lock state machine: locks, semaphores, barriers, the registry and counters."""
 
 from __future__ import annotations
 

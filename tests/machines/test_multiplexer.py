@@ -1,4 +1,4 @@
-"""Machines beside each other on one log: one that was never used leaves no trace."""
+"""Several state machines share one log, and an unused one leaves no trace."""
 
 from __future__ import annotations
 

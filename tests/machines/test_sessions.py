@@ -1,4 +1,4 @@
-"""Each batch takes effect at most once, and those of one member in order."""
+"""Each batch is executed at most once, and a member's batches are executed in order."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A cluster whose data went on in another one comes back: both notice, and only one serves."""
+"""When an abandoned cluster meets its restored successor, both notice and only one serves."""
 
 from __future__ import annotations
 

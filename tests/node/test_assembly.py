@@ -1,4 +1,4 @@
-"""What a host notices when its parts are put together."""
+"""A node warns at startup if its checksum implementation is slow."""
 
 from __future__ import annotations
 

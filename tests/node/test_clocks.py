@@ -1,4 +1,4 @@
-"""Hosts keep one time, whatever the clocks of their machines show."""
+"""Hosts agree on cluster time, whatever their wall clocks show."""
 
 from __future__ import annotations
 

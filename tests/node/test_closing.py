@@ -1,4 +1,4 @@
-"""A node may start again in the same process: its earlier ports and links leave nothing behind."""
+"""A stopped node leaves no listeners or links behind, so it can restart in the same process."""
 
 from __future__ import annotations
 

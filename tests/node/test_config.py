@@ -1,4 +1,4 @@
-"""Settings: a file, then variables, then flags; what cannot be used is named."""
+"""Flags override variables, which override the file; invalid settings are reported by name."""
 
 from __future__ import annotations
 

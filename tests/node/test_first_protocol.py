@@ -1,4 +1,4 @@
-"""The mistakes of a first protocol: one sentence each, the same in all three runtimes."""
+"""Beginners' protocol mistakes get the same message from simulator, checker and real host."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Clients are not read while too much is in flight, and their commands time out."""
+"""Backpressure: a node stops reading while too much is in flight, and commands time out."""
 
 from __future__ import annotations
 

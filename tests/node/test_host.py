@@ -1,4 +1,4 @@
-"""A host runs a node by both laws, and a cluster of hosts keeps what it acknowledged."""
+"""A host upholds the node contract, and a cluster of hosts keeps what it acknowledged."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ pytestmark = pytest.mark.usefixtures("quick_disk")
 
 
 class CheckedHost(Host):
-    """Checks both laws at every step and every message that is not sent early."""
+    """Checks the node contract at every step and every message that is not sent early."""
 
     def __init__(self, *arguments: Any, **named: Any) -> None:
         super().__init__(*arguments, **named)
@@ -145,7 +145,7 @@ def test_a_leader_tells_waiting_members_a_decision_before_it_reads_its_own_clien
         await cluster.propose([b"first"])
         leader = await cluster.leader()
         intake, post = leader.application.intake, leader.post
-        intake.came(1, 0)  # a client of its own has a command under way
+        intake.came(1, 0)  # a client of its own has a command in flight
         intake.for_others = True
         told, untold = [leader.view.committed], []
 

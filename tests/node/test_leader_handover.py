@@ -1,4 +1,4 @@
-"""A leader whose disk is full, or much slower than others', hands over, and then stays calm."""
+"""A leader with a full or unusually slow disk hands over, and leadership does not flap."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Where a node listens, when it is told a name."""
+"""The addresses on which a node listens when it is given a host name."""
 
 from __future__ import annotations
 

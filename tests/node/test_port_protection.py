@@ -1,4 +1,4 @@
-"""What listens for other machines is protected, or somebody has said that it need not be."""
+"""A listener beyond loopback needs TLS and a password, unless the operator opts out."""
 
 from __future__ import annotations
 

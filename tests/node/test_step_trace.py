@@ -1,4 +1,4 @@
-"""The file of a node's steps: what a reader finds in it, also after kills and damage."""
+"""A node's step trace can be read back, even after kills and damage."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Lines so slow that heartbeats wait behind values: nobody is given up on who is still talking."""
+"""A peer that is still sending does not time out when a slow link delays its heartbeats."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Timers of a node in an event loop, also one that knows no time below a millisecond."""
+"""A node's timers, including on event loops with only millisecond resolution."""
 
 from __future__ import annotations
 

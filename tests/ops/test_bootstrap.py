@@ -1,4 +1,4 @@
-"""A cluster is founded wholly, or nothing of it is left: no data, and no port."""
+"""Bootstrap either completes or leaves no data and no open sockets behind."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What operators are told of nodes that are no members, and of members with other versions."""
+"""Health reports on non-members, mixed versions, slow disks and readiness."""
 
 from __future__ import annotations
 

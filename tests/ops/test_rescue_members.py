@@ -1,4 +1,4 @@
-"""What is left of a cluster whose members were changing, or of which only a learner is left."""
+"""Rescuing a cluster during a membership change, or from a single learner."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A cluster that goes on from a backup gives no number twice, whoever restores it and how often."""
+"""A restored cluster never reissues a token or revision, however often a backup is restored."""
 
 from __future__ import annotations
 

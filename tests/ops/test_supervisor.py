@@ -1,4 +1,4 @@
-"""The supervisor of `comitia up` restarts failed nodes, and names their new processes."""
+"""The supervisor of `comitia up` restarts failed nodes and reports their new process IDs."""
 
 from itertools import count
 from types import SimpleNamespace

@@ -1,4 +1,4 @@
-"""The runs that the pages show, one function a diagram."""
+"""The runs that the manual's diagrams show, with one function per diagram."""
 
 from __future__ import annotations
 

@@ -1,11 +1,11 @@
-"""The tables of mutants: what broke of each, and after how many seeds.
+"""Maintains the tables in docs/mutants.md: what each mutant violated, after how many seeds.
 
-Each row is written by the test that kills its mutant, when it is asked to:
+The test that kills a mutant writes its row when it runs with `--regenerate`:
 
     pytest -m "not campaign" -k "mutant or finds_it" --regenerate \\
         tests/sim tests/protocols
 
-Otherwise that test only demands that the mutant has its row: a figure may be of an older run.
+Otherwise the test only checks that the row exists, so a figure may come from an older run.
 """
 
 from __future__ import annotations

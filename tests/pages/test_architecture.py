@@ -1,4 +1,4 @@
-"""The pages that lead through the code name what is there, and the index names all pages."""
+"""Paths, names and links in the manual exist, and the index lists every page."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The files in deploy/ are understood by whom they are for, and give options that there are."""
+"""The files in deploy/ are valid for their tools, and use only options that exist."""
 
 from __future__ import annotations
 

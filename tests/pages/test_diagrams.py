@@ -1,6 +1,6 @@
-"""The diagrams of the pages are what runs of the real classes give.
+"""The diagrams in the manual match runs of the real protocol classes.
 
-A page says `<!-- a run: NAME -->` before a diagram.  After a change of a protocol:
+The comment `<!-- a run: NAME -->` precedes each diagram.  After changing a protocol, run:
 
     pytest tests/pages --regenerate
 """

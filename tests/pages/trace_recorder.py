@@ -1,7 +1,8 @@
-"""A calm run of a few nodes, recorded as a trace: what the diagrams of the pages are drawn from.
+"""Records a fault-free run of a few nodes as a trace, from which a diagram is drawn.
 
-Messages take a millisecond, timers of the first node ring at their earliest, no clock differs.  A
-turn is over when nothing more arrives at that moment; what a node sends to itself arrives at once.
+Messages take one millisecond, the first node's timers fire as early as possible, and all clocks
+agree.  A turn ends when nothing more arrives at that instant; a node's messages to itself arrive at
+once.
 """
 
 from __future__ import annotations
@@ -179,7 +180,7 @@ class Stage:
         flying = {event.i for event in self.events if event.kind == "send"}
         flying -= {event.cause for event in self.events if event.kind == "recv"}
         lost = {i for i in flying if self.events[i].peer in self.dead}
-        shown = [e for e in self.events if e.kind != "send" or e.i in lost]  # else under way
+        shown = [e for e in self.events if e.kind != "send" or e.i in lost]  # else in flight
         kept = {event.cause for event in shown if event.kind == "recv"}
         whole = [e for e in self.events if e in shown or e.i in kept]
         header = Header(protocol=name, source="simulator", nodes=tuple(self.actors))

@@ -1,4 +1,4 @@
-"""What the promise that everybody delivers the same must let pass and what not, in every log."""
+"""A shared test of the invariant that all members deliver the same values in the same order."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from comitia.kernel import Broken, Invariant
 
 
 def same_in_order(promise: Invariant) -> None:
-    """Check that `promise` wants the same values in the same places, and no place skipped."""
+    """Check that the invariant demands equal values at equal indexes, without gaps."""
     for node in (1, 2):
         promise.on_deliver(node, 1, b"x")
     with pytest.raises(Broken, match="n3 delivered b'y' at 1, another b'x'"):

@@ -1,20 +1,20 @@
-"""A cluster of a replicated log, driven by hand: the test chooses every message, timer and crash.
+"""A manually driven cluster of a replicated log: the test picks each message, timer and crash.
 
     world = HandWorld(raft.PROTOCOL)                    # n1, n2, n3; options of `make` by name
     world.elect(2)                                      # by time alone, for every protocol
     world.propose(2, "x")                               # and everything that follows from it
     world.propose(2, "y", settle=False)                 # only this step: now hold messages back
     lost = world.lose(AppendEntries, to=3)              # `find` looks, `lose` takes away
-    world.settle()                                      # whatever is under way arrives
+    world.settle()                                      # every message in flight arrives
     world.deliver(*lost)                                # late, after all
     world.crash(2), world.start(2), world.isolate(3), world.heal()
     world.fire(3, "election")                           # a timer, by its name
     assert world.values(3) == ["x", "y"] and world.leaders() == [2]
 
-After each turn the stable state goes to a disk, as differences in bytes, and only then does what
-was said leave; both laws of the kernel and every promise of the protocol are checked all the time.
-Time stands still except in `elapse` (and `elect`) or where a test moves `clock`.  A protocol's own
-vocabulary goes into a small subclass (`raft/raft_world.py`).
+After each turn, the changes to the stable state are encoded and written to a simulated disk, and
+only then are messages sent.  The node contract and the protocol's invariants are checked
+throughout.  Time advances only in `elapse` and `elect`, or when a test sets `clock`.  Helpers for
+one protocol go into a small subclass (`raft/raft_world.py`).
 """
 
 from __future__ import annotations
@@ -192,7 +192,7 @@ class HandWorld:
             self.flying.append((src, to, message))
 
     def deliver(self, *which: Flying) -> None:
-        """Deliver these, whether they are under way or not (again, later, out of order)."""
+        """Deliver these, whether they are in flight or not (again, later, out of order)."""
         for src, to, message in which:
             if (src, to, message) in self.flying:
                 self.flying.remove((src, to, message))
@@ -206,14 +206,14 @@ class HandWorld:
                     self.step(to, lambda out, n=node, s=src, m=message: n.on_message(s, m, out))
 
     def settle(self, limit: int = 10_000) -> None:
-        """Deliver everything, and what that causes, until nothing is under way."""
+        """Deliver everything, and what that causes, until nothing is in flight."""
         while self.flying:
             self.deliver(self.flying[0])
             limit -= 1
             assert limit > 0, f"never silent: {self.flying[:4]}"
 
     def find(self, kind: type[Message] = Message, src: int = 0, to: int = 0) -> list[Flying]:
-        """What is under way, of this type, from `src` and to `to` (0: anybody)."""
+        """What is in flight, of this type, from `src` and to `to` (0: anybody)."""
         return [
             f
             for f in self.flying

@@ -1,4 +1,4 @@
-"""Mutants that the simulator hardly meets: the test of the rule that they break kills them."""
+"""Kills a mutant that the simulator rarely catches by running the test of the rule it breaks."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Does a broken protocol break its specification?  Only the specification is asked."""
+"""Helpers that check a protocol against its TLA+ specification alone, without its invariants."""
 
 from __future__ import annotations
 

@@ -1,6 +1,4 @@
-"""Links that are cut in part: a quorum whose members all reach each other goes on, although one of
-them still hears the former leader, who reaches nobody else.
-"""
+"""A connected quorum makes progress even if one of its members still hears the old leader."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""How a replicated log is put together (docs/adr/0007): sections side by side, on one state."""
+"""A replicated log is composed of independent sections on one state (docs/adr/0007)."""
 
 from __future__ import annotations
 

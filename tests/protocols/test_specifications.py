@@ -1,4 +1,4 @@
-"""Every protocol does what its TLA+ specification allows, and nothing else."""
+"""Every step of every protocol is allowed by its TLA+ specification."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What people see of the nodes in the models that protocols declare."""
+"""Every node in the protocols' declared models can be displayed."""
 
 from __future__ import annotations
 

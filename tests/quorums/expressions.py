@@ -1,4 +1,4 @@
-"""Expressions for hypothesis, and the plain definitions they are held against."""
+"""Hypothesis strategies for quorum expressions, and brute-force definitions to compare with."""
 
 from __future__ import annotations
 

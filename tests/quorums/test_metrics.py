@@ -1,3 +1,5 @@
+"""Metrics of quorum systems, such as availability, agree with their definitions."""
+
 from __future__ import annotations
 
 from fractions import Fraction

@@ -1,3 +1,5 @@
+"""Parsing quorum expressions from text."""
+
 from __future__ import annotations
 
 import pytest

@@ -1,8 +1,8 @@
-"""What programs and scripts may rely on, a line each: commands, exported names, routes, metrics.
+"""Lists the public interface, one item per line: commands, exported names, routes, metrics.
+
+To record it for a release, run this while `comitia up` is running:
 
     python tests/released/surface.py http://127.0.0.1:7201/metrics >surface.txt
-
-notes it when a version is released, while `comitia up` runs.
 """
 
 from __future__ import annotations

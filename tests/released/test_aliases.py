@@ -1,4 +1,4 @@
-"""Programs find modules and their members by the names that they had in released versions."""
+"""Modules and their members can still be imported by the names of released versions."""
 
 from __future__ import annotations
 

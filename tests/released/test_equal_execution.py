@@ -1,4 +1,4 @@
-"""Members of the last release and of this version execute one log alike, until all are upgraded."""
+"""The last release and this version execute the same log identically until all are upgraded."""
 
 from __future__ import annotations
 

@@ -1,7 +1,8 @@
-"""What a released version stored opens whole, and what programs could call is still there.
+"""Data stored by released versions still open, and their public interface still exists.
 
-Each archive is named after the commit that wrote it with `comitia up`: the data of each protocol, a
-backup, a cluster restored from that, with a snapshot and the log behind, and `surface.txt`.
+Each archive is named after the commit that wrote it with `comitia up`.  It holds the data of each
+protocol, a backup, a cluster restored from that backup (a snapshot and the log after it), and
+`surface.txt`.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Members are upgraded one by one from a released version, while clients use what is new."""
+"""Members are upgraded one by one from a released version while clients try new features."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""ZooKeeper's and etcd's data, sessions and leases last through a rolling upgrade."""
+"""ZooKeeper and etcd data, sessions and leases survive a rolling upgrade."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Members are upgraded, taken back and upgraded again while clients write: nothing is lost."""
+"""Upgrading, downgrading and upgrading again under load loses no acknowledged write."""
 
 from __future__ import annotations
 

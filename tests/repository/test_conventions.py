@@ -1,4 +1,4 @@
-"""House style, as far as ruff does not see to it: names, citations, pages in two languages."""
+"""Conventions that ruff cannot check: protocol layout, translated pages, unique test names."""
 
 from __future__ import annotations
 

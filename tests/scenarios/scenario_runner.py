@@ -1,12 +1,12 @@
-"""Scenarios as plays: a text of stage directions, and below each what the nodes then do.
+"""Runs scenario files, in which each directive is followed by the output that it causes.
 
-A line that begins with `>` is a direction; what follows it, up to the next, is written down by the
-stage: who hears what from whom (`n1 -> n2`), what does not arrive (`n1 -x n2`), which timers fire,
-and the state of each node that is another than before.  Lines that begin with `#` are the author's.
-What a node says to itself, which is how it waits for its own disk, is not shown.
+A line that begins with `>` is a directive.  The runner writes the lines below it: delivered
+messages (`n1 -> n2`), lost messages (`n1 -x n2`), timers that fire, and the state of each node that
+changed.  Lines that begin with `#` are comments.  The messages that a node sends to itself to wait
+for its disk are not shown.
 
-Directions name nodes (`n2`), or `the leader` (whom the last election made one), `the old leader`,
-and `a follower` (the first node that runs and does not lead).
+A directive names a node as `n2`, `the leader` (the winner of the last election), `the old leader`,
+or `a follower` (the first running node that does not lead).
 """
 
 from __future__ import annotations

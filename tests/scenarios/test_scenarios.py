@@ -1,7 +1,7 @@
-"""Every scenario matches its recorded text; `scenario_runner.py` describes the format.
+"""Every scenario matches its recorded output; `scenario_runner.py` describes the format.
 
-Those in `every_log/` are directions only, and every replicated log performs them.  After a change
-that is meant:
+The files in `every_log/` hold only directives, and run on every replicated log.  After an intended
+change, run:
 
     pytest tests/scenarios --regenerate
 """

@@ -1,4 +1,4 @@
-"""The published latencies over three sites follow from the protocols (CASPaxos, section 3.2)."""
+"""The protocols reproduce the published latencies across three sites (CASPaxos, section 3.2)."""
 
 from __future__ import annotations
 

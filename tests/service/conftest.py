@@ -1,4 +1,4 @@
-"""Fixtures of this directory."""
+"""Imports the shared Redis fixtures for the tests of the service layer."""
 
 from redis_fixtures import connect, peer, port, redis_server, stage
 

@@ -1,6 +1,7 @@
-"""A front door that is made to be thrown away: whatever it lacks, every new front door would lack.
+"""A minimal front end, which shows that the service layer has all that a new one needs.
 
-A line is a command of `example_machine.py`, `WATCH key` or `LEFT lease`; so is an answer.
+Each request is one line: a command of `example_machine.py`, `WATCH key` or `LEFT lease`.  Each
+reply is one line too.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from comitia.service.machine_backend import MachineBackend
 from comitia.service.outcome import FailedOutcomes, NotExecuted, Reason, Unknown
 
 CODES = {reason: b"busy" if reason.passes else b"elsewhere" for reason in Reason}
-"""What clients are told of a command that was not executed: the one table of this front door."""
+"""This front end's one table of errors for commands that were not executed."""
 
 
 class ExampleFrontend(Listener["Client"]):

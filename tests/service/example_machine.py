@@ -1,7 +1,7 @@
-"""A machine of nothing but keys, values and leases, for a front door that is to be thrown away.
+"""A minimal state machine with keys, values and leases, for `example_frontend.py`.
 
-PUT key value [lease], GET key, OPEN lease ttl_ms, RENEW lease, END lease renewal.  A reply begins
-with the number of the last change, as a revision would.
+Its commands are PUT key value [lease], GET key, OPEN lease ttl_ms, RENEW lease and END lease
+renewal.  A reply begins with the number of the last change, like a revision in etcd.
 """
 
 from __future__ import annotations

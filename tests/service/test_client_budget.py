@@ -1,4 +1,4 @@
-"""All ports of a member share its open files, and its memory for requests and replies."""
+"""All listeners of a member share one budget of file descriptors and buffer memory."""
 
 import asyncio
 import resource

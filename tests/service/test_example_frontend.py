@@ -1,4 +1,4 @@
-"""The service layer suffices for a front door: get, put, watch and a lease in a hundred lines."""
+"""The service layer suffices for a small front end with get, put, watch and leases."""
 
 from __future__ import annotations
 

@@ -1,5 +1,7 @@
-"""In an upgrade nobody is handed what it does not know: see
-`comitia.machines.redis.command_spec`."""
+"""During an upgrade, no member receives a command above its feature level.
+
+See `comitia.machines.redis.command_spec`.
+"""
 
 from __future__ import annotations
 

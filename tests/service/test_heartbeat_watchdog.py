@@ -1,4 +1,4 @@
-"""The watchdog speaks for a member during a long command, and at no other time."""
+"""The watchdog sends heartbeats for a member during a long command, and at no other time."""
 
 from __future__ import annotations
 

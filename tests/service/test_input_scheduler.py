@@ -1,4 +1,4 @@
-"""A busy member takes short input first, and gives each port and connection its turn."""
+"""A busy member handles short input first, and is fair to all listeners and connections."""
 
 import asyncio
 from collections import Counter

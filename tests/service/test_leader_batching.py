@@ -1,4 +1,4 @@
-"""The leader holds the batch of a busy member for those of other busy members, and no others."""
+"""The leader delays a busy member's batch only to combine it with those of other busy members."""
 
 from __future__ import annotations
 

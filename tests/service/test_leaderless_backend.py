@@ -1,4 +1,4 @@
-"""Without a leader: nothing behind a refused command is asked; expired keys go by themselves."""
+"""The leaderless backend: pipelines stop at a rejected command, and expired keys are removed."""
 
 from __future__ import annotations
 
@@ -140,7 +140,7 @@ def test_without_a_quorum_only_what_was_asked_has_an_unknown_outcome(host: Regis
     host.service.tick(host.now)
     assert told[0] == UNKNOWN
     assert told[-1] == NO_QUORUM
-    behind = host.call("INCR n")  # what was given up still holds its place
+    behind = host.call("INCR n")  # a command that timed out still holds its place
     host.turn(lambda request: False)
     host.now += host.service.intake.deadline_ms + 1
     host.service.tick(host.now)

@@ -1,4 +1,4 @@
-"""Leases end when they are not renewed, by elapsed time alone."""
+"""Leases that are not renewed expire, based on elapsed time alone."""
 
 from __future__ import annotations
 

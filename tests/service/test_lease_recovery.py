@@ -1,4 +1,4 @@
-"""A member that has started learns from the others how long the leases have left."""
+"""A restarted member learns the remaining time of each lease from the other members."""
 
 from __future__ import annotations
 

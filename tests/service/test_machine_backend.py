@@ -1,4 +1,4 @@
-"""A machine that some members lack is used once all have it, and not a batch earlier."""
+"""A new state machine is used only once every member supports it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A node never collects all garbage, so what comes and goes must leave none behind."""
+"""Nodes never run a full garbage collection, so short-lived objects must leave no cycles."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What became of a command is a value, and each front door has one table for its errors."""
+"""A command's outcome is a value, which each front end maps to its errors in one table."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A turn waits for the clients that were just answered, but not for long."""
+"""A turn waits briefly for the next requests of the clients that were just answered."""
 
 from __future__ import annotations
 

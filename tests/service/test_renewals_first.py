@@ -1,4 +1,4 @@
-"""Renewals overtake the writes that wait for room, and go on while the disk is full."""
+"""Lease renewals overtake writes held by backpressure, and continue on a full disk."""
 
 import asyncio
 from functools import partial, wraps
@@ -72,7 +72,7 @@ def test_renewals_on_a_full_disk_leave_no_bytes_in_flight_that_would_stall_all_c
     cluster = with_session()
     service, replies = cluster.hosts[1].service, []
     service.write_refused("No space left on device")
-    for _ in range(3):  # a front door counts the bytes on the wire, not only those of the words
+    for _ in range(3):  # a front end counts the bytes on the wire, not only those of the arguments
         service.write([RENEW.encode().split()], 100, replies.extend)
     cluster.run()
     assert replies == [2, 3, 4]

@@ -1,4 +1,4 @@
-"""The service batches, forwards, retries without repeating, and says what became of a command."""
+"""The service batches and forwards commands, retries them safely, and reports their outcomes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A node can close its Redis port, and still does everything that the cluster needs from it."""
+"""A node without a Redis listener still does everything that the cluster needs from it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Members, and an operator, who are careless about disks: mutants of what all protocols share."""
+"""Mutants of admission, for all protocols: members and operators that mishandle lost disks."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The protocol of the tutorial, and mistakes in it, for tests of the simulator itself."""
+"""The tutorial's protocol and broken variants of it, for testing the simulator itself."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Members and operators who are careless about disks: under every protocol somebody notices."""
+"""Under every protocol, the simulator catches members and operators that mishandle disks."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A seed is a seed: runs are made again and compared, and who makes them differ is named."""
+"""Running a seed twice detects nondeterminism and names its source."""
 
 from __future__ import annotations
 

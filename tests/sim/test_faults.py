@@ -1,4 +1,4 @@
-"""Single faults: what each does to a run, and that nothing of it is missed."""
+"""Each kind of fault in isolation: its effect on a run, and that the effect is observed."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from comitia.sim.simulation import Simulation
 
 
 def writing(count: int) -> Host:
-    """A host with `count` writes under way, each of another term: records of the same size."""
+    """A host with `count` writes in flight, each of another term: records of the same size."""
     host = build(RAFT, 0, Settings(faults=(), nodes=3)).hosts[1]
     node: Any = RAFT.make(1, (1, 2, 3))
     host.boot(node)

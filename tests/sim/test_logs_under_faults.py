@@ -1,4 +1,4 @@
-"""Every replicated log, under everything that the simulator knows."""
+"""Every replicated log keeps its invariants and recovers under all simulated faults."""
 
 from __future__ import annotations
 

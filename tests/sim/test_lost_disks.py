@@ -1,4 +1,4 @@
-"""Disks that are lost, or replaced by older copies: nobody listens to who has forgotten."""
+"""A member whose disk was lost or replaced by a stale copy is ignored by the others."""
 
 from __future__ import annotations
 

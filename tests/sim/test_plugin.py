@@ -1,4 +1,4 @@
-"""The pytest plugin and the tutorial: what a reader is shown is what happens."""
+"""The pytest plugin, and that the tutorial's output matches what really happens."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The dice of a simulation."""
+"""The simulator's random number generator is reproducible and has the right distributions."""
 
 from __future__ import annotations
 

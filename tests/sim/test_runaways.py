@@ -1,4 +1,4 @@
-"""Protocols that exit or never rest: findings, and no silence."""
+"""A protocol that exits or never quiesces is reported as a failure."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ class Exits(Durable):  # type: ignore[misc]
 
 class Spins(Durable):  # type: ignore[misc]
     def on_message(self, src: int, message: Any, out: Any) -> None:
-        raise KeyboardInterrupt  # a step that never ends, and somebody who lost patience
+        raise KeyboardInterrupt  # an endless step, which the user interrupts
 
 
 class Storms(Durable):  # type: ignore[misc]

@@ -1,4 +1,4 @@
-"""`comitia sim`, as people use it."""
+"""The command line of `comitia sim`: options, output and interruption."""
 
 from __future__ import annotations
 

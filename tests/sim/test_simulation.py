@@ -1,4 +1,4 @@
-"""The simulator itself: laws, faults, determinism, on a protocol small enough to reason about."""
+"""The simulator itself, on a small protocol: the node contract, faults and determinism."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A time to live is elapsed time, on machines whose clocks drift, jump and go back."""
+"""A time to live measures elapsed time, even when clocks drift, jump or go back."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Traces: written, read back, and drawn by others."""
+"""Simulation traces are written, read back, and exported for tools such as ShiViz."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Protocols that serve nobody are held to their promises alone."""
+"""Protocols without clients are checked against their invariants alone."""
 
 from __future__ import annotations
 

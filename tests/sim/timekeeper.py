@@ -1,4 +1,4 @@
-"""Members that only keep cluster time, as hosts do, on machines whose clocks are wrong."""
+"""A protocol whose members only maintain cluster time, as hosts do, despite wrong clocks."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ DRIFT = (0, 20, -20)
 """How much in 1,000 the elapsed clocks of machines are fast; real ones by a 100th of that."""
 
 LOST_MS = 5_000
-"""Connections that are silent for so long are given up, with what is under way on them."""
+"""A connection that is silent for this long times out, and loses its messages in flight."""
 
 
 class Shows(Message):
@@ -22,7 +22,7 @@ class Shows(Message):
     wall_ms: int
     time_ms: int
     sent_ms: int
-    """The true time, by which the network gives up what is late."""
+    """The true time, by which the network drops late messages."""
 
 
 class Timekeeper(Node):
@@ -73,7 +73,7 @@ class Timekeeper(Node):
     def consider(self, out: Any) -> None:
         """Begin the time if nobody else can; keep it; and stamp something with it."""
         elapsed = self.elapsed_ms(out)
-        # A new cluster is founded when all founders have met.
+        # A new cluster is bootstrapped when all initial members have met.
         ready = self.kept[0] or len(self.clock.others) == len(self.voters) - 1
         if not self.clock.known and ready and self.clock.first(elapsed, self.voters):
             self.clock = self.clock.begun(elapsed, self.wall_ms(out), self.voters)

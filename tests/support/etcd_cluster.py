@@ -1,4 +1,4 @@
-"""Members with an etcd door in a thread of this process, and a client built on the h2 library."""
+"""An in-process cluster with etcd front ends, and a gRPC client built on the h2 library."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ KNOWN = METHODS | {method.name: method for method in HEALTH.values()}
 
 
 def until(condition, what="the condition"):
-    """Wait until `condition` returns something true, and return that."""
+    """Wait until `condition` returns a true value, and return that value."""
     deadline_s = time.monotonic() + PATIENCE_S
     while not (found := condition()):
         assert time.monotonic() < deadline_s, f"waited in vain for {what}"
@@ -37,11 +37,11 @@ def until(condition, what="the condition"):
 
 
 class Failed(Exception):
-    """A call has ended with an error; the arguments are its code and text."""
+    """A gRPC call failed; the arguments are its status code and message."""
 
 
 class Client:
-    """One connection of gRPC, to this door or to a real etcd."""
+    """One gRPC connection, to the etcd front end or to a real etcd."""
 
     def __init__(self, port, token="", tls=None):
         self.token = token
@@ -88,7 +88,7 @@ class Client:
                 self._read()
 
     def ask(self, path, body=b"", verb="POST", **headers):
-        """Return status and body of the response to a request that is no call of gRPC."""
+        """Send a plain HTTP/2 request (not gRPC); return the response's status and body."""
         stream = self.open("Status", path, **{":method": verb, "content-type": "", **headers})
         stream.raw(body, True)
         while stream.id not in self._ended:
@@ -96,7 +96,7 @@ class Client:
         return int(self._headers[stream.id][":status"]), bytes(self._bodies[stream.id])
 
     def open(self, name, path=None, **headers):
-        """Begin a call."""
+        """Start a gRPC call and return its stream."""
         id = self.http.get_next_available_stream_id()
         sent = {":method": "POST", ":scheme": "http", ":authority": "localhost"}
         sent |= {":path": path or KNOWN[name].path, "content-type": "application/grpc"}
@@ -105,15 +105,15 @@ class Client:
         return Stream(self, id, KNOWN[name])
 
     def start(self, method, /, **request):
-        """Send the only request of a call."""
+        """Send the request of a unary call and return its stream."""
         return self.open(method).send(True, **request)
 
     def call(self, method, /, **request):
-        """Return the only response.  Raises Failed."""
+        """Make a unary call and return its response.  Raises `Failed`."""
         return self.start(method, **request).receive()
 
     def refusal(self, method, /, **request):
-        """Return code and text of the error that a call must have."""
+        """Make a call that must fail; return the status code and message."""
         try:
             response = self.call(method, **request)
         except Failed as error:
@@ -121,22 +121,22 @@ class Client:
         raise AssertionError(f"{method} has succeeded: {response}")
 
     def put(self, key, value=b"", **more):
-        """Return the revision of a put."""
+        """Put a key and return the new revision."""
         return self.call("Put", key=key, value=value, **more)["header"]["revision"]
 
     def get(self, key, **more):
-        """Return the values of a range."""
+        """Return the values that a Range request finds."""
         return [kv.get("value", b"") for kv in self.call("Range", key=key, **more).get("kvs", ())]
 
     def watch(self, key, **more):
-        """Return a stream with one watch, which has been created."""
+        """Create a watch and return its stream once the server has confirmed it."""
         stream = self.open("Watch").send(create_request={"key": key, **more})
         created = stream.receive()
         assert created.get("created") and not created.get("canceled"), created
         return stream
 
     def widen(self, streams=False):
-        """Open the window of the connection, and perhaps those of all streams, almost fully."""
+        """Enlarge the flow-control window of the connection, and with `streams` of each stream."""
         self.http.increment_flow_control_window(1 << 30)
         if streams:
             self.http.update_settings({h2.settings.SettingCodes.INITIAL_WINDOW_SIZE: 1 << 30})
@@ -147,7 +147,7 @@ class Client:
 
 
 class Stream:
-    """One call."""
+    """One gRPC call, with its requests and responses."""
 
     def __init__(self, client, id, method):
         self.client, self.id, self.method = client, id, method
@@ -187,7 +187,7 @@ class Stream:
         return self.method.response.decode(message)
 
     def events(self, count):
-        """Return the next events of a watch."""
+        """Return the next `count` events of a watch."""
         while len(self._events) < count:
             response = self.receive()
             assert not response.get("canceled"), response
@@ -200,7 +200,7 @@ class Stream:
 
 
 def post(port, path, body=None, method="POST", **headers):
-    """Return status and JSON of the gateway's answer."""
+    """Send a request to the JSON gateway; return the HTTP status and the decoded body."""
     connection = http.client.HTTPConnection("127.0.0.1", port, timeout=PATIENCE_S)
     try:
         data = body if body is None or isinstance(body, bytes) else json.dumps(body)
@@ -212,7 +212,7 @@ def post(port, path, body=None, method="POST", **headers):
 
 
 class Stage:
-    """A cluster whose members share one event loop."""
+    """A cluster whose members share one event loop in a background thread."""
 
     def __init__(self, folder, size=1, protocol="raft", **settings):
         self.loop = asyncio.new_event_loop()
@@ -236,7 +236,7 @@ class Stage:
         return asyncio.run_coroutine_threadsafe(coroutine, self.loop).result(PATIENCE_S)
 
     def inside(self, function):
-        """Return the result of `function`, called between two turns of the members."""
+        """Call `function` in the members' event loop, between two turns; return its result."""
 
         async def call():
             return function()

@@ -1,4 +1,4 @@
-"""Random requests on a few keys, so that they meet each other often; some are wrong on purpose."""
+"""Random etcd requests on a few keys, so that they often conflict; some are invalid."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ LEASES = [1, 2, 300, 1 << 62]
 
 
 class Requests:
-    """Draws requests; `revision` is the newest that their sender knows."""
+    """Generates random requests; `revision` is the newest revision that the sender knows."""
 
     def __init__(self, dice):
         self.dice, self.revision = dice, 1
@@ -59,7 +59,11 @@ class Requests:
         return self.span() | {"result": dice.randrange(4), "target": target, name: value}
 
     def txn(self, nested=False):
-        """Without the duplicates that etcd overlooks: deletions to the end, or in nested ones."""
+        """Return a random transaction, without the duplicate keys that etcd fails to detect.
+
+        Those arise from deletions to the end of the key space and from deletions in nested
+        transactions.
+        """
         dice = self.dice
         kinds = [("request_range", self.range), ("request_put", self.put)] * 2
         if not nested:
@@ -73,7 +77,7 @@ class Requests:
         return {"compare": compares, "success": steps(), "failure": steps()}
 
     def next(self):
-        """Return the name of a method, and a request."""
+        """Return a random method name and a request for it."""
         dice, lease = self.dice, self.dice.choice(LEASES)
         choices = {
             "Range": (25, self.range),

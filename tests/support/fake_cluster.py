@@ -1,4 +1,4 @@
-"""A log without a protocol: members that share a list, with every failure at the test's command."""
+"""A fake cluster whose log is a shared list, with failures that the test controls."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from comitia.system.addresses import Address
 
 
 class Member(Replica):
-    """As much of a replica as a service looks at."""
+    """A stub with the parts of a replica that the service reads."""
 
     def __init__(self, id: NodeId, cluster: Cluster) -> None:
         super().__init__(id)
@@ -33,7 +33,7 @@ class Member(Replica):
 
 
 class FakeHost:
-    """What `HostAPI` promises, one turn at a time."""
+    """Implements `HostAPI`; the test runs its turns one at a time."""
 
     cluster_name = "demo"
     memories = ()
@@ -72,7 +72,7 @@ class FakeHost:
         self.woken = True
 
     def take(self) -> None:
-        """A turn begins: take what the service asks for."""
+        """Collect the service's pending requests, as a host does at the start of a turn."""
         self.requests.extend(self.service.requests())
 
     def send_application(self, to: NodeId, payload: bytes) -> None:
@@ -82,7 +82,7 @@ class FakeHost:
         return self.cluster.now_ms
 
     def turn(self) -> None:
-        """One turn: hand in, decide, apply, answer."""
+        """Run one turn: submit requests, decide them, apply the entries and reply."""
         self.woken = False
         self.take()
         while self.requests:
@@ -97,7 +97,7 @@ class FakeHost:
 
 
 class Cluster:
-    """Three members and their log."""
+    """Three fake members and their shared log."""
 
     def __init__(self, machine: Callable[[], StateMachine] = Redis, **options: Any) -> None:
         self.leader: NodeId | None = 1
@@ -133,7 +133,7 @@ class Cluster:
         return [command[0] for batch in batches if batch for command in batch.commands]
 
     def run(self, turns: int = 4) -> None:
-        """A few turns of everybody; what they send each other arrives."""
+        """Run `turns` turns of every member, and deliver the messages between them."""
         for _ in range(turns):
             for host in self.hosts.values():
                 host.turn()
@@ -152,7 +152,7 @@ class Cluster:
 
 
 class Client:
-    """Collects what a backend answers."""
+    """Collects the replies of a backend."""
 
     def __init__(self, host: FakeHost) -> None:
         self.service = host.service

@@ -1,4 +1,4 @@
-"""Real servers of each kind that keeps locks, on loopback, for tests to kill and cut off."""
+"""Real lock servers of each kind on loopback, which tests can kill and partition."""
 
 from __future__ import annotations
 
@@ -21,8 +21,9 @@ HOUR_MS = 3_600_000
 class Servers:
     """Servers of one kind, with the methods of a `ServerLauncher` and a clock that tests can set.
 
-    `clock` sets the wall clock, as in "+1h", of every program that is started in `environment`.
-    Of the servers, only Comitia's first node is: libfaketime does not work with the others.
+    `clock` shifts the wall clock (for example "+1h") of every program started with `environment`.
+    Among the servers, that is only Comitia's first node, because libfaketime does not work with the
+    others.
     """
 
     scheme = ""
@@ -91,7 +92,7 @@ class Comitia(Servers):
 
 
 class EtcdDoor(Comitia):
-    """A cluster of Comitia, reached as if it were etcd."""
+    """A Comitia cluster, reached through its etcd front end."""
 
     scheme = "etcd"
 
@@ -102,7 +103,7 @@ class EtcdDoor(Comitia):
 
 
 class ZooKeeperDoor(Comitia):
-    """The same cluster, by its ports for ZooKeeper's clients."""
+    """A Comitia cluster, reached through its ZooKeeper front end."""
 
     scheme = "zookeeper"
 
@@ -113,7 +114,7 @@ class ZooKeeperDoor(Comitia):
 
 
 class Redis(Servers, RedisLauncher):
-    """With `appendfsync always`, as Redlock needs it."""
+    """Redis masters with `appendfsync always`, which Redlock requires."""
 
     scheme, fair = "redis", False
     _ahead_ms = 0
@@ -123,7 +124,7 @@ class Redis(Servers, RedisLauncher):
         self.clock("+0")
 
     def clock(self, shows: str) -> None:
-        """Do to the keys of the first master what a jump of its clock does to them."""
+        """Emulate a jump of the first master's clock by changing the expiry of its keys."""
         super().clock(shows)
         ahead_ms = int(shows.rstrip("h")) * HOUR_MS
         jump_ms, self._ahead_ms = ahead_ms - self._ahead_ms, ahead_ms
@@ -144,7 +145,7 @@ class Etcd(Servers, EtcdLauncher):
 
 
 class ZooKeeper(Servers, ZooKeeperLauncher):
-    """One server unless a test needs more, because each JVM is expensive."""
+    """A real ZooKeeper: one server unless a test needs more, because each JVM is expensive."""
 
     scheme = "zookeeper"
 
@@ -170,7 +171,7 @@ KINDS: dict[str, tuple[Callable[[Path], Servers], str]] = {
 
 
 class Relay:
-    """Ports through which one client reaches its servers, until it is cut off."""
+    """A TCP proxy between one client and its servers, which the test can cut."""
 
     def __init__(self, where: list[int]) -> None:
         self._through = threading.Event()
@@ -206,7 +207,7 @@ class Relay:
             source.close()
 
     def cut(self) -> None:
-        """From now on nothing arrives, and nobody is told."""
+        """Stop forwarding data without closing the connections."""
         self._through.clear()
 
     def close(self) -> None:

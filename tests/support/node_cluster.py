@@ -1,4 +1,4 @@
-"""Hosts in one event loop, for tests: real disks, real sockets on loopback, a plain application."""
+"""Hosts in one event loop, with real disks, loopback sockets and a minimal application."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from comitia.system.ports import free_ports
 
 
 class Ledger(Application):
-    """An application that keeps every value."""
+    """An application that records every decided value."""
 
     supported_level = level = 0
 
@@ -78,7 +78,7 @@ class Cluster:
         self.segment_bytes = 1 << 20
         self.name = "test"
         self.gated = False
-        """Whether members look at each other's papers, as in real processes."""
+        """Whether members verify each other's identity, as real processes do."""
 
     async def start(self, id: NodeId) -> Host:
         if id not in self.sockets:
@@ -117,7 +117,7 @@ class Cluster:
         return application
 
     async def leader(self) -> Host:
-        """Wait until all agree on a leader that is up."""
+        """Wait until all hosts agree on a running leader, and return it."""
 
         def agreed() -> bool:
             leaders = {host.view.leader for host in self.hosts.values()}
@@ -129,13 +129,13 @@ class Cluster:
         return self.hosts[leader]
 
     async def propose(self, values: Iterable[bytes]) -> None:
-        """Have every value decided, one after the other, and applied by all who are up."""
+        """Propose each value in turn, and wait until all running hosts have applied it."""
         for value in values:
             while not await self._decides(value):
                 await asyncio.sleep(0.01)
 
     async def _decides(self, value: bytes) -> bool:
-        """Propose `value` once; return False if that came to nothing, as in an election."""
+        """Propose `value` once; return False if it was lost, for example in an election."""
         host = await self.leader()
         epoch, refusals = host.view.epoch, self.ledger(host.id).refusals
         before = len(refusals)
@@ -148,7 +148,7 @@ class Cluster:
             return any(request == Propose(value) for request, _ in refusals[before:])
 
         def lost() -> bool:
-            """Has a later leader applied all that it found, and this was not among it?"""
+            """Return whether a later leader has applied its whole log without this value."""
             return any(
                 each.view.leader == id
                 and each.view.epoch > epoch
@@ -161,13 +161,13 @@ class Cluster:
         return applied()
 
     async def linked(self) -> None:
-        """Wait until each host reaches all others; an election needs fewer links."""
+        """Wait until each host is connected to all others; an election needs fewer links."""
         others = len(self.hosts) - 1
         await eventually(lambda: all(len(h.links.connected) == others for h in self.hosts.values()))
 
 
 def bound(port: int = 0) -> socket.socket:
-    """Return a socket of 127.0.0.1 that is bound but does not listen yet."""
+    """Return a socket that is bound to 127.0.0.1 but does not listen yet."""
     sock = socket.socket()
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
     sock.bind(("127.0.0.1", port or free_ports(1)[0]))  # a host may stop, and need it again
@@ -175,7 +175,7 @@ def bound(port: int = 0) -> socket.socket:
 
 
 async def eventually(condition: Callable[[], bool], within_s: float = 60) -> None:
-    """Wait for `condition`; AssertionError when it does not come true."""
+    """Wait until `condition` is true; raise AssertionError after `within_s` seconds."""
     deadline_s = asyncio.get_running_loop().time() + within_s
     while not condition():
         assert asyncio.get_running_loop().time() < deadline_s, "it never came to that"

@@ -1,7 +1,7 @@
-"""Commands drawn at random, to send to the machine and to a redis-server: a list for each type.
+"""Random commands for each Redis type, to compare the state machine with redis-server.
 
-A call is written as its words; those in `WORDS` stand for something drawn from there.  Now and then
-a word is left out, said twice or replaced, so that errors are compared, too.
+A command is written as a template, in which each name from `WORDS` is replaced by a random choice.
+Occasionally a word is dropped, repeated or replaced, so that errors are compared too.
 """
 
 from __future__ import annotations
@@ -303,7 +303,7 @@ def _calls(text: str) -> list[list[str]]:
 
 
 def calls(kind: str, count: int, seed: int) -> list[list[bytes]]:
-    """Return `count` calls of this type of values."""
+    """Return `count` random commands for the Redis type `kind`."""
     dice = Random(f"{kind} {seed}")
     own, common = _calls(CALLS[kind]), _calls(ALL)
     return [
@@ -362,7 +362,7 @@ ODD = [
 
 
 def odd_calls(kind: str, count: int, seed: int) -> list[list[bytes]]:
-    """Return calls some of whose words are what programs trip over."""
+    """Like `calls`, but with edge-case values in place of some arguments."""
     dice = Random(f"odd {kind} {seed}")
     every = calls(kind, count, seed)
     for call in every[count // 4 :]:  # the first fill the keys

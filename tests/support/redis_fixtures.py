@@ -1,4 +1,4 @@
-"""Fixtures for a Redis front end in this process, and for redis-server beside it."""
+"""Fixtures for an in-process Redis front end, and for a redis-server to compare with."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ __all__ = ["connect", "peer", "port", "redis_server", "stage"]
 
 @pytest.fixture
 def stage() -> Iterator[Stage]:
-    """A member that does not serve yet."""
+    """A member whose Redis listener is not open yet."""
     stage = Stage()
     yield stage
     stage.close()
@@ -21,14 +21,14 @@ def stage() -> Iterator[Stage]:
 
 @pytest.fixture
 def port(stage: Stage) -> int:
-    """The port of a door whose cluster decides at once."""
+    """The port of a Redis listener whose fake cluster commits immediately."""
     stage.open()
     return stage.port
 
 
 @pytest.fixture
 def connect(port: int) -> Iterator[Callable[[], Peer]]:
-    """Makes raw connections to the door."""
+    """A function that opens raw connections to the Redis listener."""
     made: list[Peer] = []
 
     def make() -> Peer:

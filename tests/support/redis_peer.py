@@ -1,4 +1,4 @@
-"""A redis-server of the operating system, to compare with."""
+"""Fixtures that start a real redis-server, and a raw client for comparing replies."""
 
 from __future__ import annotations
 
@@ -42,14 +42,14 @@ class Peer:
 
 @pytest.fixture(scope="session")
 def redis_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[int]:
-    """The port of a redis-server that keeps nothing on disk."""
+    """The port of a redis-server with persistence turned off."""
     with RedisLauncher(tmp_path_factory.mktemp("redis"), 1) as server:
         yield server.ports[0]
 
 
 @pytest.fixture
 def peer(redis_server: int) -> Iterator[Callable[[], Peer]]:
-    """Makes connections to an empty redis-server."""
+    """A function that opens raw connections to an empty redis-server."""
     made: list[Peer] = []
 
     def connect() -> Peer:

@@ -1,4 +1,4 @@
-"""The protocols whose members replicate a log: what is promised of one is tested on all of them."""
+"""The protocols that replicate a log, for tests that must run on all of them."""
 
 from __future__ import annotations
 
@@ -24,5 +24,5 @@ on_a_cluster_of_every_log = pytest.mark.parametrize(
 
 
 def rounds(protocol: str, many: int, few: int) -> int:
-    """Raft is disturbed often, every other log a few times: time is short.  See `campaign`."""
+    """Return `many` fault rounds for Raft and `few` for other protocols, to save time."""
     return many if protocol == "raft" else few

@@ -1,4 +1,4 @@
-"""A Redis port over a log of one member, in a thread of its own."""
+"""A Redis listener on a one-member fake cluster, running in its own thread."""
 
 from __future__ import annotations
 
@@ -15,7 +15,10 @@ from comitia.node.config import TIMEOUT_MS
 
 
 class Stage:
-    """A member whose cluster decides at once, or does what a test says; clients come to `port`."""
+    """A member that serves Redis clients at `port`.
+
+    Its fake cluster commits immediately unless the test changes that with `set`.
+    """
 
     def __init__(self, deadline_ms: int = 50_000, **options: Any) -> None:
         self.loop = asyncio.new_event_loop()
@@ -37,11 +40,11 @@ class Stage:
         self._thread.start()
 
     def run(self, coroutine: Coroutine[Any, Any, Any]) -> Any:
-        """Run `coroutine` where the member lives."""
+        """Run `coroutine` in the member's event loop and return its result."""
         return asyncio.run_coroutine_threadsafe(coroutine, self.loop).result(60)
 
     def set(self, change: Callable[[Cluster], None]) -> None:
-        """Change the cluster between two turns."""
+        """Call `change` with the fake cluster between two turns."""
 
         async def apply() -> None:
             change(self.cluster)
@@ -50,15 +53,15 @@ class Stage:
         self.run(apply())
 
     def hurry(self) -> None:
-        """Give commands up as soon as a node does: for tests that wait for that."""
+        """Restore a real node's command timeout, for tests that wait for it to expire."""
         self.host.service.intake.deadline_ms = TIMEOUT_MS
 
     def open(self) -> None:
-        """Serve clients."""
+        """Open the Redis listener."""
         self.run(self.front.open(self.host, self.listen))
 
     def close(self) -> None:
-        """End it all."""
+        """Close the listener, and stop the event loop and its thread."""
         self.run(self.front.close())
         self.loop.call_soon_threadsafe(self.loop.stop)
         self._thread.join(10)

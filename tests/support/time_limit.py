@@ -1,4 +1,4 @@
-"""Handlers of signals that raise, as Celery's soft time limit does."""
+"""Raises an exception at any line, as the signal handler of Celery's soft time limit does."""
 
 from __future__ import annotations
 
@@ -12,14 +12,15 @@ from types import FrameType
 
 
 class TimeLimit(Exception):
-    """What a signal's handler raises, wherever the program is."""
+    """The exception that a signal handler may raise at any point of a program."""
 
 
 def struck_everywhere(call: Callable[[], object], *rooms: str) -> Iterator[int]:
-    """Repeat `call` with a time limit at each line in `rooms`; yield the number of strikes so far.
+    """Run `call` repeatedly, raising TimeLimit one line later each time; yield the count so far.
 
-    A strike inside an `except` clause can leave that exception current for ever.  A generator has
-    its own current exception, so later tests do not inherit it.
+    Only lines in the packages named by `rooms` count.  An interruption inside an `except` clause
+    can leave that exception current forever.  A generator has its own current exception, so later
+    tests do not inherit it.
     """
     for step in count(1):
         before = sys.gettrace()
@@ -34,9 +35,9 @@ def struck_everywhere(call: Callable[[], object], *rooms: str) -> Iterator[int]:
 
 
 def _limit_at(step: int, *rooms: str) -> Callable[..., object]:
-    """Return what raises TimeLimit before the given line that is executed in `rooms`.
+    """Return a function for `sys.settrace` that raises TimeLimit after `step` - 1 lines.
 
-    It is for `sys.settrace`.
+    It counts only the lines that are executed in the packages named by `rooms`.
     """
     seen: Counter[object] = Counter()
 

@@ -1,4 +1,4 @@
-"""Settings and waits with which tests of real processes hold on a slow and overloaded machine."""
+"""Generous timeouts and wait helpers that keep tests reliable on a slow, overloaded machine."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 PATIENT = {"COMITIA_TIMEOUT_MS": "50000"}
-"""Nodes give a command up only just before the clients of the tests do."""
+"""Makes a node time out a command only just before the tests' clients do."""
 
 _SILENCE = {
     "raft": "election_timeout_ms",
@@ -20,17 +20,17 @@ _SILENCE = {
     "viewstamped": "view_change_timeout_ms",
     "zab": "timeout_ms",
 }
-"""The option that says how long a leader may be silent."""
+"""Each protocol's option for how long a leader may be silent before it is replaced."""
 
 
 def steady_variables(protocol: str = "raft") -> dict[str, str]:
-    """Return the variables of patient nodes that let their leader be silent five times as long."""
+    """Return `PATIENT` and a variable that makes the election timeout five times as long."""
     option = _SILENCE.get(protocol)
     return PATIENT | ({"COMITIA_OPTIONS": f"{option}=1500"} if option else {})
 
 
 def wait(condition: Callable[[], Any], what: str, within_s: float = 60) -> Any:
-    """Return what `condition` gives once that is true; AssertionError when it never is."""
+    """Poll `condition` and return its first true result; raise AssertionError on timeout."""
     deadline_s = time.monotonic() + within_s
     while True:
         last = time.monotonic() > deadline_s  # one look may outlast the deadline, and be outdated
@@ -41,7 +41,7 @@ def wait(condition: Callable[[], Any], what: str, within_s: float = 60) -> Any:
 
 
 def wait_for_port(server: subprocess.Popen[bytes], port: int) -> None:
-    """Wait until `server` listens at `port`."""
+    """Wait until `server` listens on `port`."""
 
     def listens() -> bool:
         assert server.poll() is None, f"{server.args} has ended"
@@ -55,7 +55,7 @@ def wait_for_port(server: subprocess.Popen[bytes], port: int) -> None:
 
 
 def copy_in_use(folder: Path, to: Path) -> None:
-    """Copy the folder of a running member, without its socket and the files that it renames now."""
+    """Copy a running member's data directory, skipping its socket and files that vanish."""
 
     def copy(source: str, target: str) -> None:
         with contextlib.suppress(FileNotFoundError):

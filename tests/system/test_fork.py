@@ -1,4 +1,4 @@
-"""What a copy of the process computes, and what is left when there can be none."""
+"""Computing a result in a forked process, and cleaning up when the fork fails."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What was written reaches the medium, on systems and file systems that differ."""
+"""Syncing to stable storage on different operating systems and file systems."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Work beside the loop."""
+"""The I/O thread completes work that is submitted while the program exits."""
 
 from __future__ import annotations
 

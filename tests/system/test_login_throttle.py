@@ -1,4 +1,4 @@
-"""Whose guesses of passwords are counted together."""
+"""How the login throttle groups client addresses, and how many it remembers."""
 
 from __future__ import annotations
 

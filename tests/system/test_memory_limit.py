@@ -1,4 +1,4 @@
-"""The memory that a process may use."""
+"""Detecting a process's memory limit, including the limits of control groups."""
 
 import resource
 
@@ -8,7 +8,7 @@ from comitia.system import memory
 
 
 def process_in(tmp_path, group, system, limits, root="/"):
-    """Return a folder like /proc/self, for a process in a hierarchy with the files `limits`."""
+    """Return a directory like /proc/self, for a process in a hierarchy with the files `limits`."""
     for name, limit in limits.items():
         path = tmp_path / "mounted" / name
         path.parent.mkdir(parents=True, exist_ok=True)

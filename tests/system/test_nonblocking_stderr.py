@@ -1,4 +1,4 @@
-"""Whoever reads a node's log, or does not, decides nothing about the node."""
+"""A slow or absent reader of a node's standard error never blocks or stops the node."""
 
 from __future__ import annotations
 

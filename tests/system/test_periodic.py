@@ -1,4 +1,4 @@
-"""What a process looks at now and then it looks at in the same moments."""
+"""The periodic checks of a process are aligned, so that they wake it up together."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Free ports stay free until the program that was told of them listens there."""
+"""A port that was handed out as free stays free until its user listens on it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Containers allow less than their machine has: what commands take follows the lower limit."""
+"""Subcommands size their use of memory and processors to the container's limits."""
 
 from __future__ import annotations
 

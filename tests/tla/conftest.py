@@ -1,3 +1,5 @@
+"""Fixtures that write TLA+ modules, load them and evaluate expressions."""
+
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -11,7 +13,7 @@ HEAD = "EXTENDS Integers, Sequences, FiniteSets, TLC, Bags\n"
 
 @pytest.fixture
 def write(tmp_path: Path) -> Callable[..., Path]:
-    """Write a module, with a configuration if there is one, and return its path."""
+    """A function that writes a module and an optional configuration, and returns the path."""
 
     def written(body: str, config: str = "", name: str = "M", head: str = HEAD) -> Path:
         path = tmp_path / f"{name}.tla"
@@ -25,11 +27,11 @@ def write(tmp_path: Path) -> Callable[..., Path]:
 
 @pytest.fixture
 def spec(write: Callable[..., Path]) -> Callable[..., Spec]:
-    """Return a specification with this body and configuration."""
+    """A function that loads a specification from a body and a configuration."""
     return lambda body, config="", **more: load(write(body, config, **more))
 
 
 @pytest.fixture
 def value(spec: Callable[..., Spec]) -> Callable[..., Any]:
-    """Return the value of a constant expression; definitions may stand before it."""
+    """A function that evaluates a constant expression after the definitions in `before`."""
     return lambda expression, before="": spec(f"{before}\nV ==\n  {expression}").value("V")

@@ -1,4 +1,4 @@
-"""`comitia check X.tla`, as people type it."""
+"""The command line of `comitia check X.tla`: options, output and errors."""
 
 import json
 

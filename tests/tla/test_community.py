@@ -1,4 +1,4 @@
-"""The modules of the TLA+ community: one small expression for each rule."""
+"""The TLA+ community modules, with one small expression for each rule."""
 
 import pytest
 from click.testing import CliRunner

@@ -1,4 +1,4 @@
-"""A comparison that TLA+ leaves undefined is an error, and no other one is."""
+"""Exactly the comparisons that TLA+ leaves undefined raise an error."""
 
 from copy import deepcopy
 from itertools import product

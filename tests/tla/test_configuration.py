@@ -1,4 +1,4 @@
-"""The statements of a configuration: each takes effect, or is refused."""
+"""Each statement of a TLC configuration either takes effect or is rejected."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""The language, one small expression for each rule."""
+"""TLA+ expressions have the values that TLC gives, with one small case for each rule."""
 
 from random import Random
 

@@ -1,4 +1,4 @@
-"""Nothing is computed that nobody asks for, and a limit of the checker is no broken property."""
+"""Evaluation is lazy, and a limit of the checker is not reported as a violated property."""
 
 import pytest
 from click.testing import CliRunner

@@ -1,4 +1,4 @@
-"""Modules put together, and configurations."""
+"""Extending and instantiating TLA+ modules, and configuring them."""
 
 import pytest
 

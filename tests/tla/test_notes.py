@@ -1,4 +1,4 @@
-"""A result says so if the model checks less than it seems to."""
+"""The result carries a note if a model checks less than it appears to."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""The page on TLA+ does what it says."""
+"""The examples in the manual's TLA+ pages give the output that is shown."""
 
 import re
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""PlusCal: what algorithms mean, and what their authors are told."""
+"""The semantics of PlusCal algorithms, and the translator's error messages."""
 
 from collections.abc import Callable
 from pathlib import Path

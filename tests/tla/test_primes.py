@@ -1,4 +1,4 @@
-"""A prime reaches through LET, arguments and LAMBDA to the variables behind them."""
+"""Priming applies through LET, operator arguments and LAMBDA to the underlying variables."""
 
 import pytest
 

@@ -1,5 +1,4 @@
-"""Algorithms that others wrote: without the translation that TLC's translator has put into their
-files, they must have the same states as this translation."""
+"""Public PlusCal algorithms have the same states under our translation and the official one."""
 
 import os
 import re
@@ -47,7 +46,7 @@ def models() -> list[Path]:
 
 
 def loaded(path: Path, folder: Path, remove: re.Pattern[str], keep: str) -> Spec:
-    """Return the specification, read from a copy of its folder without a part of each module."""
+    """Return the specification, read from a copy of its directory without a part of each module."""
     folder.mkdir()
     for module in path.parent.glob("*.tla"):
         (folder / module.name).write_text(remove.sub(keep, text_of(module)), encoding="utf-8")

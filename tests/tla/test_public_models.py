@@ -1,4 +1,4 @@
-"""Models that others wrote, with the counts that TLC gives for them."""
+"""Public TLA+ models give the same state counts and verdicts as in TLC."""
 
 import csv
 import os

@@ -1,4 +1,4 @@
-"""`--refines`: a protocol's class against a specification, as people type it."""
+"""`comitia check --refines` checks a protocol class against a TLA+ specification."""
 
 from __future__ import annotations
 

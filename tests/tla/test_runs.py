@@ -1,4 +1,4 @@
-"""Searches: counts, verdicts and counterexamples of small specifications."""
+"""State counts, verdicts and counterexamples for small TLA+ specifications."""
 
 import pytest
 

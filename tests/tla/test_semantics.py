@@ -1,4 +1,4 @@
-"""Mistakes of an author are refused before the search, and never end in "everything holds"."""
+"""Semantic errors in a specification are reported before the search, never as success."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Temporal formulas of any shape, compared with their meaning on every short lasso."""
+"""Checking arbitrary temporal formulas agrees with their definition on every short lasso."""
 
 from itertools import pairwise, product
 from random import Random

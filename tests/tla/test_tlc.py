@@ -1,4 +1,4 @@
-"""`comitia check X.tla --tlc`, with a program in the place of Java that prints what TLC prints."""
+"""`comitia check X.tla --tlc`, with a fake `java` that prints TLC's output."""
 
 import os
 import re

@@ -1,4 +1,4 @@
-"""`comitia trace check`: what a program recorded against a specification."""
+"""`comitia trace check` validates a program's recorded trace against a specification."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ SHOWN = next(
 
 @pytest.fixture
 def outbox(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """Make a folder with the specification of the page, and go there."""
+    """Make a directory with the specification of the page, and go there."""
     monkeypatch.chdir(tmp_path)
     found = re.search(r"^```tla\n(-+ MODULE Outbox.*?)^```$", PAGE, re.M | re.S)
     assert found is not None

@@ -1,4 +1,4 @@
-"""`comitia torture`: what its clients take for a loss, and a short run of it."""
+"""`comitia torture`: how its clients detect lost writes, and a short complete run."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The judges of `comitia torture --door`: they accept right histories and refuse wrong ones."""
+"""The ZooKeeper and etcd checkers of `comitia torture` accept only correct histories."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Consus as a library: three centres in one process, with real sockets and disks."""
+"""Consus as a library: three data centres in one process, with real sockets and disks."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The library for transactions, around its protocol: a party alone in a process and its owner."""
+"""The transaction library: how a participant interacts with the application that runs it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""HTTP/2, with the library h2 as the client: it raises an error for every breach of the rules."""
+"""The HTTP/2 server, with the h2 library as a client that raises on any protocol violation."""
 
 from __future__ import annotations
 

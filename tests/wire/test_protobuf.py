@@ -1,4 +1,4 @@
-"""Protobuf and its JSON, with Google's library as the oracle for all messages of etcd."""
+"""Protobuf and its JSON mapping agree with Google's library for all etcd messages."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Replies are written in both versions of RESP as Redis writes them."""
+"""Replies are encoded in RESP2 and RESP3 exactly as Redis encodes them."""
 
 from __future__ import annotations
 

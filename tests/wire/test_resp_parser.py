@@ -1,4 +1,4 @@
-"""Commands come out of any bytes in any pieces; what is none is refused in the words of Redis."""
+"""The RESP parser handles input split anywhere, and rejects bad input with Redis' messages."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Fixtures of this folder."""
+"""Fixtures for the etcd front end: a one-member cluster and a client."""
 
 import pytest
 from etcd_cluster import Stage
@@ -6,7 +6,7 @@ from etcd_cluster import Stage
 
 @pytest.fixture
 def stage(tmp_path):
-    """A new cluster of one."""
+    """A new one-member cluster."""
     with Stage(tmp_path, options={"election_timeout_ms": 50}) as made:
         yield made
 
@@ -18,9 +18,9 @@ def client(stage):
 
 @pytest.fixture
 def short_slices(monkeypatch):
-    """Watches do one page of work in a turn, however fast the machine is.
+    """Limit watches to one page of work per turn, however fast the machine is.
 
-    Name it before `client`: the watches read these values when the first client connects.
+    List this fixture before `client`: the watches read these values when the first client connects.
     """
     for name in ("SLICE_S", "EVENT_S"):
         monkeypatch.setattr(f"comitia.frontends.etcd.watches.{name}", 0.0)

@@ -1,6 +1,6 @@
-"""The same requests get the same answers from this door and from a real etcd.
+"""The etcd front end and a real etcd give the same responses to the same requests.
 
-The door follows version 3.5.  Beside 3.4, the tests leave out what has changed since.
+The front end follows etcd 3.5.  Against 3.4, the tests skip what changed between the two.
 """
 
 from __future__ import annotations

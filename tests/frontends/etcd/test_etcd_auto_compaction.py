@@ -1,4 +1,4 @@
-"""How much history a cluster keeps: a setting of the leader, which comes through the log."""
+"""Automatic compaction follows the leader's retention setting and goes through the log."""
 
 from __future__ import annotations
 

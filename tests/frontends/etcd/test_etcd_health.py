@@ -1,4 +1,4 @@
-"""The health pages of etcd and ZooKeeper's `isro` tell what clients of their ports experience."""
+"""etcd's health endpoints and ZooKeeper's `isro` reflect what clients experience."""
 
 from __future__ import annotations
 

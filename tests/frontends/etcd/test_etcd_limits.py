@@ -1,4 +1,4 @@
-"""The limits of requests: settings of the member that receives them, checked before the log."""
+"""The member that receives a request applies its own limits before the request is logged."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The door: malformed input, JSON, passwords and certificates, maintenance, and etcdctl."""
+"""The etcd listener: malformed input, JSON, authentication, TLS, maintenance and etcdctl."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ INVALID = (16, "etcdserver: invalid auth token")
 
 
 def talk(port, data):
-    """Return all that the door says to `data` before it closes the connection."""
+    """Return all that the listener replies to `data` before it closes the connection."""
     with socket.create_connection(("127.0.0.1", port), PATIENCE_S) as connection:
         connection.sendall(data)
         return b"".join(iter(lambda: connection.recv(1 << 16), b""))

@@ -1,4 +1,4 @@
-"""Reads whose cost grows with the data: they take turns, and show one revision all the same."""
+"""Large reads run in slices between other work, and still see a single revision."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Every method against every kind of right: by gRPC, with and without the extension, and as JSON.
+"""Every method with every permission, over gRPC (with and without the extension) and JSON.
 
-A refused call must change nothing.  Each call finds the same state, which a snapshot restores.
+A denied call must change nothing.  Each call starts from the same state, restored from a snapshot.
 """
 
 from __future__ import annotations

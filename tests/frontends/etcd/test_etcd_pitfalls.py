@@ -1,4 +1,4 @@
-"""Faults that users of etcd and its imitations have reported; #n is an issue of etcd-io/etcd."""
+"""Bugs reported against etcd and compatible servers; #n is an issue of etcd-io/etcd."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A store that is out of quota, and the quota that a store gets by default."""
+"""An etcd store that has exceeded its quota, and the default quota."""
 
 import random
 import tracemalloc

@@ -1,4 +1,4 @@
-"""The transport: kinds of requests, deadlines, and clients that send or read slowly."""
+"""The etcd transport: kinds of requests, deadlines, and clients that send or read slowly."""
 
 from __future__ import annotations
 

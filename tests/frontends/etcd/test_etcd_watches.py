@@ -1,4 +1,4 @@
-"""Watches at scale: the index, the shared pass over the history, and long revisions."""
+"""Watches at scale: the watch index, the shared scan of the history, and large revisions."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What status, metrics and the dashboard learn of every service of a member."""
+"""What each service of a member reports to status, metrics and the dashboard."""
 
 from __future__ import annotations
 

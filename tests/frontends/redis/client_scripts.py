@@ -1,4 +1,4 @@
-"""Several clients of one server, line by line."""
+"""Runs a script in which each line is a command from one of several Redis clients."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from comitia.wire.redis.encoder import bulk_command
 
 
 class Scene:
-    """Clients by letter; `a?` is told something by itself."""
+    """Runs a script whose clients are named by letters; `a?` reads an unsolicited message."""
 
     def __init__(self, connect: Callable[[], Peer], version: int) -> None:
         self._connect, self._version = connect, version

@@ -1,4 +1,4 @@
-"""Clients wait for keys as they do at redis-server, whatever fills them and whatever happens."""
+"""Blocking commands wait and wake up as they do on redis-server."""
 
 from __future__ import annotations
 
@@ -318,7 +318,7 @@ def test_an_installed_snapshot_wakes_who_waits(stage: Stage, connect: Callable[[
 
 @pytest.fixture
 def hasty_stage(monkeypatch: pytest.MonkeyPatch) -> Iterator[Stage]:
-    """A member that gives up, and asks again, after a moment."""
+    """A member whose commands time out, and are retried, after a moment."""
     monkeypatch.setattr(blocked_clients, "CHECK_S", 0.05)
     stage = Stage(deadline_ms=60)
     stage.open()

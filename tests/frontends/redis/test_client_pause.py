@@ -1,4 +1,4 @@
-"""CLIENT PAUSE lets clients wait, and nothing is lost."""
+"""CLIENT PAUSE delays commands without losing any."""
 
 from __future__ import annotations
 

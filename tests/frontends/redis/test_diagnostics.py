@@ -1,4 +1,4 @@
-"""What a member tells of its work: SLOWLOG, LATENCY, MONITOR, MEMORY and INFO."""
+"""The diagnostic commands: SLOWLOG, LATENCY, MONITOR, MEMORY and INFO."""
 
 from __future__ import annotations
 

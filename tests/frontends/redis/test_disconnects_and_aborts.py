@@ -1,5 +1,6 @@
-"""What a client is told when it stops sending, when the member starts or stops, and when a command
-is given up: nothing is executed without an answer, and nothing behind a refusal.
+"""Replies when a client half-closes, a member starts or stops, or a command times out.
+
+Every executed command is answered, and nothing pipelined behind a rejected command is executed.
 """
 
 from __future__ import annotations
@@ -55,7 +56,7 @@ def let_go(stage: Stage) -> None:
 
 
 def proposed(stage: Stage, count: int = 1) -> None:
-    """Wait until `count` batches are under way."""
+    """Wait until `count` batches are in flight."""
     while len(stage.cluster.slow or []) < count:
         time.sleep(0.01)
 
@@ -183,7 +184,7 @@ def test_a_stop_does_not_wait_for_a_client_that_does_not_read(
     assert stage.front.door.connections == {}
 
 
-# -- a command is given up --
+# -- a command times out --
 
 
 @pytest.mark.slow

@@ -1,4 +1,4 @@
-"""The examples of docs/history.md run as they stand, against a served member."""
+"""The examples in docs/history.md run as printed, against a running member."""
 
 from __future__ import annotations
 

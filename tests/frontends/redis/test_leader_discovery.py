@@ -1,4 +1,4 @@
-"""Clients find the leader as they find the master of a Redis server: by ROLE, INFO and SENTINEL."""
+"""Clients find the leader as they find a Redis master: with ROLE, INFO and SENTINEL."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""No more is stored than maxmemory allows: keys go, or writes are refused."""
+"""A member enforces maxmemory by evicting keys or rejecting writes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""One value, and one connection, take no more than their share."""
+"""Limits on the size of one value and on the resources of one connection."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""redis-py against a served cluster, recorded by decorators, from threads and asyncio tasks."""
+"""The history recorder's decorators record redis-py calls from threads and asyncio tasks."""
 
 from __future__ import annotations
 

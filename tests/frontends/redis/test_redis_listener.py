@@ -1,4 +1,4 @@
-"""Redis clients notice no difference: the same bytes come back from the door and redis-server."""
+"""The Redis listener returns the same bytes as redis-server."""
 
 from __future__ import annotations
 

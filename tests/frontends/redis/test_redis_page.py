@@ -1,8 +1,8 @@
-"""docs/redis-commands.md names the commands there are, in the words of their declarations.
+"""docs/redis-commands.md lists exactly the declared commands.
+
+To regenerate its tables from the declarations:
 
     pytest tests/frontends/redis/test_redis_page.py --regenerate
-
-writes its tables down as the declarations are now.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""redis-py calls every implemented command here and at redis-server, and gets the same values."""
+"""Through redis-py, every implemented command returns the same value as on redis-server."""
 
 from __future__ import annotations
 
@@ -313,7 +313,7 @@ CALLS: list[Call] = [
 def both(
     request: pytest.FixtureRequest, port: int, redis_server: int
 ) -> Iterator[list[redis.Redis]]:
-    """A client of the door and one of redis-server, each with one connection."""
+    """A client of the front end and one of redis-server, each with one connection."""
     made = [
         redis.Redis(port=each, protocol=request.param, single_connection_client=True)
         for each in (port, redis_server)

@@ -1,4 +1,4 @@
-"""Who subscribes hears the same as at a redis-server, in the same bytes; and never less."""
+"""Subscribers receive the same bytes as from redis-server, and never miss a message silently."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Passwords and users, as clients meet them."""
+"""Authentication and ACL users, as Redis clients see them."""
 
 from __future__ import annotations
 

@@ -1,3 +1,5 @@
+"""Fixtures for the ZooKeeper front end: a one-member cluster and raw clients."""
+
 from __future__ import annotations
 
 import itertools
@@ -43,5 +45,5 @@ def other(alone: Alone) -> Raw:
 
 @pytest.fixture
 def top(other: Raw) -> str:
-    """The path of a node that belongs to this test."""
+    """The path of a new znode that belongs to this test."""
     return other(create(f"/test{next(_numbers)}")).text

@@ -1,6 +1,6 @@
 """Random requests get the same replies and events from ZooKeeper and from Comitia.
 
-Zxids and session numbers are compared by their order and identity, times not at all.
+Zxids and session IDs are compared only by order and equality; times are not compared.
 """
 
 from __future__ import annotations

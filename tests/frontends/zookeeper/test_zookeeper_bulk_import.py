@@ -1,4 +1,4 @@
-"""The requests of an import keep the tree sound, whatever nodes they carry."""
+"""Bulk import keeps the tree consistent, whatever znodes the requests contain."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Requests whose cost grows with the data: they let others in, and a reader gets all of them."""
+"""Large ZooKeeper requests do not block other clients, and readers see complete results."""
 
 from __future__ import annotations
 

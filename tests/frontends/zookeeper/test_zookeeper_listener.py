@@ -1,4 +1,4 @@
-"""The ZooKeeper port: order, limits, bad input, passwords, TLS and the words of four letters."""
+"""The ZooKeeper listener: ordering, limits, bad input, passwords, TLS, four-letter words."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Sessions on three members, which are killed and paused."""
+"""ZooKeeper sessions on a cluster of three members that are killed and paused."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""A session in the model checker: its times, and its writes over lost connections.
+"""Model checking of ZooKeeper sessions: expiry, and writes across lost connections.
 
-Each model has mutants that break one rule, and the checker must refuse them.
+Each model has mutants that break one rule, and the checker must catch them.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ class Times(NamedTuple):
     renewed: int = 0
     """Since the member asked for the last renewal that it knows to be decided."""
     asked: int | None = None
-    """Since it asked for the renewal under way."""
+    """Since it asked for the renewal in flight."""
     decided: bool = False
     """Whether the log has that renewal."""
     timed: int = 0

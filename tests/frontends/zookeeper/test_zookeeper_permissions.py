@@ -1,4 +1,4 @@
-"""Admission, identities and permissions: every operation against every kind of right."""
+"""Authentication and ACLs: every ZooKeeper operation with every permission."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Faults that ZooKeeper, its imitations or their clients have had; each test cites its report.
+"""Known bugs of ZooKeeper, compatible servers and their clients; each test cites its report.
 
 Those that need several members are in `test_zookeeper_members.py`.
 """

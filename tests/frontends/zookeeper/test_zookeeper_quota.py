@@ -1,4 +1,4 @@
-"""A tree that is out of quota."""
+"""A ZooKeeper tree that has exceeded its quota."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A client that comes back after a lost connection: its writes, and the events that it missed."""
+"""A client that reconnects: what happens to its writes, and to the events that it missed."""
 
 from __future__ import annotations
 

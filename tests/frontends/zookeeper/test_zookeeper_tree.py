@@ -1,4 +1,4 @@
-"""The machine by itself: errors, all or nothing, time, and snapshots."""
+"""The ZooKeeper state machine in isolation: errors, atomicity, time and snapshots."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ HERE = encode_identities([(b"ip", b"127.0.0.1")])
 
 
 class Writer:
-    """A session, as a front door would use it."""
+    """A session, as a front end would use it."""
 
     def __init__(self, upgraded: bool = True, time_ms: int = 1_000_000) -> None:
         self.machine, self.time_ms, self.serial = ZooKeeper(), time_ms, 0

@@ -1,4 +1,4 @@
-"""A cluster of one member with a ZooKeeper port, in a thread of the test."""
+"""A one-member cluster with a ZooKeeper listener, running in a thread of the test process."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Random requests about few nodes, so that they meet each other."""
+"""Random ZooKeeper requests on a few znodes, so that they often conflict."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A client that sends ZooKeeper's frames as they are given, and shows every frame that comes."""
+"""A raw ZooKeeper client that sends frames as given and exposes every frame it receives."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The sorted set of keys, beside a plain one."""
+"""etcd's sorted key index agrees with a plain set."""
 
 from __future__ import annotations
 

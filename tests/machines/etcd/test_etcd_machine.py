@@ -1,4 +1,4 @@
-"""The machine by itself: history, snapshots, compaction, imports, and commands that are wrong."""
+"""The etcd state machine in isolation: history, snapshots, compaction, imports, bad commands."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The machine answers as redis-server does, byte for byte."""
+"""The Redis state machine replies as redis-server does, byte for byte."""
 
 from __future__ import annotations
 
@@ -165,7 +165,7 @@ OPTIONS = st.sampled_from(
     b"NX XX GT LT GET EX PX EXAT PXAT KEEPTTL PERSIST REPLACE DB MATCH COUNT TYPE string x".split()
 )
 ARGUMENT = st.one_of(KEYS, VALUES, OPTIONS)
-# Left aside: what differs by design (cursors, dice, order), what counts down while we look, and
+# Ignored: what differs by design (cursors, randomness, order), what counts down meanwhile, and
 # what waits for other clients.
 COMPARED = sorted(
     {c.name for c in DATA if "." not in c.name and "blocking" not in c.flags}

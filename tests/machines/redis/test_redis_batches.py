@@ -1,4 +1,4 @@
-"""Many commands of one kind are executed together; nobody can tell, whatever else goes on."""
+"""Executing a batch of similar commands at once equals executing them one by one."""
 
 import random
 

@@ -1,4 +1,4 @@
-"""The rows that hashes, sets and sorted sets are made of."""
+"""The chunked dictionary that stores hashes, sets and sorted sets."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Long sequences behave as Python's own, however often they are copied."""
+"""A chunked list behaves like a Python list, however often it is copied."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What all types of values have in common: kinds, copies, snapshots, and who is told of changes."""
+"""Behaviour shared by all Redis types: type checks, copies, snapshots, change notifications."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Sixteen databases, and the levels by which members of two versions share a log."""
+"""The sixteen Redis databases, and the feature levels that let two versions share a log."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Values go to a redis-server and come from there by DUMP and RESTORE."""
+"""DUMP and RESTORE exchange values with redis-server in both directions."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A member that was restored, and one that never was, go on alike, whatever commands come."""
+"""A member restored from a snapshot behaves like one that was not, for any commands."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What HyperLogLogs and places are made of."""
+"""The algorithms behind the HyperLogLog and GEO commands."""
 
 from __future__ import annotations
 

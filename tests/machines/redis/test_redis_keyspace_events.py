@@ -1,4 +1,4 @@
-"""Changes of keys are told as redis-server tells them."""
+"""Keyspace notifications match those of redis-server."""
 
 from __future__ import annotations
 
@@ -85,7 +85,7 @@ def test_each_command_is_told_alike(peer: Callable[[], Peer]) -> None:
 def test_whatever_is_drawn_at_random_is_told_alike(kind: str, peer: Callable[[], Peer]) -> None:
     told, count = Told(peer, "KA"), 0
     for args in calls(kind, 500, 1):
-        # But for what depends on dice, order and clock.
+        # Except for what depends on randomness, order and the clock.
         if args[0] not in LEFT_OUT and not (args[0] == b"XADD" and b"*" in args):
             ours, theirs = told.of(args)
             assert ours == theirs, args

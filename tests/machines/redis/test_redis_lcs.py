@@ -1,4 +1,4 @@
-"""The longest common subsequence is the one that a table of all lengths gives, by Redis' path."""
+"""LCS returns the same subsequence and matches as Redis' dynamic-programming table."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The Redis machine is deterministic, takes its time from the log, and is copied while it works."""
+"""The Redis state machine is deterministic, uses the log's time, and snapshots while it runs."""
 
 from __future__ import annotations
 
@@ -125,7 +125,7 @@ def test_a_restored_replica_equals_and_stays_equal(
         assert one.apply(*batch) == two.apply(*batch)
     chunks = one.snapshot()
     head = next(chunks)
-    for batch in after:  # while the snapshot is under way
+    for batch in after:  # while the snapshot is being written
         one.apply(*batch)
     fill(restored, 3)
     restored.restore([head, *chunks])

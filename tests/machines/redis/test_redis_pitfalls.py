@@ -1,7 +1,7 @@
-"""Where a plain implementation of Redis on a log goes wrong, and which test would notice.
+"""Pitfalls of implementing Redis on a replicated log, each mapped to the test that covers it.
 
-Members must have one state and give one reply, whatever process, restart or clock they come from;
-and what Redis does is not always what one would write first.
+Members must agree on state and replies regardless of process, restarts and clocks, and Redis often
+differs from the obvious implementation.
 """
 
 from __future__ import annotations

@@ -1,10 +1,10 @@
-"""The machine answers whatever is drawn at random as redis-server does, byte for byte.
+"""The Redis state machine replies to random commands as redis-server does, byte for byte.
 
     pytest -m campaign tests/machines/redis/test_redis_random_calls.py
 
-sends 2,000 commands of each type for each of 50 seeds, 1,400,000 in all, in place of some thousand.
-`-k seed7-` sends those of one seed, and `--stepwise` goes on where the last run found a difference.
-1,008,000 others go through the leader of a cluster.
+sends 2,000 commands of each type for each of 50 seeds, 1,400,000 in all, instead of a few thousand.
+`-k seed7-` selects one seed, and `--stepwise` resumes at the last difference found.  Another
+1,008,000 commands go through the leader of a cluster.
 """
 
 from __future__ import annotations
@@ -75,7 +75,7 @@ def timeless(reply: Any) -> Any:
 
 
 def alike(args: Sequence[bytes], got: bytes, want: bytes) -> bool:
-    """Are these replies to `args` the same, as far as Redis promises anything?"""
+    """Are these replies to `args` the same, as far as Redis guarantees anything?"""
     if got == want:
         return True
     name = args[0].decode().upper()

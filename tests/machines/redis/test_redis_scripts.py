@@ -1,4 +1,4 @@
-"""Scripts: equal on every member, bounded, and without a trace but what their commands wrote."""
+"""Lua scripts are deterministic and bounded, and leave no state except what they wrote."""
 
 from __future__ import annotations
 

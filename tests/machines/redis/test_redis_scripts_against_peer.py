@@ -1,4 +1,4 @@
-"""Scripts see and return what they do in redis-server, byte for byte."""
+"""Lua scripts see and return the same values as on redis-server, byte for byte."""
 
 from __future__ import annotations
 
@@ -520,7 +520,7 @@ def test_functions_are_kept_and_called_alike(version: int, peer: Callable[[], Pe
     calls += [[b"FUNCTION", b"FLUSH"], [*load, BOTH.encode()], [*load, BOTH.encode()]]
     calls += [[*load, (OTHER % name).encode()] for name in ("acts", "log")]
     calls.append([b"FUNCTION", b"DELETE", b"other"])
-    # redis-server lists several functions in an order that follows from dice.
+    # redis-server lists several functions in a random order.
     calls += [*commands_of(FUNCTIONS), [*load, ALONE.encode()], *commands_of(LISTS)]
     assert [difference for args in calls if (difference := pair.differs(args))] == []
 

@@ -1,4 +1,4 @@
-"""What keeps a sorted set in order, and what is read as a score."""
+"""The score index of sorted sets, and the parsing of scores."""
 
 from __future__ import annotations
 

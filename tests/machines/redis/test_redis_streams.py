@@ -1,4 +1,4 @@
-"""Streams: what keeps entries by ID, and what a clock, a copy or a script makes of them."""
+"""Redis streams: the index of entry IDs, and the effects of clocks, copies and scripts."""
 
 from __future__ import annotations
 

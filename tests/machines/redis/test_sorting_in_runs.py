@@ -1,4 +1,4 @@
-"""A sort in several calls gives the order of one call."""
+"""A sort that is split into several runs gives the same order as a single sort."""
 
 from operator import itemgetter
 from random import Random

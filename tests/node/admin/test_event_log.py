@@ -1,4 +1,4 @@
-"""What has happened to a node is known afterwards, also after a restart."""
+"""A node's event log records elections, membership and disk events, and survives restarts."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Who is answered over HTTP: requests as programs of all kinds write them, and no page's form."""
+"""The admin HTTP server accepts requests from ordinary clients and rejects browser forms."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""HTTP of a node that stops: who waits is answered, who does not read is cut off."""
+"""At shutdown, the HTTP server answers waiting clients and drops those that do not read."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Alerts and dashboard are about metrics that exist, and Prometheus takes them."""
+"""The shipped alerts and dashboard use existing metrics, and Prometheus accepts them."""
 
 from __future__ import annotations
 

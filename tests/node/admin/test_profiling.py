@@ -1,4 +1,4 @@
-"""A node that runs can be looked into."""
+"""Profiling a running node and changing its log level."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Under systemd a node counts as started as soon as it listens, and says how it is."""
+"""A node tells systemd that it is ready as soon as it listens, and reports its status."""
 
 from __future__ import annotations
 

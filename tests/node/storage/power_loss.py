@@ -1,8 +1,8 @@
-"""A disk that knows what is durable: what a power loss may leave of a directory, at any moment.
+"""A simulated disk that computes what a power loss may leave of a directory at any moment.
 
-A file's bytes are durable after a sync of that file, and a name after a sync of its directory; of
-anything else a power loss keeps what it likes, sector by sector and name by name.  After a sync
-that failed the kernel takes the bytes for written, and they are not.
+A file's bytes are durable after a sync of that file, and its name after a sync of its directory.
+Anything else may or may not survive, sector by sector and name by name.  After a failed sync the
+kernel treats the bytes as written, although they are not.
 
 Only one thread may use the disk at a time.
 """

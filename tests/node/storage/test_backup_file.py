@@ -1,4 +1,4 @@
-"""A backup shows one moment, and is believed only when every byte of it is as it was written."""
+"""A backup captures one point in time, and is accepted only if every byte is intact."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Disks that were copied while the cluster ran: of one moment, or one after another."""
+"""Restarting from disks copied from a running cluster, all at once or at different times."""
 
 from __future__ import annotations
 

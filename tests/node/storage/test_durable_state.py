@@ -1,4 +1,4 @@
-"""Storage: commits come back, in order, whoever syncs; a full disk loses nothing."""
+"""Durable state: commits are confirmed in order, and a full disk loses nothing."""
 
 from __future__ import annotations
 

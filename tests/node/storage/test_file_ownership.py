@@ -1,4 +1,4 @@
-"""A data folder with files of another user (rqlite/rqlite #1010: started as root once)."""
+"""A data directory with another user's files (rqlite/rqlite #1010: once started as root)."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ SEGMENT = "wal/0000000000000001.wal"
 
 @pytest.fixture
 def data(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """A folder of another user than the node's, which is a number without a name."""
+    """A directory owned by another user than the node's, whose UID has no name."""
     for name in ("wal", "snapshots", "lost+found"):
         (tmp_path / name).mkdir()
     for name in ("lock", "identity", SEGMENT):

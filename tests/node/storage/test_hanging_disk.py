@@ -1,4 +1,4 @@
-"""A disk that neither does what it is asked nor refuses: its node says so, and the others serve."""
+"""A node whose disk hangs reports it, and the other nodes keep serving."""
 
 from __future__ import annotations
 

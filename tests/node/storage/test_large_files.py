@@ -1,4 +1,4 @@
-"""Large files are synced while they grow: one sync of all of it would stop every log there."""
+"""Large files are synced as they grow, since one big sync would stall every log on the disk."""
 
 from __future__ import annotations
 

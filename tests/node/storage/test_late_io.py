@@ -1,4 +1,4 @@
-"""Work that comes late harms no file that the log, or the folder's next user, relies on."""
+"""Late I/O damages no file that the log or the data directory's next user relies on."""
 
 from __future__ import annotations
 

@@ -49,7 +49,7 @@ def test_large_items_behind_many_small_ones_make_no_large_part_of_a_rewritten_lo
 
 
 def play(directory: Path, scene: Callable[[Cluster, Host], Awaitable[None]]) -> None:
-    """Play a scene with three hosts, whose leader has room for 20 of the values in its log."""
+    """Run a scenario with three hosts, whose leader's log has room for 20 of the values."""
 
     async def life() -> None:
         cluster = Cluster(directory, trailing_entries=4)

@@ -1,4 +1,4 @@
-"""A piece of a file is known by the root of the file's tree, and no other passes for it."""
+"""A Merkle proof accepts each piece of a file and rejects any other data."""
 
 from __future__ import annotations
 

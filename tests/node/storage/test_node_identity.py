@@ -1,4 +1,4 @@
-"""Members that look at each other's papers: real disks and sockets, in one event loop."""
+"""Members verify each other's identity, with real disks and sockets in one event loop."""
 
 from __future__ import annotations
 
@@ -192,7 +192,7 @@ def test_data_older_than_papers_get_one_cluster_id_at_their_next_start(tmp_path:
     ("told", "lost"),
     [
         ((b"", b""), False),  # a new cluster
-        ((b"old", b""), False),  # one liar among them
+        ((b"old", b""), False),  # one of them may be Byzantine
         ((b"old", b"old"), True),
     ],
 )

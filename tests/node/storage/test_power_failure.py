@@ -1,4 +1,4 @@
-"""Whenever the power fails, a node starts again from its data folder, with all that it promised."""
+"""After a power failure at any moment, a node restarts with all that it had acknowledged."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ WHO = Identity("test", 1, "raft", 1)
 
 @pytest.fixture
 def disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Disk:
-    """The disk around the data folder, whose own name must become durable too."""
+    """The disk around the data directory, whose own name must become durable too."""
 
     def at_once(self: IOThread, work: Callable[[], object]) -> IOJob[object]:
         (piece := IOJob(work)).run()
@@ -173,7 +173,7 @@ def test_a_received_snapshot_is_durable_before_the_log_starts_with_it(live, tmp_
 
 
 def restarted(disk: Disk) -> Path:
-    """Lose all that was not synced; return the folder."""
+    """Lose all that was not synced; return the directory."""
     disk.replace(disk.after_power_loss(None))
     return disk.directory
 

@@ -1,4 +1,4 @@
-"""A member hands over a received snapshot only if it is whole, and stores no more than that."""
+"""A received snapshot is used only if it is intact, and cannot exceed its announced size."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Whatever a crash leaves, the log opens again and gives the last durable state, and no other."""
+"""After any crash, the write-ahead log reopens with exactly the last durable state."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A host whose disk is a whole window behind waits for it without using the processor."""
+"""A host whose disk is a full window behind waits for it without spinning."""
 
 from __future__ import annotations
 

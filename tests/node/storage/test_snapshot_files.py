@@ -1,4 +1,4 @@
-"""Snapshot files: whole and sound, or refused by name and offset."""
+"""A snapshot file is read back intact, or rejected with its name and the damaged offset."""
 
 from __future__ import annotations
 

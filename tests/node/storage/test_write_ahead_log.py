@@ -1,4 +1,4 @@
-"""The write-ahead log: what was synced comes back, and damage is repaired or refused."""
+"""The write-ahead log returns all synced frames, and repairs or rejects damage."""
 
 from __future__ import annotations
 

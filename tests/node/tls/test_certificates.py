@@ -1,4 +1,4 @@
-"""Certificates as files, connections that they encrypt, and what people are told about them."""
+"""Certificate files, the TLS connections that use them, and the related error messages."""
 
 from __future__ import annotations
 
@@ -216,7 +216,7 @@ def of_the_page(mark: str) -> str:
 
 
 def signed(folder: Path, authority: str = USAGE, node: str = HOSTS) -> Path:
-    """Return the folder of n1, made as the page does, with these extensions instead."""
+    """Return the directory of n1, made as the page does, with these extensions instead."""
     text = of_the_page("certificates").replace(USAGE, authority).replace("in 1 2 3", "in 1")
     type_in(folder, re.sub(r'"subjectAltName[^"]*"', f'"{node}"', text))
     return folder / "certs" / "n1"

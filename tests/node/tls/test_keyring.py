@@ -1,4 +1,4 @@
-"""Keys as files, and connections on which everybody is who the number says."""
+"""Key files, and connections that authenticate each peer's node ID."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Encrypted ports let in who speaks TLS, also while others only open connections."""
+"""A TLS listener admits TLS clients even while others hold idle connections open."""
 
 from __future__ import annotations
 

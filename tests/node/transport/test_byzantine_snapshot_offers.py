@@ -1,4 +1,4 @@
-"""Snapshots that nobody needs, that would fill the disk, or that are false, are not received."""
+"""A node declines snapshots that it does not need, that would fill its disk, or that are forged."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Names of hosts: several addresses, of which some lead nowhere, and name servers that are slow."""
+"""Dialing host names that have unreachable addresses or slow name servers."""
 
 from __future__ import annotations
 

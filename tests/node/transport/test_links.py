@@ -1,4 +1,4 @@
-"""Links: unidentified, liars and noise are refused with a reason; nobody else notices."""
+"""Peer links reject unidentified peers, impostors and garbage without disturbing other links."""
 
 from __future__ import annotations
 

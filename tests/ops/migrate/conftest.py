@@ -1,4 +1,4 @@
-"""A cluster of one node with all front doors, and the `comitia` command beside it."""
+"""Fixtures for migrations: a one-node cluster with front ends, and the `comitia` command."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ __all__ = ["peer", "port", "redis_server", "stage"]
 
 @pytest.fixture
 def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[..., LocalCluster]]:
-    """Starts a node with one further front door, and with settings."""
+    """A function that starts a node with one additional front end and the given settings."""
     started: list[LocalCluster] = []
     for name in ("tls", "user", "password"):  # commands set them for the whole process
         monkeypatch.setattr(credentials, name, getattr(credentials, name))
@@ -42,7 +42,10 @@ def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[.
 
 @pytest.fixture
 def move() -> Callable[..., Any]:
-    """Runs a command that must end with `code`, if given; returns its JSON, or else its error."""
+    """A function that runs a subcommand and returns its JSON output or its error message.
+
+    The subcommand must exit with `code`, unless that is None.
+    """
 
     def run(*words: object, code: int | None = 0) -> Any:
         result = CliRunner().invoke(main, [*map(str, words), "-o", "json"], catch_exceptions=False)

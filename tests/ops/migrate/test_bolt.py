@@ -1,4 +1,4 @@
-"""Files of bbolt and snapshots of etcd: written, read back, and damaged."""
+"""Writing and reading bbolt files and etcd snapshots, including damaged ones."""
 
 from __future__ import annotations
 

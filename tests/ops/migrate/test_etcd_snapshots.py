@@ -1,4 +1,4 @@
-"""A snapshot of the real etcd moves into a cluster, and the cluster's keys move back."""
+"""A snapshot of a real etcd is imported into a cluster and exported again."""
 
 from __future__ import annotations
 

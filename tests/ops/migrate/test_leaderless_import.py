@@ -1,4 +1,4 @@
-"""A cluster without a log takes strings too, although it cannot list its keys."""
+"""A leaderless cluster can import strings, although it cannot list its keys."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`comitia import` brings what a Redis or Valkey server left on its disk into a cluster."""
+"""`comitia import` loads the data files of a Redis or Valkey server into a cluster."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""An append-only file leads to the values that its server had, or names the keys that it cannot."""
+"""Replaying an append-only file restores the server's values, or names the keys it cannot."""
 
 from __future__ import annotations
 

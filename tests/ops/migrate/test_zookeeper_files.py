@@ -1,4 +1,4 @@
-"""The files of the real ZooKeeper lead to the tree that it served, or are refused."""
+"""The data files of a real ZooKeeper are imported as the tree that it served, or rejected."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A tree moves from the real ZooKeeper into a cluster, and back."""
+"""A tree is copied from a real ZooKeeper into a cluster, and back."""
 
 from __future__ import annotations
 

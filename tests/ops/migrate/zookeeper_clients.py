@@ -1,4 +1,4 @@
-"""A client of ZooKeeper, or of a cluster, that owns the protected nodes of these tests."""
+"""A ZooKeeper client that is authenticated as the owner of these tests' protected znodes."""
 
 from __future__ import annotations
 

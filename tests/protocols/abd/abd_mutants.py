@@ -1,4 +1,4 @@
-"""ABD with one line broken.  A check that lets them live proves nothing."""
+"""Mutants of ABD, each with one line broken, which the checks must catch."""
 
 from __future__ import annotations
 

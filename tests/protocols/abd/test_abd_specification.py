@@ -1,4 +1,4 @@
-"""Abd.tla refuses the steps of a broken register."""
+"""Abd.tla rejects the steps of broken ABD variants."""
 
 from dataclasses import replace
 

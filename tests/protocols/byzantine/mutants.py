@@ -1,4 +1,4 @@
-"""Generals with one line broken; each must be caught."""
+"""Mutants of the Byzantine Generals algorithms, each with one line broken."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The Byzantine Generals: theorems held by exhaustion, mutants killed, messages counted."""
+"""The Byzantine Generals: exhaustive checks of the theorems, mutants and message counts."""
 
 from __future__ import annotations
 
@@ -286,7 +286,7 @@ def test_the_specification_allows_honest_generals_to_lose_against_too_many(kind,
 
 
 def replay(kind: type[General], n: int, m: int, traitors: set[int], found: Search) -> set[str]:
-    """What the promises say of the run that a search reports."""
+    """What the invariants say of the run that a search reports."""
     ids = tuple(range(1, n + 1))
     nodes = {id: kind(id, ids, m, ATTACK) for id in ids if id not in traitors}
     for general in nodes.values():

@@ -1,4 +1,4 @@
-"""CASPaxos with one line broken.  A check that lets them live proves nothing."""
+"""Mutants of CASPaxos, each with one line broken, which the checks must catch."""
 
 from __future__ import annotations
 
@@ -81,7 +81,7 @@ class CollectsWhatAQuorumAccepted(CasPaxos):
 
 
 class GoesOnWithPromisesFromBeforeTheDeletion(CasPaxos):
-    """A proposer told of a deletion forgets its cache, but not the phase 1 that is under way."""
+    """A proposer told of a deletion forgets its cache, but not the phase 1 that is in flight."""
 
     def on_invalidate(self, src: NodeId, message: Invalidate, out: Out) -> None:
         before = self.operations

@@ -1,4 +1,4 @@
-"""A few nodes and the messages between them, moved by hand: for stories with a known plot."""
+"""A manually driven CASPaxos cluster, for tests that script each message."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ Match = Callable[[NodeId, NodeId, Message], bool]
 
 
 class Voice(Out):
-    """What one node says goes into the story."""
+    """Passes one node's output on to the scripted cluster."""
 
     def __init__(self, story: Story, id: NodeId) -> None:
         self.story, self.id = story, id

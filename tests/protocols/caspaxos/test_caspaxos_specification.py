@@ -1,4 +1,4 @@
-"""CasPaxos.tla refuses the steps of a broken proposer or acceptor."""
+"""CasPaxos.tla rejects the steps of a broken proposer or acceptor."""
 
 from dataclasses import replace
 

@@ -1,4 +1,4 @@
-"""What one register promises, told as stories."""
+"""The guarantees of a single CASPaxos register, in scripted runs."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Deletion (section 3.1): no trace is left, and what was deleted does not come back."""
+"""Deletion (section 3.1) leaves no trace, and a deleted value never reappears."""
 
 from __future__ import annotations
 

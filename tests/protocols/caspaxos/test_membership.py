@@ -1,4 +1,4 @@
-"""Change of membership (section 2.3), walked for real, and what skipping a rescan does."""
+"""Membership changes (section 2.3) step by step, and what goes wrong without the rescan."""
 
 from __future__ import annotations
 

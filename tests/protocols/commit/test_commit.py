@@ -1,4 +1,4 @@
-"""Atomic commitment in every order: what holds, what blocks, what splits."""
+"""Model checking of atomic commitment: when each protocol is safe, blocks or disagrees."""
 
 from __future__ import annotations
 

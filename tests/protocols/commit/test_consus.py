@@ -1,4 +1,4 @@
-"""Consus in every order of events and under all faults; each broken rule is caught."""
+"""Consus in the model checker and under all simulated faults; each mutant is caught."""
 
 from __future__ import annotations
 

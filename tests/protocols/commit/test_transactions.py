@@ -1,4 +1,4 @@
-"""Many transactions in few processes, under crashes and losses in thousands of random orders."""
+"""Many concurrent transactions under crashes and message loss, in thousands of random orders."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Multi-Paxos, driven by hand."""
+"""A manually driven Multi-Paxos cluster."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ class PaxosWorld(HandWorld):
                 promise.on_request(1, Propose(value.encode()))
 
     def proposals(self, kind: type[Message], **where: int) -> list[Any]:
-        """The messages of `kind` under way."""
+        """The messages of `kind` in flight."""
         return [message for _, _, message in self.find(kind, **where)]
 
     def pass_on(self, kind: type[Message], src: int = 0, to: int = 0) -> list[Flying]:
@@ -49,7 +49,7 @@ class PaxosWorld(HandWorld):
             self.fire(id, "lease", settle=False)
 
     def stand(self, id: int, *silent: int, settle: bool = True) -> None:
-        """`id` loses patience, after its own lease and those of `silent` have ended."""
+        """`id` times out, after its own lease and those of `silent` have ended."""
         for other in (id, *silent):
             if "lease" in self.timers[other]:
                 self.fire(other, "lease", settle=False)

@@ -1,5 +1,6 @@
-"""Multi-Paxos with one line broken: the test of the rule notices at once.  Most of these mistakes
-take the simulator a rare coincidence.
+"""Each Multi-Paxos mutant is killed by the test of the rule that it breaks.
+
+The simulator would need a rare coincidence to catch most of them.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Multi-Paxos' promises themselves: what they must let pass, and what they must not."""
+"""The Multi-Paxos invariants accept correct states and reject incorrect ones."""
 
 from __future__ import annotations
 

@@ -1,6 +1,4 @@
-"""Multi-Paxos with one line broken: the simulator catches each, or else its rule's own test does
-(`test_multipaxos_broken_rules.py`).
-"""
+"""The simulator catches Multi-Paxos mutants; `test_multipaxos_broken_rules.py` has the rest."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Reads without a slot: leases and rounds (Paxos Made Live, section 5.2)."""
+"""Reads that bypass the log, by lease or by a quorum round (Paxos Made Live, section 5.2)."""
 
 from __future__ import annotations
 

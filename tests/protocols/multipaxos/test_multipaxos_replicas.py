@@ -1,4 +1,4 @@
-"""Replicas: performing, catching up, forgetting (PMMC, figure 1; Paxos Made Live, section 5)."""
+"""Replicas: execution, catch-up and compaction (PMMC, figure 1; Paxos Made Live, section 5)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""MultiPaxos.tla refuses the steps of a broken protocol."""
+"""MultiPaxos.tla rejects the steps of broken Multi-Paxos variants."""
 
 import pytest
 from refinements import CLIENTS, READS, REFINEMENT, TOO_LITTLE, breaking, explored, refused

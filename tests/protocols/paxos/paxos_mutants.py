@@ -1,4 +1,4 @@
-"""Synod and Fast Paxos with one line broken.  A check that lets them live proves nothing."""
+"""Mutants of Synod and Fast Paxos, each with one line broken, which the checks must catch."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Members far from each other: answers take longer than a proposer waits for them at first."""
+"""Paxos chooses a value even if round trips exceed the proposer's initial timeout."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ class Far(Out):
 @pytest.mark.parametrize("make", [Synod, FastPaxos])
 @pytest.mark.parametrize("delay_ms", [1, 60, 450])
 def test_a_value_is_chosen_however_far_the_members_are(make: Any, delay_ms: int) -> None:
-    """Every try was given up after the same time: 100 ms away, nothing was ever chosen."""
+    """Every attempt had the same timeout: at a distance of 100 ms, nothing was ever chosen."""
     far = Far(make, delay_ms)
     for id, node in far.nodes.items():
         far.at = id

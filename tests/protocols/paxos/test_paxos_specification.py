@@ -1,4 +1,4 @@
-"""Paxos.tla refuses the steps of a broken Synod, and FastPaxos.tla those of broken Fast Paxos."""
+"""Paxos.tla and FastPaxos.tla reject the steps of broken Synod and Fast Paxos variants."""
 
 from dataclasses import replace
 

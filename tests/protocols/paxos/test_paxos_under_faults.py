@@ -1,4 +1,4 @@
-"""Synod and Fast Paxos in the simulator: every fault, then everybody learns the choice."""
+"""Synod and Fast Paxos choose one value under all simulated faults, and all nodes learn it."""
 
 from __future__ import annotations
 

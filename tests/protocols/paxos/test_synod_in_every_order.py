@@ -1,4 +1,4 @@
-"""Synod, explored whole: what holds, what each broken line does, which quorums do not work."""
+"""Exhaustive model checking of Synod: its invariants, its mutants and unsafe quorum systems."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""PBFT among liars: every attack, with crashes, loss and partitions; and one liar too many."""
+"""PBFT tolerates f Byzantine nodes under every attack and fault, and fails with f + 1."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ EACH_NUMBER = pytest.mark.parametrize(
 
 
 def clean(seeds: range, settings: Settings) -> int:
-    """Check that no seed fails, with all liars that are borne or as many as are asked for; return
+    """Check that no seed fails, with the most Byzantine nodes or as many as are asked for; return
     what was served.
     """
     served = 0

@@ -1,4 +1,4 @@
-"""What PBFT's promises take for broken, and what not."""
+"""The PBFT invariants accept correct states and reject incorrect ones."""
 
 from __future__ import annotations
 

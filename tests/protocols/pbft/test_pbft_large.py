@@ -1,4 +1,4 @@
-"""What is large finds its place in the order, whatever came before it."""
+"""Large requests are ordered, whatever requests came before them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""One false message at a time: what a liar says, and nobody acts on."""
+"""Correct replicas ignore false messages from a Byzantine node, tested one message at a time."""
 
 from __future__ import annotations
 
@@ -71,7 +71,7 @@ def test_a_vote_of_an_older_view_says_nothing_in_the_next() -> None:
 
 
 def test_votes_for_places_beyond_the_window_are_not_kept() -> None:
-    """Else a liar could fill the memory of the others."""
+    """Otherwise a Byzantine replica could fill the memory of the others."""
     cluster = world()
     for kind in (Prepare, Commit):
         for sequence in (0, 257, 1 << 40):
@@ -233,7 +233,7 @@ def test_a_view_begins_once_whatever_else_its_primary_proves() -> None:
     assert [proposal.batch for proposal in accepted.values()] == [X]
 
 
-# Patience.
+# Timeouts.
 
 
 def test_each_view_in_vain_gets_twice_the_time_once_a_quorum_has_left_for_it() -> None:

@@ -1,4 +1,4 @@
-"""A replica that has lost its disk takes part again, and contradicts nothing that it has said."""
+"""A replica that lost its disk rejoins without contradicting its earlier messages."""
 
 from __future__ import annotations
 
@@ -130,7 +130,7 @@ def test_who_restarts_before_it_votes_again_knows_that_it_has_forgotten() -> Non
 
 
 def test_a_view_is_late_enough_when_a_quorum_of_others_has_not_been_there() -> None:
-    """What may have voted in view 4 left for 5 at most: 5 it is, whatever a liar says."""
+    """A replica that may have voted in view 4 left for 5 at most: so 5, whatever others claim."""
     node = PbftReplica(7, tuple(range(1, 8)), *lone(7))
     node.forgotten = True
     for id, view in enumerate((3, 4, 900, 4)):

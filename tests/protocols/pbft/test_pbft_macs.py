@@ -1,4 +1,4 @@
-"""PBFT without signatures: what many say counts, and nothing that one shows."""
+"""PBFT with MACs instead of signatures: replicas trust matching messages, not forwarded proofs."""
 
 from __future__ import annotations
 
@@ -220,7 +220,7 @@ def test_what_has_prepared_at_a_quorum_is_carried_on_whatever_a_liar_says() -> N
     old, new = prepared(X), prepared(Y, view=1)
     honest = account(1, old), account(2, seen=(old,))
     assert replica().decide((*honest, account(3))) == (0, (X,))
-    # The liar invents that another batch has prepared since: nobody else has accepted that.
+    # The Byzantine node claims that another batch prepared since: nobody else accepted that.
     assert replica().decide((*honest, account(3, new))) is None, "another must tell"
     assert replica().decide((*honest, account(3, new), account(4, old))) == (0, (X,))
 

@@ -1,4 +1,4 @@
-"""Members change where replicas sign nothing else: what others must be shown is signed."""
+"""Membership changes in PBFT with MACs, where only the proofs of a change are signed."""
 
 from __future__ import annotations
 

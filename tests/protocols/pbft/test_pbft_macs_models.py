@@ -1,4 +1,4 @@
-"""Every order of events in a change of view without signatures, with one liar."""
+"""Model checking of PBFT's view change with MACs and one Byzantine node."""
 
 from __future__ import annotations
 

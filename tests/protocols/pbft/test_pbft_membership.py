@@ -1,4 +1,4 @@
-"""Members come and go: one configuration ends, and the next begins, at one place for everybody."""
+"""PBFT membership changes: all replicas switch configuration at the same sequence number."""
 
 from __future__ import annotations
 
@@ -164,7 +164,7 @@ def test_what_old_members_have_committed_behind_the_end_is_void() -> None:
     assert not node.is_committed(void)
     new = tuple(o.shown(Commit(VIEWS, end + 1, digest(()), o.id)) for o in old)
     assert node.is_committed(Committed((), new))
-    # Nor has it prepared, in what a liar tells when views change.
+    # Nor has it prepared, in what a Byzantine node reports in a view change.
     for view, proves in ((0, False), (VIEWS, True)):
         place = view, end + 1, digest(())
         chosen = old[0].shown(PrePrepare(*place, node.primary_of(view)))

@@ -1,4 +1,4 @@
-"""Every order of events in small worlds of PBFT with one liar, and mistakes found there."""
+"""Model checking of small PBFT clusters with one Byzantine node, and of mutants."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def explore(model: Model) -> Report:
 
 
 def saying(model: Model, liar: NodeId, script: list[tuple[NodeId, Message]]) -> Model:
-    """Return `model`, whose liar says something else."""
+    """Return `model`, whose Byzantine node says something else."""
     made = partial(Traitor, liar, tuple(script), OPTIONS)
     return replace(model, nodes={**model.nodes, liar: made})
 
@@ -95,7 +95,7 @@ def recast(replica: type[Bounded] = Impatient) -> Model:
 
 
 class Restless(Impatient):
-    """A replica that may lose patience again in view 1."""
+    """A replica that may time out again in view 1."""
 
     def start_view_change(self, view: int, out: Out) -> None:
         super().start_view_change(view, out)

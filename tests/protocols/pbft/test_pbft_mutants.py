@@ -1,4 +1,4 @@
-"""PBFT with one line broken: liars, or faults alone, must show it every time."""
+"""Every PBFT mutant is caught, by Byzantine nodes or by ordinary faults."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def signs_no_kind(self: PbftReplica, message: S) -> bool:
 
 
 def lying(*attacks: str, nodes: int = 4, steps: int = 1500, **more: object) -> Settings:
-    """As many liars as `nodes` bear."""
+    """The number of Byzantine nodes that `nodes` replicas tolerate."""
     settings = Settings(nodes=nodes, liars=(nodes - 1) // 3, attacks=attacks, steps=steps)
     return replace(settings, **more)  # type: ignore[arg-type]
 

@@ -1,4 +1,4 @@
-"""A liar may send anything that decodes: replicas go on, and still agree."""
+"""Replicas keep running and agreeing whatever well-formed messages a Byzantine node sends."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ LIAR = 4
 
 
 class Babble:
-    """Makes messages of every type out of thin air, signed by the liar."""
+    """Generates arbitrary messages of every type, signed by the Byzantine node."""
 
     def __init__(self, random: Random, liar: PbftReplica) -> None:
         self.random, self.liar = random, liar

@@ -1,4 +1,4 @@
-"""Read-only requests: a quorum of replicas shows whatever was executed anywhere before."""
+"""Read-only requests: a quorum of replies reflects everything that was executed before."""
 
 from __future__ import annotations
 

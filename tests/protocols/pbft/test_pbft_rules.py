@@ -1,4 +1,4 @@
-"""PBFT with signatures, rule by rule, driven by hand."""
+"""The rules of PBFT with signatures, each in a scripted run."""
 
 from __future__ import annotations
 
@@ -294,7 +294,7 @@ def test_prepared_takes_different_backups_and_the_same_digest() -> None:
 
 
 def test_a_prepare_is_no_commit() -> None:
-    """R-domains: signatures over the same bytes let a liar make one of the other."""
+    """R-domains: signatures over the same bytes let an attacker pass one off as the other."""
     chosen = pre_prepare(batch("x"))
     prepares = votes(Prepare, chosen, 1, 2, 3)
     recast = tuple(Commit(v.view, v.sequence, v.digest, v.replica, v.signature) for v in prepares)
@@ -581,7 +581,7 @@ def test_a_view_change_with_anything_unproved_is_dropped_and_hides_nothing() -> 
 
 
 def new_view(*asking: ViewChange, without: int = 0, view: int = 1) -> NewView:
-    """What the primary of `view` makes of these; a liar leaves the last `without` out."""
+    """What the primary of `view` makes of these; a faulty one omits the last `without`."""
     stable, batches = replica().choose(asking)
     chosen = tuple(
         pre_prepare(what, view, number) for number, what in enumerate(batches, stable.sequence + 1)
@@ -619,7 +619,7 @@ def test_a_view_is_left_when_one_correct_replica_has_left_it_and_not_for_a_liar(
 
 
 def leave(cluster: HandWorld, *members: NodeId) -> None:
-    """These have lost patience with their primary."""
+    """These replicas have timed out on their primary."""
     for id in members:
         node = cluster.nodes[id]
         cluster.step(id, partial(node.start_view_change, node.view + 1))
@@ -668,7 +668,7 @@ def test_who_has_left_a_view_accepts_nothing_in_it() -> None:
     assert not cluster.find(Prepare, src=3)
 
 
-# Liars who are caught.
+# Byzantine nodes that are detected.
 
 
 def test_who_signs_what_no_correct_replica_signs_is_suspected_and_nobody_else() -> None:

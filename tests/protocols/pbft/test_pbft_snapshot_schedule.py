@@ -1,4 +1,4 @@
-"""Snapshots that can be proved, though no host is as fast as another."""
+"""Enough replicas take the same snapshots to prove them, although their speeds differ."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Pbft.tla refuses the steps of a broken protocol."""
+"""Pbft.tla rejects the steps of broken PBFT variants."""
 
 import pytest
 from refinements import CLIENTS, REFINEMENT, TOO_LITTLE, breaking, explored, refused

@@ -1,4 +1,4 @@
-"""Tentative execution: what has prepared is executed early, and taken back if it does not come."""
+"""Tentative execution: a prepared batch runs early, and is rolled back unless it commits."""
 
 from __future__ import annotations
 

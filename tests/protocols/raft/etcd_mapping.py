@@ -1,4 +1,4 @@
-"""The class `Raft` in the words of etcd's specification, `tla/etcdraft.tla` of etcd-io/raft.
+"""A refinement mapping from the class `Raft` to `tla/etcdraft.tla` of etcd-io/raft.
 
     comitia check tests/protocols/raft/etcd_mapping.py:PROTOCOL --refines FOLDER/etcdraft.tla
 

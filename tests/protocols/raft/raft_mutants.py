@@ -1,7 +1,7 @@
-"""Raft with one line broken, many times over: each must be caught, or our checks prove nothing.
+"""Mutants of Raft, each with one line broken, which the checks must catch.
 
-`test_raft_mutants.py` has the test of the rule that each breaks, and what the simulator needs to
-find it; `test_raft_models.py` the shortest run in which some of them show.
+`test_raft_mutants.py` lists the test of the rule that each one breaks, and the simulator settings
+that expose it.  `test_raft_models.py` finds the shortest counterexample for some of them.
 """
 
 from __future__ import annotations

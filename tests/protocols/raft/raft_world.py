@@ -1,4 +1,4 @@
-"""Raft's servers, driven by hand: elections by name, and terms."""
+"""A manually driven Raft cluster, with helpers for elections and terms."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Chapter 5: snapshots take the place of the log's beginning."""
+"""Log compaction: snapshots replace a prefix of the log (Raft thesis, chapter 5)."""
 
 from __future__ import annotations
 

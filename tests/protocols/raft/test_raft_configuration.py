@@ -1,4 +1,4 @@
-"""Majorities, joint majorities, and the way from one configuration to another (chapter 4)."""
+"""Majorities, joint majorities and configuration changes (Raft thesis, chapter 4)."""
 
 from __future__ import annotations
 

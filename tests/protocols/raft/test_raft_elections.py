@@ -1,4 +1,4 @@
-"""Sections 3.4, 3.6.1, 4.2.3, 6.2 and 9.6: who leads, and who may not."""
+"""Leader election (Raft thesis, sections 3.4, 3.6.1, 4.2.3, 6.2 and 9.6)."""
 
 from __future__ import annotations
 

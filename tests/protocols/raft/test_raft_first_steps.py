@@ -1,4 +1,4 @@
-"""A cluster elects, replicates, commits, and starts again."""
+"""Raft basics: a cluster elects a leader, replicates, commits and restarts."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Five bugs that were reproduced in the Python library most used today: none may exist here.
+"""Five bugs reproduced in the most widely used Python Raft library do not occur here.
 
-Each test tells the story in which that library loses an acknowledged write or a healthy leader.
-`raft_mutants.py` holds the same bugs as mutants, which the simulator must find.
+Each test replays the run in which that library loses an acknowledged write or a healthy leader.
+`raft_mutants.py` has the same bugs as mutants, which the simulator must find.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Raft's promises themselves: what they must let pass, and what they must not."""
+"""The Raft invariants accept correct states and reject incorrect ones."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def take_over(promise: StateMachineSafety, node: Raft, index: int) -> None:
 
 
 def test_a_second_snapshot_may_come_while_what_followed_the_first_waits_for_the_disk() -> None:
-    """Found by a campaign, one seed in 17,670: it was the promise that erred, not the server."""
+    """Found by a campaign, one seed in 17,670: the invariant was wrong, not the server."""
     promise, node = StateMachineSafety(), World().nodes[1]
     for index in (1, 3):
         take_over(promise, node, index)

@@ -1,7 +1,8 @@
-"""Cuts that last: whatever links are dead, one way or both, terms come to rest, and where somebody
-can talk to a majority one such leads (PreVote, section 9.6; CheckQuorum, 6.2).
+"""Raft stabilizes under any permanent partition, one-way or two-way.
 
-Omni-Paxos (EuroSys 2023) lists partial partitions in which protocols without both elect for ever.
+Terms stop growing, and if some server can reach a majority, such a server leads (PreVote, section
+9.6; CheckQuorum, 6.2).  Omni-Paxos (EuroSys 2023) lists partial partitions in which protocols
+without both hold elections forever.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Chapter 4: servers come and go while the cluster works."""
+"""Membership changes in a running cluster (Raft thesis, chapter 4)."""
 
 from __future__ import annotations
 

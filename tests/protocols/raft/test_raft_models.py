@@ -1,7 +1,7 @@
-"""Every order of events in small worlds of Raft, and mutants that only such a search finds fast.
+"""Model checking of small Raft clusters, and of mutants that the simulator finds slowly.
 
-What a crash between two answers breaks (a vote forgotten, a vote that leaves before the disk) takes
-the simulator thousands of seeds; here it takes a second, and the story is the shortest there is.
+A bug that needs a crash between two replies (a forgotten vote, or one sent before the sync) takes
+the simulator thousands of seeds.  The model checker finds the shortest counterexample in a second.
 """
 
 from __future__ import annotations

@@ -1,6 +1,4 @@
-"""Each mutant of `raft_mutants.py` is caught: by the test of its rule, at once, and many of them by
-the simulator, which knows no rules, only promises.
-"""
+"""Every Raft mutant is killed by the test of its rule, and many also by the simulator."""
 
 from __future__ import annotations
 

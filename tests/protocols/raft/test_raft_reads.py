@@ -1,4 +1,4 @@
-"""Section 6.4: reads that are linearizable without writing to the log."""
+"""Linearizable reads that do not write to the log (Raft thesis, section 6.4)."""
 
 from __future__ import annotations
 

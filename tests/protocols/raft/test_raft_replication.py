@@ -1,4 +1,4 @@
-"""Sections 3.5, 3.6 and 10.2: how logs become equal, and what is committed."""
+"""Log replication and commitment (Raft thesis, sections 3.5, 3.6 and 10.2)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Raft.tla refuses the steps of a broken server, in every order of events."""
+"""Under model checking, Raft.tla rejects the steps of broken Raft variants."""
 
 import os
 from dataclasses import replace

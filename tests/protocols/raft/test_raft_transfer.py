@@ -1,4 +1,4 @@
-"""Section 3.10: a leader hands over."""
+"""Leadership transfer (Raft thesis, section 3.10)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Redlock in every order of events: what breaks it is found, and what tokens promise holds."""
+"""Model checking finds the runs that break Redlock, and confirms its fencing tokens."""
 
 from __future__ import annotations
 

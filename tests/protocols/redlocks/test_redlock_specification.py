@@ -1,4 +1,4 @@
-"""Redlock.tla refuses what breaks the tokens, and allows two holders."""
+"""Redlock.tla rejects steps that break fencing tokens, but allows two lock holders."""
 
 import pytest
 from refinements import REFINEMENT, explored

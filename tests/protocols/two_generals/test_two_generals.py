@@ -1,4 +1,4 @@
-"""No finite protocol attacks with certainty: shown for every handshake and every rule."""
+"""No finite protocol guarantees a joint attack: checked for every handshake and rule."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""TwoGenerals.tla allows every handshake, lost battles too, and refuses broken generals."""
+"""TwoGenerals.tla allows every handshake, even one that fails, and rejects broken generals."""
 
 from dataclasses import replace
 

@@ -1,4 +1,4 @@
-"""The promises themselves: what they must let pass, and what they must not."""
+"""The invariants of Viewstamped Replication accept correct states and reject incorrect ones."""
 
 from __future__ import annotations
 

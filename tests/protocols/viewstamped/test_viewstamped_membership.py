@@ -1,4 +1,4 @@
-"""Section 7: reconfiguration; and hand-over on request."""
+"""Reconfiguration (Viewstamped Replication Revisited, section 7) and leadership transfer."""
 
 from __future__ import annotations
 

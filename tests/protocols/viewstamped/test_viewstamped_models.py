@@ -1,4 +1,4 @@
-"""Every order of events in small worlds of Viewstamped Replication, and mistakes found there."""
+"""Model checking of small Viewstamped Replication clusters, and of mutants."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Viewstamped Replication with one line broken: the simulator must notice every time.
+"""Every mutant of Viewstamped Replication is caught.
 
-Some of these mistakes are the paper's own.
+Some of these mistakes come from the paper itself.
 """
 
 from __future__ import annotations

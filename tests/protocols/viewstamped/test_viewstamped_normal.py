@@ -1,4 +1,4 @@
-"""Section 4.1: normal operation, and what may leave before the disk."""
+"""Normal operation (section 4.1), and which messages may be sent before the disk sync."""
 
 from __future__ import annotations
 

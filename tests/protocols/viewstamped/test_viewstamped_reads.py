@@ -1,4 +1,4 @@
-"""Section 6.3: reads at the primary."""
+"""Reads at the primary (Viewstamped Replication Revisited, section 6.3)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Section 4.3: recovery."""
+"""Recovery (Viewstamped Replication Revisited, section 4.3)."""
 
 from __future__ import annotations
 
@@ -150,7 +150,7 @@ def test_a_replica_recovers_into_no_view_older_than_one_it_promised_to_enter() -
 
 
 def promises_outlive_two_crashes(replica: type[ViewstampedReplica]) -> VR:
-    """n2, then n3, promise to leave view 0, crash, and recover; their promises are under way.
+    """n2, then n3, promise to leave view 0, crash, and recover; their promises are in flight.
 
     Then an op is committed in view 0 with the help of n3 alone.
     """

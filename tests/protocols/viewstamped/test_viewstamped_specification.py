@@ -1,4 +1,4 @@
-"""Viewstamped.tla refuses the steps of a broken protocol."""
+"""Viewstamped.tla rejects the steps of broken variants of the protocol."""
 
 import pytest
 from refinements import CLIENTS, MEMBERS, READS, TOO_LITTLE, breaking, refused

@@ -1,4 +1,4 @@
-"""Section 5.2: state transfer."""
+"""State transfer (Viewstamped Replication Revisited, section 5.2)."""
 
 from __future__ import annotations
 
@@ -187,7 +187,7 @@ def test_what_is_not_committed_fits_into_a_message_of_a_view_change() -> None:
 
 def test_a_copy_of_an_answer_asks_no_further_question() -> None:
     """Found by the simulator, seed 525: each answer to a copy's question came twice as well, and
-    soon nothing else was under way."""
+    soon nothing else was in flight."""
     world = VR()
     world.deliver((2, 3, Prepare(View(0, 1), 3, (), 0)))
     answer = (2, 3, CommittedState(View(0, 1), 0, (Op(b"a"),)))
@@ -210,7 +210,7 @@ def test_who_was_told_what_a_later_view_has_committed_does_not_stop_the_old_prim
     world.propose(2, "b")
     world.propose(2, "c")
     told = CommittedState(world.nodes[2].view, 1, world.nodes[2].log.slice(2, 3))
-    world.deliver((2, 5, told))  # asked of n2 when n5 lagged, and long under way
+    world.deliver((2, 5, told))  # asked of n2 when n5 lagged, and long in flight
     assert world.values(5) == ["a", "b", "c"]
     world.fire(1, "commit")  # n5 answers that it holds three ops, and n1 has two
     assert world.values(1) == ["a"]

@@ -1,4 +1,4 @@
-"""Section 4.2: view changes."""
+"""View changes (Viewstamped Replication Revisited, section 4.2)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Viewstamped Replication, driven by hand."""
+"""A manually driven Viewstamped Replication cluster."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ class VR(HandWorld):
             self.fire(id, "silence", settle=False)
 
     def change_view(self, *ids: int) -> None:
-        """These lose the primary, and the first of them patience."""
+        """These replicas lose the primary, and the first of them times out."""
         self.silence(*ids)
         self.fire(ids[0], "view-change")
 

@@ -1,4 +1,4 @@
-"""Phase 3: broadcast."""
+"""ZAB phase 3: broadcast."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Phase 1: discovery."""
+"""ZAB phase 1: discovery."""
 
 from __future__ import annotations
 

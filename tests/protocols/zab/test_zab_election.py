@@ -1,4 +1,4 @@
-"""Phase 0: Fast Leader Election."""
+"""ZAB phase 0: Fast Leader Election."""
 
 from __future__ import annotations
 

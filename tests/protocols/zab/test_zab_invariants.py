@@ -1,4 +1,4 @@
-"""ZAB's promises themselves: what they must let pass, and what they must not."""
+"""The ZAB invariants accept correct states and reject incorrect ones."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Reconfiguration, handing over, and disks."""
+"""ZAB reconfiguration, leadership transfer and disk handling."""
 
 from __future__ import annotations
 

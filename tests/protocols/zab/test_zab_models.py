@@ -1,4 +1,4 @@
-"""Every order of events in small worlds of ZAB, and mistakes that such a search finds."""
+"""Model checking of small ZAB clusters, and of mutants."""
 
 from __future__ import annotations
 

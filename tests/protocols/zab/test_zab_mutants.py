@@ -1,4 +1,4 @@
-"""ZAB with one line broken: noticed by the simulator, or by the test of the rule it breaks."""
+"""Every ZAB mutant is caught by the simulator or by the test of the rule that it breaks."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Reads without a transaction, and leases."""
+"""ZAB reads that need no transaction, with and without leases."""
 
 from __future__ import annotations
 

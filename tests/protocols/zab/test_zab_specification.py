@@ -1,4 +1,4 @@
-"""Zab.tla refuses the steps of a broken protocol."""
+"""Zab.tla rejects the steps of broken ZAB variants."""
 
 from dataclasses import replace
 from functools import partial

@@ -1,4 +1,4 @@
-"""Phase 2: synchronisation."""
+"""ZAB phase 2: synchronisation."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""ZAB under random faults: seeds that once failed, each with what was wrong, and a few new ones."""
+"""ZAB under random faults: regression seeds, each with the bug it found, and some others."""
 
 from __future__ import annotations
 

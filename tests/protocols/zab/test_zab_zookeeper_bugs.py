@@ -1,7 +1,6 @@
-"""Bugs that ZooKeeper had, each as a play: with a server that makes ZooKeeper's mistake it ends in
-lost or differing data, with ours it does not.
+"""Past ZooKeeper bugs as scripted runs, which only a server with the bug fails.
 
-n3 leads first, for it has the greatest id; epoch 1 is its.
+Such a server loses data or diverges.  n3 has the highest ID, so it leads first, in epoch 1.
 """
 
 from __future__ import annotations
@@ -220,7 +219,7 @@ FOUND_BY_SIMULATION = [
     (bugs.Zookeeper4785, "crash,blackout,sync,loss,clog", "TotalOrder"),
     (bugs.Zookeeper4925, "crash,sync,slow_disk,loss,partition,flap", "TotalOrder"),
 ]
-"""Each with the faults that it needs, and the promise that breaks, or the words of the error."""
+"""Each with the faults that it needs, and the violated invariant or the error's text."""
 
 
 def of(server: type[ZabServer]) -> Protocol:

@@ -1,4 +1,4 @@
-"""ZAB's servers, driven by hand: messages that are caught on their way, crashes between writes."""
+"""A manually driven ZAB cluster that can intercept messages and crash between writes."""
 
 from __future__ import annotations
 

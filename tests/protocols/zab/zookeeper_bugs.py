@@ -1,8 +1,7 @@
-"""Servers that make ZooKeeper's mistakes: each takes a step apart that the paper takes at once.
+"""ZAB servers with ZooKeeper's past bugs: each splits a step that is atomic in the paper.
 
-Named after the tickets of ZooKeeper's tracker.  What ZooKeeper does with threads and files is here
-a second write (`Node.apart`), a message to oneself or a timer: between the two the simulator
-crashes, or something else comes in.
+They are named after ZooKeeper's tickets.  ZooKeeper's threads and files are modelled as a second
+write (`Node.apart`), a message to self or a timer, so a crash or another event can come in between.
 """
 
 from __future__ import annotations
