@@ -123,7 +123,7 @@ def at_the_gate(folder: Path) -> list[int]:
 
 
 def alone(load, seeds) -> Tally:
-    """Return the tally of a loop in this process."""
+    """Simulate `seeds` one by one in this process, and return their tally."""
     tally = Tally()
     for seed in seeds:
         tally.add(simulate_checked(load(), seed, CALM))
@@ -166,9 +166,9 @@ def seeds_in(folder: Path) -> list[int]:
 
 
 class Inline(Executor):
-    """Runs tasks in this process, which is quick; each campaign still has a space of its own.
+    """An executor that runs tasks in this process; each campaign still has its own state space.
 
-    `loses(number, arguments)` returns the reason for which a task is lost, if any.
+    `loses(number, arguments)` returns the reason why a task is lost, if it is.
     """
 
     def __init__(self, loses=lambda number, arguments: ""):
@@ -198,7 +198,7 @@ def model(line):
 
 
 def facts(report):
-    """Return all that a report says about its model."""
+    """Return the fields of a report, except for its time and memory measurements."""
     told = vars(report) | {"counterexample": str(report.counterexample)}
     return {name: it for name, it in told.items() if name not in ("seconds", "bytes_per_state")}
 

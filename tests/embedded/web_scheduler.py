@@ -25,7 +25,7 @@ threading.Thread(target=schedule, daemon=True).start()
 
 
 def application(environ, start_response):
-    """Tell how often anybody began to schedule, who does now, and who answers."""
+    """Reply with the number of scheduler starts, the current leader, and this process's ID."""
     leader = session.leader("scheduler")
     body = f"{stock.of('schedulers')} {leader.value if leader else 0} {os.getpid()}".encode()
     start_response("200 OK", [("Content-Length", str(len(body)))])

@@ -12,7 +12,7 @@ stock = comitia.open(Stock, os.environ["STOCK"])
 
 
 def application(environ, start_response):
-    """Put one chair and tell how many there are, and who answers."""
+    """Add one chair; reply with the number of chairs and this process's ID."""
     body = f"{stock.put('chair')} {os.getpid()}".encode()
     start_response("200 OK", [("Content-Length", str(len(body)))])
     return [body]

@@ -28,7 +28,7 @@ def browser() -> Iterator[Any]:
 
 @pytest.fixture
 def tab(browser: Any) -> Iterator[Any]:
-    """A tab in which nothing may go wrong unseen."""
+    """A browser tab in which any error fails the test."""
     context = browser.new_context(viewport={"width": 1300, "height": 900}, locale="en-GB")
     context.set_default_timeout(PATIENCE_MS)
     context.grant_permissions(["clipboard-read", "clipboard-write"])
@@ -43,7 +43,7 @@ def tab(browser: Any) -> Iterator[Any]:
 
 @contextmanager
 def explorer(*arguments: str) -> Iterator[str]:
-    """Serve the page; give its address."""
+    """Run `comitia explore` and yield the URL of its page."""
     command = [sys.executable, "-m", "comitia", "explore", *arguments, "--no-browser"]
     environment = {**os.environ, "PYTHONUNBUFFERED": "1"}
     process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=environment)

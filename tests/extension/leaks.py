@@ -35,7 +35,7 @@ def packed(commands):
 
 
 def doors() -> None:
-    """Use the functions for ZooKeeper and etcd, on machines that are dropped afterwards."""
+    """Call the functions for ZooKeeper and etcd on temporary state machines."""
     random, zookeeper, etcd = Random(1), ZooKeeper(), Etcd()
     body = b"\0\0\0\0\x08\n\x02kk\x12\x02vv"
     call = frame(HEADERS, END_HEADERS, 1001, b"block") + frame(DATA, END_STREAM, 1001, body)

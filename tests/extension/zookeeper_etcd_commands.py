@@ -22,7 +22,7 @@ SIZES = [0, 1, 1, 100, 100, 127, 128, 140, 141, 142, 143, 255, 256, 4091, 4092, 
 
 
 def data(random: Random) -> bytes:
-    """Return a buffer of ZooKeeper; some are missing ones."""
+    """Return a random ZooKeeper buffer, occasionally the null buffer."""
     return string(random.randbytes(random.choice(SIZES))) if random.randrange(12) else INT.pack(-1)
 
 
@@ -111,7 +111,7 @@ def inner(machine: bytes, batch: list[list[bytes]]):
 
 
 def _spoiled(random: Random, batch: list[list[bytes]]) -> list[list[bytes]]:
-    """Damage a word of one batch in five, or its number of words."""
+    """In one batch out of five, corrupt an argument or the number of arguments."""
     if batch and not random.randrange(5):
         command = random.choice(batch)
         place = random.randrange(1, len(command))

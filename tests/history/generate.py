@@ -71,7 +71,7 @@ def _with(o: Operation, output: Any) -> Operation:
 
 
 class Objects:
-    """Correct objects to serve from; each `draw` makes operations fit for its model."""
+    """Correct reference objects; each `draw` method generates operations for its model."""
 
     def __init__(self, values: int = 3, unique: bool = False) -> None:
         self.fresh = 0

@@ -9,7 +9,7 @@ from comitia.history import IMPOSSIBLE, Model, Operation
 
 
 def linearizable(operations: Sequence[Operation], model: Model) -> bool:
-    """Herlihy and Wing's definition, one independent object after the other."""
+    """Apply Herlihy and Wing's definition to each independent object."""
     return all(
         _explained(frozenset(part), model.initial(key), model)
         for key, part in model.parts(operations).items()

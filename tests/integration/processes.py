@@ -26,7 +26,7 @@ ENVIRONMENT = os.environ | {"PYTHONPATH": str(ROOT / "src"), "NO_COLOR": "1"}
 
 
 def comitia(*words: str, code: int | None = 0) -> str:
-    """Run the command and return all it said; `code` is what it must end with, None for any."""
+    """Run `comitia` and return its output; it must exit with `code`, unless that is None."""
     done = subprocess.run(
         [sys.executable, "-m", "comitia", *words],
         env=ENVIRONMENT,
@@ -39,7 +39,7 @@ def comitia(*words: str, code: int | None = 0) -> str:
 
 
 def status_shows(text: str, *words: str, code: int = 0) -> str:
-    """Return what `comitia status` says once it says `text`; a node may be late to answer it."""
+    """Repeat `comitia status` until its output contains `text`, and return that output."""
     command = [sys.executable, "-m", "comitia", "status", *words]
 
     def shown() -> str | None:
@@ -187,7 +187,7 @@ def serving(cluster: Cluster) -> Iterator[None]:
 
 
 class Load:
-    """Writers that each set keys of their own, one after the other, and note what was answered."""
+    """Writers that each set their own keys in sequence and record the acknowledged writes."""
 
     def __init__(self, cluster: Cluster, writers: int = 6) -> None:
         self._cluster, self._stopping = cluster, threading.Event()

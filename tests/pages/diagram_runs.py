@@ -28,7 +28,7 @@ def cluster(protocol: Protocol, rings: tuple[str, ...] = (), **options: Any) -> 
 
 
 def led(name: str, rings: tuple[str, ...] = (), show_election: bool = True) -> Stage:
-    """A replicated log whose members have a leader."""
+    """Return a run of the replicated log `name` in which a leader has been elected."""
     stage = cluster(protocols.load(name), rings)
     stage.recording = show_election
     while leader(stage) is None:
@@ -38,7 +38,7 @@ def led(name: str, rings: tuple[str, ...] = (), show_election: bool = True) -> S
 
 
 def leader(stage: Stage) -> int | None:
-    """Whom a majority follows."""
+    """Return the running node that a majority follows, if any."""
     said = [actor.node.leader for id, actor in stage.actors.items() if id not in stage.dead]  # type: ignore[attr-defined]
     found = [id for id in said if said.count(id) >= 2 and id in said and id not in stage.dead]
     return found[0] if found else None

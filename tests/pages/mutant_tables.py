@@ -25,9 +25,9 @@ HEAD = "| what is broken | faults | what showed it | seeds |\n|---|---|---|---|\
 
 
 def known(protocol: str, mutant: Mutant, request: pytest.FixtureRequest) -> int | None:
-    """Return the seed that killed `mutant` when its row was written: it most often still does.
+    """Return the seed that killed `mutant` when its row was written; it usually still does.
 
-    None when the row is to be written anew, so that all seeds are tried from the first on.
+    Return None under `--regenerate`, so that the seeds are tried from the first one.
     """
     if request.config.getoption("--regenerate"):
         return None
@@ -52,8 +52,10 @@ def tell(
     failure: Failure,
     request: pytest.FixtureRequest,
 ) -> None:
-    """Demand a row for `mutant` in the table of `protocol`, or write it; the table has `mutants`,
-    in this order."""
+    """Check that the table of `protocol` has a row for `mutant`, or write it with `--regenerate`.
+
+    The table's rows follow the order of `mutants`.
+    """
     text, found, rows = _table(protocol)
     if request.config.getoption("--regenerate"):
         faults = told(settings.faults)
@@ -66,7 +68,7 @@ def tell(
 
 
 def told(faults: tuple[str, ...]) -> str:
-    """Return `faults` with the names of groups, where they are all of one."""
+    """Format `faults`, replacing a complete group of faults by the group's name."""
     if faults == ALL:
         return "all"
     whole = faults[: len(NETWORK)] == tuple(NETWORK)

@@ -24,7 +24,7 @@ WIDEST = 46
 
 
 def brief(value: Any) -> str:
-    """A message, request or field as a diagram has room for it."""
+    """Format a message, request or field briefly enough for a diagram."""
     match value:
         case Ballot(round, proposer):
             return f"{round}.{proposer}"
@@ -45,14 +45,14 @@ def brief(value: Any) -> str:
 
 
 def told(message: msgspec.Struct) -> list[str]:
-    """Return the fields that a diagram has room for: who signs is at the end of the arrow."""
+    """Return the fields to show in a diagram, without the signature and its signer."""
     fields = message.__struct_fields__
     signed = "signature" in fields
     return [name for name in fields if not signed or name not in ("signature", "replica")]
 
 
 class Actor(Out):
-    """What one node says."""
+    """Receives the output of one node."""
 
     def __init__(self, stage: Stage, node: Node) -> None:
         self.stage, self.node, self.id = stage, node, node.id
@@ -110,10 +110,10 @@ class Actor(Out):
 
 
 class Stage:
-    """The nodes, the time, and the trace."""
+    """Runs nodes in simulated time and records their trace."""
 
     def __init__(self, nodes: Mapping[NodeId, Node], rings: tuple[str, ...] = ()) -> None:
-        """`rings`: the timers that are shown."""
+        """`rings` names the timers that the diagram shows."""
         self.rings, self.now_us, self.recording = rings, 0, True
         self.events: list[TraceEvent] = []
         self.answered: list[Request] = []
@@ -150,19 +150,19 @@ class Stage:
         self.at(self.now_us + (MESSAGE_US if src != to else 0), arrive)
 
     def ask(self, id: NodeId, request: Request) -> None:
-        """A client asks."""
+        """Submit a client's request to node `id`."""
         told = request.value if isinstance(request, Propose) else request
         self.tell("request", id, what=brief(told))
         actor = self.actors[id]
         actor.step(lambda: actor.node.on_request(request, actor))
 
     def kill(self, id: NodeId) -> None:
-        """A node dies."""
+        """Crash node `id`."""
         self.tell("crash", id)
         self.dead.add(id)
 
     def run(self, lasts_ms: int) -> None:
-        """Let everything happen that happens within so many milliseconds."""
+        """Process all events of the next `lasts_ms` milliseconds."""
         end_us = self.now_us + 1_000 * lasts_ms
         while self._heap and self._heap[0][0] <= end_us:
             self.now_us, _, do = heapq.heappop(self._heap)
@@ -170,7 +170,7 @@ class Stage:
         self.now_us = end_us
 
     def settle(self) -> None:
-        """Let everything happen, until nothing is left to."""
+        """Process events until none are left."""
         while self._heap:
             self.now_us, _, do = heapq.heappop(self._heap)
             do()

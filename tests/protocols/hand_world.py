@@ -44,7 +44,7 @@ Flying = tuple[NodeId, NodeId, Message]
 
 
 class Port(Out):
-    """What one node says, kept for the world."""
+    """Collects one node's output for the `HandWorld`."""
 
     def __init__(self, world: HandWorld, id: NodeId) -> None:
         self.world, self.id = world, id
@@ -99,7 +99,7 @@ class Port(Out):
 
 
 class HandWorld:
-    """Nodes 1 to `size`, and whoever is started later."""
+    """A manually driven cluster of nodes 1 to `size`; more nodes can be started later."""
 
     def __init__(
         self,
@@ -136,7 +136,7 @@ class HandWorld:
     # Processes.
 
     def start(self, id: NodeId) -> None:
-        """First start, or restart from the disk."""
+        """Start node `id`, restoring its stable state if it has a disk."""
         node: Any = self.make(id, self.voters, **self.options)
         if id in self.disk:
             StableCodec(type(node)).restore(node, self.disk[id])
@@ -149,7 +149,7 @@ class HandWorld:
         self.step(id, node.on_start)
 
     def crash(self, *ids: NodeId) -> None:
-        """Everything but the disk is lost, also what the node had said to itself."""
+        """Crash these nodes: only their disks survive, not even their messages to themselves."""
         for id in ids:
             del self.nodes[id]
             self.flying = [f for f in self.flying if not f[0] == f[1] == id]
@@ -159,9 +159,9 @@ class HandWorld:
         self.start(id)
 
     def step(self, id: NodeId, do: Callable[[Out], None], durable: bool = True) -> None:
-        """One event, the end of its turn, the disk, and then the wire.
+        """Run one event and end the turn, then write to the disk, then send the messages.
 
-        Not `durable`: the process dies before the disk has anything of it.
+        If `durable` is false, the process dies before anything reaches the disk.
         """
         node, port = self.nodes[id], self.ports[id]
         law = ImmutabilityCheck(node)
@@ -213,7 +213,7 @@ class HandWorld:
             assert limit > 0, f"never silent: {self.flying[:4]}"
 
     def find(self, kind: type[Message] = Message, src: int = 0, to: int = 0) -> list[Flying]:
-        """What is in flight, of this type, from `src` and to `to` (0: anybody)."""
+        """Return the messages in flight of type `kind`, from `src` to `to` (0 matches any node)."""
         return [
             f
             for f in self.flying
@@ -227,7 +227,7 @@ class HandWorld:
         return lost
 
     def isolate(self, *ids: NodeId) -> None:
-        """Cut these off from everybody else, both ways."""
+        """Partition these nodes from all others, in both directions."""
         for id in ids:
             for other in set(self.clock) - set(ids):
                 self.cut |= {(id, other), (other, id)}
@@ -239,7 +239,7 @@ class HandWorld:
     # Time.
 
     def fire(self, id: NodeId, timer: str, settle: bool = True) -> None:
-        """This timer of this node, due or not."""
+        """Fire a timer of node `id`, whether or not it is due."""
         assert timer in self.timers[id], f"n{id} has not set {timer}: {self.timers[id]}"
         del self.timers[id][timer]
         node = self.nodes[id]
@@ -248,9 +248,9 @@ class HandWorld:
             self.settle()
 
     def elapse(self, until: Callable[[], bool], within_ms: float = 60_000) -> None:
-        """Let timers fire, in the order in which they are due, and messages take no time.
+        """Fire timers in the order of their deadlines, delivering messages at once, until `until`.
 
-        Fails when `until` does not come true.
+        Fails if `until` is not true within `within_ms`.
         """
         self.settle()
         end_ms = self.time_ms + within_ms
@@ -268,7 +268,7 @@ class HandWorld:
             self.fire(id, timer)
 
     def due_ms(self, id: NodeId, timer: str) -> float:
-        """Each node waits its own part of the span: the first always the least, then a bit more."""
+        """Return a timer's deadline: n1 waits the minimum of its range, later nodes longer."""
         low, high = self.timers[id][timer]
         return self.armed_ms[id, timer] + low + (high - low) * ((id - 1) % 8) / 8
 
@@ -279,7 +279,7 @@ class HandWorld:
         """
 
         def led() -> NodeId | None:
-            """Whom a majority follows, and can talk to."""
+            """Return the node that a majority follows and can reach, if any."""
             for leader in self.leaders():
                 heard = [n for n in self.nodes if (n, leader) not in self.cut]
                 if sum(self.nodes[n].leader == leader for n in heard) * 2 > len(self.voters):
@@ -312,7 +312,7 @@ class HandWorld:
         self.ask(id, Read(token), settle)
 
     def compact(self, id: NodeId, slot: int | None = None) -> None:
-        """The host has a snapshot up to `slot`, or of everything that `id` delivered."""
+        """Tell node `id` that its host has a snapshot up to `slot` (default: all it delivered)."""
         self.ask(id, Compact(self.applied[id][-1][0] if slot is None else slot))
 
     def reconfigure(
@@ -345,9 +345,9 @@ class HandWorld:
         raise KeyError(token)
 
     def values(self, id: NodeId) -> list[str]:
-        """What the machine of `id` was given."""
+        """Return the values that node `id` delivered to its state machine."""
         return [value.decode() for _, value in self.applied[id] if value]
 
     def leaders(self) -> list[NodeId]:
-        """Who takes itself for the leader."""
+        """Return the nodes that consider themselves the leader."""
         return [id for id, node in sorted(self.nodes.items()) if node.leader == id]

@@ -41,7 +41,7 @@ class Alone:
 
     @contextmanager
     def without_timers(self) -> Iterator[None]:
-        """Stop the clock of the member's loop: whatever waits for a time waits for ever."""
+        """Freeze the clock of the member's event loop, so that no timer fires."""
         now_s = self._loop.time()
         self._loop.time = lambda: now_s  # type: ignore[method-assign]
         try:

@@ -139,7 +139,7 @@ class Frame(NamedTuple):
 
     @property
     def text(self) -> str:
-        """The path or the data at its beginning."""
+        """The path or data with which the frame's body begins."""
         assert not self.error, self
         return self.body[4 : 4 + int.from_bytes(self.body[:4], signed=True)].decode()
 
@@ -166,7 +166,7 @@ def connect_frame(
 
 
 class Raw:
-    """One connection; it sends no pings, so its session is long unless a test wants it to end."""
+    """One connection.  It sends no pings, so its session timeout is long by default."""
 
     def __init__(
         self,
@@ -191,7 +191,7 @@ class Raw:
         self.password = answer[20:36]
 
     def again(self, port: int = 0) -> Raw:
-        """Return a new connection for the same session, as a client makes it after a loss."""
+        """Reconnect with the same session, as a client does after losing its connection."""
         return Raw(port or self.port, self.timeout_ms, self.session, self.password, self.seen)
 
     def _next(self) -> bytes:
@@ -236,7 +236,7 @@ class Raw:
         return replies
 
     def told(self) -> list[tuple[int, str]]:
-        """Return the events of all changes so far that were not returned before."""
+        """Sync with the server, and return the watch events received since the last call."""
         self(sync())
         events, self.events = self.events, []
         return events
@@ -262,7 +262,7 @@ class Raw:
 
 
 def patiently(connect: Callable[[], Raw]) -> Raw:
-    """Connect as clients do: again and again until a member gives an answer."""
+    """Retry `connect` until a member answers, as real clients do."""
     deadline_s = time.monotonic() + PATIENCE_S
     while True:
         try:
@@ -273,7 +273,7 @@ def patiently(connect: Callable[[], Raw]) -> Raw:
 
 
 def said(port: int, data: bytes, patience_s: float = PATIENCE_S) -> bytes:
-    """Return all that a server sends for `data` before it closes the connection."""
+    """Send `data`; return everything that the server replies before it closes the connection."""
     with socket.create_connection(("127.0.0.1", port), patience_s) as sock:
         sock.sendall(data)
         return b"".join(iter(lambda: sock.recv(1 << 16), b""))

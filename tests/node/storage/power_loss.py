@@ -162,7 +162,7 @@ class Disk:
         return dict(entries(self._root, ""))
 
     def after_power_loss(self, rng: random.Random | None) -> Image:
-        """Return what the directory holds then; without `rng` nothing that was not synced."""
+        """Return the content after a power loss; without `rng`, only what was synced."""
         if rng is None:
             return self._image(lambda: False, lambda: False)
         share = rng.choice((0.0, 0.5, 0.5, 1.0))
@@ -173,7 +173,7 @@ class Disk:
         return [self._image(*each) for each in product((lambda: False, lambda: True), repeat=2)]
 
     def now(self) -> Image:
-        """Return what the directory holds as long as the machine runs."""
+        """Return the directory's current content, including what is not synced."""
         return {
             str(path.relative_to(self.directory)): None if path.is_dir() else path.read_bytes()
             for path in sorted(self.directory.rglob("*"))

@@ -35,7 +35,7 @@ class Voice(Out):
 
 
 class Story:
-    """Messages wait in `flying` until somebody lets them arrive."""
+    """A CASPaxos cluster whose messages wait in `flying` until the test delivers them."""
 
     def __init__(
         self, voters: Iterable[NodeId], make: Any = CasPaxos, spares: Iterable[NodeId] = ()
@@ -74,7 +74,7 @@ class Story:
         self.held = [flight for flight in self.held if not match(*flight)]
 
     def run(self, holding: Match = lambda src, to, message: False) -> None:
-        """Let everything arrive, in order, that is not held."""
+        """Deliver, in order, all messages that are not held back."""
         for _ in range(100_000):
             self.hold(holding)
             if not self.flying:
@@ -89,12 +89,12 @@ class Story:
         raise AssertionError("the story does not end")
 
     def ring(self, id: NodeId, timer: str) -> None:
-        """A timer fires."""
+        """Fire a timer of node `id`."""
         del self.timers[id, timer]
         self.turn(id, lambda node, out: node.on_timer(timer, out))
 
     def settle(self, holding: Match = lambda src, to, message: False, rounds: int = 60) -> None:
-        """Let everything arrive and all timers fire, again and again."""
+        """Deliver all messages and fire all timers, repeatedly."""
         for _ in range(rounds):
             self.run(holding)
             for id, timer in list(self.timers):

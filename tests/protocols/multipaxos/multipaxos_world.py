@@ -28,7 +28,7 @@ class PaxosWorld(HandWorld):
             self.elect(leader)
 
     def known(self, *values: str) -> None:
-        """Somebody had proposed these before the test begins."""
+        """Tell the invariants that these values were proposed before the test began."""
         for promise in self.promises:
             for value in values:
                 promise.on_request(1, Propose(value.encode()))
@@ -44,7 +44,7 @@ class PaxosWorld(HandWorld):
         return found
 
     def expire(self, *ids: int) -> None:
-        """These have heard no leader for the time of a lease."""
+        """Expire the leases of these nodes, as if they had not heard from a leader."""
         for id in ids:
             self.fire(id, "lease", settle=False)
 
