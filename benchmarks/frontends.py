@@ -34,7 +34,7 @@ from typing import NamedTuple
 from harness import CLIENTS, ComitiaLauncher, argument_parser, loopback
 
 from comitia.bench.drivers import etcd, zookeeper
-from comitia.bench.drivers.base import Driver
+from comitia.bench.drivers.interface import Driver
 from comitia.bench.drivers.redis import RedisDriver
 from comitia.bench.launchers import ZOOKEEPER_JAR, EtcdLauncher, ServerLauncher, ZooKeeperLauncher
 from comitia.bench.load import run_load

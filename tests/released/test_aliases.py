@@ -187,3 +187,12 @@ def test_a_report_has_its_counterexample_under_the_old_names() -> None:
     assert report.story.beats == report.counterexample.steps == ()
     report.story = None
     assert report.counterexample is None
+
+
+def test_an_attribute_that_a_constructor_sets_has_its_old_name() -> None:
+    from comitia.machines.redis import Redis
+    from comitia.service.replicated import ReplicatedService
+
+    service = ReplicatedService(Redis())
+    with pytest.warns(DeprecationWarning, match="ReplicatedService.inquiries"):
+        assert service.inquiries is service.peer_queries

@@ -75,6 +75,17 @@ def old_members(*names: str) -> Callable[[C], C]:
     return decorate
 
 
+def old_attributes(*names: str) -> Callable[[C], C]:
+    """Let programs use the attributes that a constructor sets under these old names."""
+
+    def decorate(cls: C) -> C:
+        for old in names:
+            setattr(cls, old, _Alias(cls, METHODS[old], deprecated=_full_name(cls, old)))
+        return cls
+
+    return decorate
+
+
 def adapt(implementation: object, interface: type, old: str) -> None:
     """Give the class of `implementation` the new name of the attribute `old`, if it lacks it.
 

@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from math import inf, nan
 from selectors import EVENT_READ, BaseSelector, DefaultSelector
 
-from comitia.bench.drivers.base import TIMEOUT_S, Driver
+from comitia.bench.drivers.interface import TIMEOUT_S, Driver
 
 CLOSED = "CLOSED"
 """The error code for a connection that the server closed."""

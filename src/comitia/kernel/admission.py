@@ -33,6 +33,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from hashlib import blake2b
 
+from comitia._deprecated.members import old_attributes, old_keywords
 from comitia.kernel.message import Record, replace
 from comitia.kernel.node import NodeId
 
@@ -149,9 +150,11 @@ def short(id: bytes) -> str:
     return id.hex()[:8] or "none"
 
 
+@old_attributes("papers")
 class Admission:
     """Decides for one member which peers it admits, and when its cluster is bootstrapped."""
 
+    @old_keywords("papers")
     def __init__(
         self, id: NodeId, name: str, identity: DiskIdentity, founders: Collection[NodeId] = ()
     ) -> None:

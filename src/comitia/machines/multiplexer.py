@@ -15,7 +15,7 @@ from itertools import chain, groupby
 from operator import itemgetter
 from typing import TypeVar
 
-from comitia._deprecated.members import adapt, old_members
+from comitia._deprecated.members import adapt, old_attributes, old_members
 from comitia.extension import Packed
 from comitia.kernel import DecodeError
 from comitia.machines.cluster_state import ClusterState, ClusterStateStore
@@ -40,6 +40,7 @@ _name, _rest = itemgetter(0), itemgetter(slice(1, None))
 
 
 @old_members("knows")
+@old_attributes("first", "others")
 class Multiplexer:
     """A `StateMachine` that routes each command to a primary or a named secondary machine."""
 

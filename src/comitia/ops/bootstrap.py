@@ -22,7 +22,7 @@ from comitia.node.application import Application
 from comitia.node.assembly import assemble
 from comitia.node.host import Host
 from comitia.node.storage import datadir
-from comitia.node.storage import identity as papers
+from comitia.node.storage import identity as identity_file
 from comitia.node.storage.durable_state import Storage
 from comitia.node.storage.snapshots import SnapshotWriter
 from comitia.node.storage.wal_segment import Identity
@@ -210,7 +210,7 @@ def write_identities(
         others = tuple((other, Disk(its)) for other, its in disks if other != id)
         id_of_cluster = cluster_id(cluster, disks)
         identity = DiskIdentity(disk, id_of_cluster, founders=disks, known=others, origins=origins)
-        papers.write(directory / f"n{id}", identity)
+        identity_file.write(directory / f"n{id}", identity)
 
 
 async def bootstrap_registers(

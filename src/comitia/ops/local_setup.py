@@ -12,7 +12,7 @@ from comitia.frontends.registry import min_cluster_size, secondary_frontends
 from comitia.kernel import Protocol
 from comitia.node.config import OFF, ConfigError, pairs
 from comitia.node.storage import datadir
-from comitia.node.storage import identity as papers
+from comitia.node.storage import identity as identity_file
 from comitia.node.storage.snapshots import SnapshotError
 from comitia.node.storage.wal import identity_in
 from comitia.node.storage.wal_segment import CorruptLog, Identity
@@ -158,7 +158,7 @@ def cluster_size(data: Path, nodes: int | None, stored: dict[int, Identity]) -> 
     replaced.  Raises SetupError if no majority is left, or if `nodes` is another number.
     """
     try:
-        known = [papers.read(data / f"n{id}") for id in stored]
+        known = [identity_file.read(data / f"n{id}") for id in stored]
     except (SnapshotError, OSError) as error:
         raise SetupError(f"{error}; see docs/storage.md, After a crash") from error
     initial = {id for each in known if each is not None for id, _ in each.founders}

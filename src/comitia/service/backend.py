@@ -10,6 +10,7 @@ import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from typing import Protocol
 
+from comitia._deprecated.members import old_attributes
 from comitia.machines.reply import Reply
 from comitia.machines.state_machine import Command
 from comitia.node.application import Application, HostAPI
@@ -95,6 +96,7 @@ class RefusingBackend:
         return {}
 
 
+@old_attributes("measures")
 class BaseService(Application):
     """The base of services: an `Application` for the host, and a `Backend` for front ends."""
 

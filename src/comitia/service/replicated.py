@@ -18,7 +18,7 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Literal, Protocol
 
-from comitia._deprecated.members import adapt, old_members
+from comitia._deprecated.members import adapt, old_attributes, old_members
 from comitia.kernel import NodeId, Propose, Read, Replica, Request, Slot
 from comitia.machines.reply import Reply
 from comitia.machines.sessions import Batch, BatchStatus, SessionTable, decode_batch
@@ -60,6 +60,7 @@ class LeaseTimer(Protocol):
 
 
 @old_members("glance")
+@old_attributes("inquiries")
 class ReplicatedService(BaseService):
     """Replicates a state machine: proposes writes, applies entries and serves reads."""
 

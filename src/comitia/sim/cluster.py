@@ -67,7 +67,7 @@ class Cluster:
         self,
         ids: Sequence[NodeId],
         make: Make,
-        promises: Sequence[Invariant],
+        invariants: Sequence[Invariant],
         workload: Workload,
         laws: bool = False,
         liars: frozenset[NodeId] = frozenset(),
@@ -85,7 +85,7 @@ class Cluster:
         self.hosts = {id: Host(self, id, workload.machine()) for id in ids}
         self.nodes: dict[NodeId, Node] = {}
         """The honest nodes that are up."""
-        self.monitor = InvariantMonitor(promises)
+        self.monitor = InvariantMonitor(invariants)
         self.tokens = 0
         """The counter from which requests get their tokens.
 

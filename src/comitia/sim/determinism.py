@@ -81,9 +81,9 @@ def _cause(
     for number, (a, b) in enumerate(zip(first.noted, second.noted, strict=False), 1):
         if said := _difference(a, b):
             return Failure(seed, DETERMINISM, f"{said}; {BECAUSE}", number)
-    promises = {found and found.promise for found in (failure, one, other)}
-    if len(promises) > 1:
-        said = " and ".join(sorted(f"broke {name}" if name else "held" for name in promises))
+    invariants = {found and found.promise for found in (failure, one, other)}
+    if len(invariants) > 1:
+        said = " and ".join(sorted(f"broke {name}" if name else "held" for name in invariants))
         return Failure(seed, DETERMINISM, f"the same seed {said}; {BECAUSE}", first.steps)
     return None
 

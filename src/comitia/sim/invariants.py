@@ -14,28 +14,28 @@ HOOKS = ("on_request", "on_deliver", "on_answer", "on_restart")
 class InvariantMonitor:
     """Calls each invariant after the steps that change an attribute that it watches."""
 
-    def __init__(self, promises: Sequence[Invariant]) -> None:
-        self.promises = tuple(invariant for invariant in promises if not invariant.released)
-        self.late = tuple(invariant for invariant in promises if invariant.released)
+    def __init__(self, invariants: Sequence[Invariant]) -> None:
+        self.invariants = tuple(invariant for invariant in invariants if not invariant.released)
+        self.late = tuple(invariant for invariant in invariants if invariant.released)
         """The invariants that observe a step only once it is durable."""
         self.current: Invariant | None = None
         """The invariant that was called last, to which an exception is attributed."""
-        names = tuple(sorted({name for invariant in self.promises for name in invariant.watch}))
+        names = tuple(sorted({name for invariant in self.invariants for name in invariant.watch}))
         self.read_watched: Callable[[Any], tuple[Any, ...]] = tuple_of(names)
         self.watchers = [
             (sum(1 << names.index(name) for name in invariant.watch), invariant)
-            for invariant in self.promises
+            for invariant in self.invariants
             if invariant.watch
         ]
         self.concerned: dict[int, tuple[list[Invariant], list[Invariant]]] = {}
         """By bit mask of changed attributes: the invariants to call with `on_step` and
         `on_step_at`.
         """
-        self.always = [invariant for invariant in self.promises if not invariant.watch]
+        self.always = [invariant for invariant in self.invariants if not invariant.watch]
         self.hooks = {
             hook: [
                 (invariant, getattr(invariant, hook))
-                for invariant in self.promises
+                for invariant in self.invariants
                 if overrides(invariant, hook)
             ]
             for hook in HOOKS
@@ -55,8 +55,8 @@ class InvariantMonitor:
         """
         watched = self.read_watched(node)
         if watched != before:
-            promises, timed = self._concerned(watched, before)
-            for invariant in promises:
+            invariants, timed = self._concerned(watched, before)
+            for invariant in invariants:
                 self.current = invariant
                 invariant.on_step(node, nodes)
             for invariant in timed:

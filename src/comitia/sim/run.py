@@ -147,7 +147,7 @@ def build(
         makers.update(dict.fromkeys(liars, lying))
         adversary = Adversary(liars)
     make = partial(_make, protocol.make, makers, voters, drawn, settings.options)
-    promises = [promise() for promise in protocol.invariants]
+    invariants = [promise() for promise in protocol.invariants]
     workload = settings.workload()
     if protocol.ask is not None and isinstance(workload, Registers):
         workload = RequestWorkload(protocol.ask, protocol.verbs)
@@ -159,7 +159,7 @@ def build(
     rolling = {
         name: values for name, values in protocol.stress.items() if name not in protocol.alike
     }
-    sim = kind(seed, plan, make, promises, workload, protocol.view, laws, adversary, rolling)
+    sim = kind(seed, plan, make, invariants, workload, protocol.view, laws, adversary, rolling)
     sim.codec = protocol.codec
     sim.lies = protocol.lies
     sim.tolerated = protocol.lies.borne(plan.voters) if protocol.lies is not None else 0

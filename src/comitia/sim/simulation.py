@@ -52,7 +52,7 @@ class Simulation(Cluster):
         seed: int,
         plan: Plan,
         make: Make,
-        promises: Sequence[Invariant],
+        invariants: Sequence[Invariant],
         workload: Workload,
         view: Callable[[Any], View],
         laws: bool = False,
@@ -65,7 +65,7 @@ class Simulation(Cluster):
         """
         ids = range(1, plan.voters + plan.spares + 1)
         liars = adversary.liars if adversary else frozenset()
-        super().__init__(ids, make, promises, workload, laws, liars)
+        super().__init__(ids, make, invariants, workload, laws, liars)
         self.adversary, self.view = adversary, view
         self.seed, self.plan = seed, plan
         self.heap: list[tuple[Any, ...]] = []

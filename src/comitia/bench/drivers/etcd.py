@@ -8,7 +8,7 @@ import struct
 from collections.abc import Iterator
 from typing import Final
 
-from comitia.bench.drivers.base import TIMEOUT_S, Driver
+from comitia.bench.drivers.interface import TIMEOUT_S, Driver
 from comitia.machines.varints import delimited
 from comitia.system.addresses import Address
 from comitia.wire.http2.connection import (

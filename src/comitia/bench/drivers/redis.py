@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import hiredis
 
-from comitia.bench.drivers.base import TIMEOUT_S, Driver
+from comitia.bench.drivers.interface import TIMEOUT_S, Driver
 from comitia.clients.admin import credentials
 from comitia.system.addresses import Address
 

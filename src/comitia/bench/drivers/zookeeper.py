@@ -5,7 +5,7 @@ from __future__ import annotations
 import socket
 from collections.abc import Iterator
 
-from comitia.bench.drivers.base import TIMEOUT_S, Driver
+from comitia.bench.drivers.interface import TIMEOUT_S, Driver
 from comitia.clients import zookeeper
 from comitia.clients.zookeeper import OPEN_ACL, buffer, integer, request_frame
 from comitia.system.addresses import Address

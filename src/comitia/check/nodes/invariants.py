@@ -32,7 +32,7 @@ class InvariantTable:
 
     def __init__(
         self,
-        promises: Sequence[Callable[[], Invariant]],
+        invariants: Sequence[Callable[[], Invariant]],
         clients: Sequence[Script],
         nodes: Callable[[tuple[int, ...]], Mapping[NodeId, Node]],
     ) -> None:
@@ -41,12 +41,12 @@ class InvariantTable:
         `nodes` maps a tuple of value IDs to the nodes, for invariants that inspect them.
         """
         self._nodes = nodes
-        for make in promises:
+        for make in invariants:
             if not callable(make):
                 raise WrongModel(
                     f"`invariants` are classes: {type(make).__name__}, not one made of it"
                 )
-        first = [make() for make in promises]
+        first = [make() for make in invariants]
         first += missing_log_invariants(first, clients)
         self._listen = {
             hook: [
@@ -94,14 +94,14 @@ class InvariantTable:
             return True
         return any(getattr(before, name, None) != getattr(after, name, None) for name in watch)
 
-    def promises(self, record: int) -> list[Invariant]:
+    def invariants(self, record: int) -> list[Invariant]:
         """Return the invariants with the memories of `record`; callers must clone them first."""
         numbers = self._records.values[record]
         return [self._promises[which][number] for which, number in enumerate(numbers)]
 
-    def record(self, promises: Sequence[Invariant]) -> int:
+    def record(self, invariants: Sequence[Invariant]) -> int:
         """Intern the memories of these invariants as one record, and return its number."""
-        return self._records.number(tuple(self._keep(k, p) for k, p in enumerate(promises)))
+        return self._records.number(tuple(self._keep(k, p) for k, p in enumerate(invariants)))
 
     def observation(
         self, heard: Sequence[tuple[Any, ...]], before: Node | None, after: Node | None
@@ -138,22 +138,22 @@ class InvariantTable:
     ) -> int | Violation:
         heard, woken = self._observations.values[observation]
         nodes = self._nodes(value_ids) if woken else {}
-        promises = [invariant.clone() for invariant in self.promises(record)]
+        invariants = [invariant.clone() for invariant in self.invariants(record)]
         invariant: Invariant | None = None
         try:
             for hook, *what in (event for event in heard if event[0] in _BEFORE):
                 for which in self._listen[f"on_{hook}"]:
-                    invariant = promises[which]
+                    invariant = invariants[which]
                     getattr(invariant, f"on_{hook}")(*what)
             for which in woken:
-                invariant = promises[which]
+                invariant = invariants[which]
                 invariant.on_step(nodes[me], nodes)
             for hook, *what in (event for event in heard if event[0] not in _BEFORE):
                 for which in self._listen[f"on_{hook}"]:
-                    invariant = promises[which]
+                    invariant = invariants[which]
                     getattr(invariant, f"on_{hook}")(*what)
         except Broken as broken:
             return Violation(type(invariant).__name__, str(broken))
         except USER_ERRORS as error:
             return Violation(type(invariant).__name__, locate_error(error)[1])
-        return self.record(promises)
+        return self.record(invariants)

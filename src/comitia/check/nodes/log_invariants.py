@@ -74,17 +74,17 @@ class Refusal(LogInvariant):
 
 
 def missing_log_invariants(
-    promises: Sequence[Invariant], clients: Sequence[Script]
+    invariants: Sequence[Invariant], clients: Sequence[Script]
 ) -> list[Invariant]:
     """Return the standard invariants of logs that apply to `clients` and are not listed yet."""
     asked = [request for script in clients for _, request in script]
     proposed = frozenset(request.value for request in asked if isinstance(request, Propose))
     more: list[Invariant] = []
-    if not any(isinstance(invariant, DeliveriesAgree) for invariant in promises):
+    if not any(isinstance(invariant, DeliveriesAgree) for invariant in invariants):
         more.append(Agreement())
     if proposed:
         more.append(Refusal(proposed))
     reads = any(isinstance(request, Read) for request in asked)
-    if reads and not any(isinstance(invariant, ReadsAreCurrent) for invariant in promises):
+    if reads and not any(isinstance(invariant, ReadsAreCurrent) for invariant in invariants):
         more.append(ReadsAreCurrent())
     return more

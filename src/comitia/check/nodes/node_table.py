@@ -84,7 +84,7 @@ class NodeTable:
     def __init__(
         self,
         model: Model,
-        promises: Sequence[Callable[[], Invariant]],
+        invariants: Sequence[Callable[[], Invariant]],
         drop_stale: bool,
         codec: Codec | None = None,
     ) -> None:
@@ -102,7 +102,7 @@ class NodeTable:
         self.unknown_receivers: set[tuple[NodeId, NodeId]] = set()
         """(sender, receiver) of messages to unknown nodes."""
         self.invariant_table = InvariantTable(
-            (*promises, *model.invariants), model.clients, self._up
+            (*invariants, *model.invariants), model.clients, self._up
         )
         self.envelopes: Interner[Envelope] = ExactInterner()
         self.scripts = ClientScripts(model.clients)

@@ -14,7 +14,7 @@ from functools import partial
 from itertools import product
 from typing import Any
 
-from comitia._deprecated.members import old_keywords
+from comitia._deprecated.members import old_attributes, old_keywords
 from comitia.check.counterexample import Counterexample, build_counterexample
 from comitia.check.nodes.invariants import MAX_CACHED_VERDICTS
 from comitia.check.nodes.local_states import NodeEvent, Seat, StepResult
@@ -27,6 +27,7 @@ from comitia.check.state_space import State, Violation, WrongModel, evaluate_pre
 from comitia.kernel import Codec, Fate, Invariant, Model, Network, Node, NodeId
 
 
+@old_attributes("observers", "places")
 class World(NodeTable):
     """The state space of a `Model`: all interleavings of its nodes, network and clients."""
 

@@ -161,7 +161,7 @@ class SymmetryGroup:
     @assigns_numbers
     def _record(self, new: Mapping[NodeId, NodeId], record: int) -> int:
         twins: list[Invariant] = []
-        for invariant in self._table.invariant_table.promises(record):
+        for invariant in self._table.invariant_table.invariants(record):
             twin = invariant.clone()
             for name, value in self._changed(new, invariant).items():
                 setattr(twin, name, value)

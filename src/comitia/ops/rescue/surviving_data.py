@@ -19,7 +19,7 @@ from comitia.kernel.stable_state import StableCodec
 from comitia.node.application import Application
 from comitia.node.clocks import wall_ms
 from comitia.node.storage import datadir
-from comitia.node.storage import identity as papers
+from comitia.node.storage import identity as identity_file
 from comitia.node.storage.backup_file import Backup, BackupHeader, write
 from comitia.node.storage.durable_state import DirectoryLocked, Storage
 from comitia.node.storage.snapshots import SnapshotError, read_chunks, snapshot_path
@@ -336,7 +336,7 @@ def _check_one_cluster(identities: Mapping[NodeId, tuple[Path, Identity]]) -> No
 
 def _read_identity(directory: Path) -> DiskIdentity | None:
     try:
-        return papers.read(directory)
+        return identity_file.read(directory)
     except SnapshotError:  # the identity file is damaged, but the log may be intact
         return None
 
@@ -362,7 +362,7 @@ def _data_directories(directories: tuple[Path, ...]) -> list[Path]:
 def _initial_members(directories: list[Path]) -> tuple[int, ...]:
     """Return the initial members of the cluster, or else all members in the address books."""
     for directory in directories:
-        known = papers.read(directory)
+        known = identity_file.read(directory)
         if known is not None and known.founders:
             return tuple(id for id, _ in known.founders)
     places = [decode((directory / datadir.ADDRESS_BOOK).read_bytes()) for directory in directories]

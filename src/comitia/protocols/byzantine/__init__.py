@@ -26,7 +26,7 @@ from typing import Any, Literal
 from comitia.kernel import Codec, NodeId, Protocol
 from comitia.protocols.byzantine.adversary import Search, exhaust
 from comitia.protocols.byzantine.general import General
-from comitia.protocols.byzantine.invariants import PROMISES
+from comitia.protocols.byzantine.invariants import INVARIANTS
 from comitia.protocols.byzantine.messages import ATTACK, MESSAGES, RETREAT
 from comitia.protocols.byzantine.models import oral, three_generals
 from comitia.protocols.byzantine.oral import OralGeneral
@@ -59,7 +59,7 @@ PROTOCOL = Protocol(
     codec=Codec("byzantine", 1, MESSAGES),
     make=make,
     sizes=(4,),
-    invariants=PROMISES,
+    invariants=INVARIANTS,
     view=view,
     look=LOOK,
     models=(oral, three_generals),

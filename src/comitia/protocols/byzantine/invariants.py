@@ -43,4 +43,4 @@ class IC2(Invariant):
             )
 
 
-PROMISES: tuple[Callable[[], Invariant], ...] = (IC1, IC2)
+INVARIANTS: tuple[Callable[[], Invariant], ...] = (IC1, IC2)

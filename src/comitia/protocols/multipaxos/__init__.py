@@ -36,7 +36,7 @@ from __future__ import annotations
 from typing import Any
 
 from comitia.kernel import Codec, NodeId, Protocol
-from comitia.protocols.multipaxos.invariants import PROMISES
+from comitia.protocols.multipaxos.invariants import INVARIANTS
 from comitia.protocols.multipaxos.messages import MESSAGES
 from comitia.protocols.multipaxos.models import (
     agreement,
@@ -66,7 +66,7 @@ PROTOCOL = Protocol(
     source="Robbert van Renesse, Deniz Altinbuken: Paxos Made Moderately Complex (2015)",
     codec=Codec("multipaxos", 1, MESSAGES),
     make=make,
-    invariants=PROMISES,
+    invariants=INVARIANTS,
     view=view,
     look=LOOK,
     alike=("window",),

@@ -212,7 +212,7 @@ class LeasesExclude(ReadsAreCurrent):
     """
 
 
-PROMISES: tuple[Callable[[], Invariant], ...] = (
+INVARIANTS: tuple[Callable[[], Invariant], ...] = (
     PromisesGrow,
     BallotsLeadOnce,
     OneCommandABallot,

@@ -37,7 +37,7 @@ from __future__ import annotations
 
 from comitia.kernel import ByzantineFaults, Codec, NodeId, Protocol
 from comitia.protocols.pbft.byzantine_nodes import ATTACKS, Liar, make_liar
-from comitia.protocols.pbft.invariants import PROMISES
+from comitia.protocols.pbft.invariants import INVARIANTS
 from comitia.protocols.pbft.keys import Ed25519, Keys, Symbolic, public_key
 from comitia.protocols.pbft.messages import MESSAGES
 from comitia.protocols.pbft.models import normal, succession, view_change
@@ -85,7 +85,7 @@ PROTOCOL = Protocol(
     source="Miguel Castro, Barbara Liskov: Practical Byzantine Fault Tolerance (1999)",
     codec=Codec("pbft", 1, MESSAGES),
     make=make,
-    invariants=PROMISES,
+    invariants=INVARIANTS,
     view=view,
     look=LOOK,
     models=(normal, view_change, succession),

@@ -118,7 +118,7 @@ class StatesAgree(Invariant):
             raise Broken(f"n{node.id} has another state than others after {state.sequence}")
 
 
-PROMISES = (
+INVARIANTS = (
     ViewsNeverGoBack,
     OnePreparedAView,
     ExecutedAgree,

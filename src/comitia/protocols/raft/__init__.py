@@ -27,7 +27,7 @@ from typing import Any
 
 from comitia.kernel import Codec, NodeId, Protocol
 from comitia.protocols.raft.configuration import Configuration, Tally
-from comitia.protocols.raft.invariants import PROMISES
+from comitia.protocols.raft.invariants import INVARIANTS
 from comitia.protocols.raft.messages import MESSAGES, Entry, Snapshot
 from comitia.protocols.raft.models import (
     elections,
@@ -58,7 +58,7 @@ PROTOCOL = Protocol(
     source='Ongaro, "Consensus: Bridging Theory and Practice", Stanford, 2014',
     codec=Codec("raft", 1, MESSAGES),
     make=make,
-    invariants=PROMISES,
+    invariants=INVARIANTS,
     view=view,
     look=LOOK,
     models=(elections, replication, elects, figure_8, reads, snapshots, members),

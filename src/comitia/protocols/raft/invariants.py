@@ -321,7 +321,7 @@ class SameConfiguration(ConfigurationsAgree):
         return index, one.configuration_at(index), other.configuration_at(index)
 
 
-PROMISES: tuple[Callable[[], Invariant], ...] = (
+INVARIANTS: tuple[Callable[[], Invariant], ...] = (
     ElectionSafety,
     LeaderAppendOnly,
     LogMatching,

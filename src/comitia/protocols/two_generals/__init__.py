@@ -21,7 +21,7 @@ from __future__ import annotations
 
 from comitia.kernel import Codec, NodeId, Protocol
 from comitia.protocols.two_generals.general import General
-from comitia.protocols.two_generals.invariants import PROMISES
+from comitia.protocols.two_generals.invariants import INVARIANTS
 from comitia.protocols.two_generals.messages import MESSAGES
 from comitia.protocols.two_generals.models import cautious, hopeful, stubborn
 from comitia.protocols.two_generals.specification import SPECIFICATION
@@ -47,7 +47,7 @@ PROTOCOL = Protocol(
     codec=Codec("two_generals", 1, MESSAGES),
     make=make,
     sizes=(2,),
-    invariants=PROMISES,
+    invariants=INVARIANTS,
     view=view,
     look=LOOK,
     models=(cautious, hopeful, stubborn),

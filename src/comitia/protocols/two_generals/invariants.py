@@ -31,4 +31,4 @@ class NoAttackUnasked(Invariant):
             raise Broken(f"n{node.id} attacks, and nobody told it to")
 
 
-PROMISES: tuple[Callable[[], Invariant], ...] = (AttackTogether, NoAttackUnasked)
+INVARIANTS: tuple[Callable[[], Invariant], ...] = (AttackTogether, NoAttackUnasked)

@@ -27,7 +27,7 @@ disk; a replaced replica goes on answering until its operator stops it.
 """
 
 from comitia.kernel import Codec, NodeId, Protocol
-from comitia.protocols.viewstamped.invariants import PROMISES
+from comitia.protocols.viewstamped.invariants import INVARIANTS
 from comitia.protocols.viewstamped.messages import MESSAGES
 from comitia.protocols.viewstamped.models import (
     crashes,
@@ -56,7 +56,7 @@ PROTOCOL = Protocol(
     source="Barbara Liskov, James Cowling: Viewstamped Replication Revisited (2012)",
     codec=Codec("viewstamped", 1, MESSAGES),
     make=make,
-    invariants=PROMISES,
+    invariants=INVARIANTS,
     view=view,
     look=LOOK,
     models=(views, crashes, dropping_transfer, forgotten_log),

@@ -120,7 +120,7 @@ class OneGroupAnEpoch(ConfigurationsAgree):
         return f"epoch {epoch}", known and mine, known and theirs
 
 
-PROMISES = (
+INVARIANTS = (
     ViewsNeverGoBack,
     OnePrimary,
     ExecutedAgree,

@@ -36,7 +36,7 @@ from typing import Any
 
 from comitia.kernel import Codec, NodeId, Protocol
 from comitia.protocols.zab.configuration import Configuration
-from comitia.protocols.zab.invariants import PROMISES
+from comitia.protocols.zab.invariants import INVARIANTS
 from comitia.protocols.zab.messages import MESSAGES, Snapshot, Txn, Vote
 from comitia.protocols.zab.models import (
     broadcast,
@@ -66,7 +66,7 @@ PROTOCOL = Protocol(
     source="Junqueira, Reed, Serafini: Zab (DSN 2011); Medeiros: theory and practice (2012)",
     codec=Codec("zab", 1, MESSAGES),
     make=make,
-    invariants=PROMISES,
+    invariants=INVARIANTS,
     view=view,
     look=LOOK,
     models=(broadcast, recovery, epochs, succession, relapse, epoch_first),

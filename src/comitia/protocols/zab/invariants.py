@@ -249,7 +249,7 @@ class SameConfiguration(ConfigurationsAgree):
         return slot, one.configuration_at(slot), other.configuration_at(slot)
 
 
-PROMISES: tuple[Callable[[], Invariant], ...] = (
+INVARIANTS: tuple[Callable[[], Invariant], ...] = (
     Integrity,
     PrimaryOrder,
     OnePrimary,

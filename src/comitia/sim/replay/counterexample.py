@@ -246,7 +246,7 @@ def _replay(recording: Recording, kind: Callable[..., Cluster]) -> Any:
     replay = kind(
         list(recording.hosts),
         recording.make,
-        [type(promise)() for promise in recording.monitor.promises],
+        [type(promise)() for promise in recording.monitor.invariants],
         recording.workload,
         recording.liars,
     )

@@ -45,7 +45,7 @@ class HealingReplay(Replay):
         super().__init__(
             list(recording.hosts),
             recording.make,
-            [type(invariant)() for invariant in recording.monitor.promises],
+            [type(invariant)() for invariant in recording.monitor.invariants],
             recording.workload,
             recording.liars,
         )

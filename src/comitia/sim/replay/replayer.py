@@ -29,12 +29,12 @@ class Replay(Cluster):
         self,
         ids: Sequence[NodeId],
         make: Make,
-        promises: Sequence[Invariant],
+        invariants: Sequence[Invariant],
         workload: Workload,
         liars: frozenset[NodeId] = frozenset(),
     ) -> None:
         """Messages from the Byzantine nodes `liars` are delivered even if they were never sent."""
-        super().__init__(ids, make, promises, workload, False, liars)
+        super().__init__(ids, make, invariants, workload, False, liars)
         self.in_flight: dict[tuple[NodeId, NodeId], list[Any]] = defaultdict(list)
         self.arrived: dict[tuple[NodeId, NodeId], list[Any]] = defaultdict(list)
         self.input = Input("note", 0, ("note", ""), 0, 0)

@@ -47,7 +47,7 @@ class Target:
     name: str
     what: Model | System | None
     """The model; None for a TLA+ specification, which has its own checker."""
-    promises: tuple[Callable[[], Invariant], ...]
+    invariants: tuple[Callable[[], Invariant], ...]
     view: Callable[[Any], View] | None
     codec: Codec | None
     breaks: str
@@ -197,7 +197,7 @@ def command(
     bounds += [("--property", value) for value in properties]
     words = [*arguments, *(word for bound in bounds for word in bound)]
     target = _target(protocol, list(words), refines)
-    refinement: Any = None if refines is None else target.promises[-1]
+    refinement: Any = None if refines is None else target.invariants[-1]
     if refinement is not None:
         refinement.covers = folder is None  # a search on disk does not report action coverage
     try:
@@ -294,7 +294,7 @@ def _search(target: Target, search: str, limits: Limits, seed: int, jobs: int | 
     from comitia.check import depth_first, on_all_cores, random_walks, space_of
 
     assert target.what is not None
-    space = space_of(target.what, target.promises, target.codec)
+    space = space_of(target.what, target.invariants, target.codec)
     with _showing_progress(target.name) as show:
         match search:
             case "breadth":
@@ -342,7 +342,7 @@ def _space(protocol: str, words: list[str], refines: str | None) -> Space:
 
     target = _target(protocol, list(words), refines and specification_path(refines))
     assert target.what is not None
-    return space_of(target.what, target.promises, target.codec)
+    return space_of(target.what, target.invariants, target.codec)
 
 
 def _default_trace_path(target: Target, ending: str = ".jsonl") -> str:
@@ -372,13 +372,13 @@ def _target(protocol: str, arguments: list[str], refines: str | None = None) -> 
 
     found = load_object(protocol) if ":" in protocol else protocol_named(protocol)
     name = arguments.pop(0) if arguments and not arguments[0].startswith("-") else ""
-    promises: tuple[Callable[[], Invariant], ...] = ()
+    invariants: tuple[Callable[[], Invariant], ...] = ()
     view = codec = None
     others: tuple[str, ...] = ()
     if refines is not None:
         found = with_refinement(found, refines, in_model=True)
     if isinstance(found, Protocol):
-        promises, view, codec = found.invariants, found.view, found.codec
+        invariants, view, codec = found.invariants, found.view, found.codec
         models: dict[str, Callable[..., Any]] = {}
         for model in found.models:
             models.setdefault(_name(found, model), model)
@@ -405,7 +405,7 @@ def _target(protocol: str, arguments: list[str], refines: str | None = None) -> 
     if refines is not None and isinstance(found, Model):
         found = replace(found, symmetry=None)  # a specification distinguishes the nodes
     title = f"{protocol} {name}" if ":" not in protocol else protocol
-    return Target(title, found, promises, view, codec, getattr(found, "breaks", ""), others)
+    return Target(title, found, invariants, view, codec, getattr(found, "breaks", ""), others)
 
 
 def _three_nodes(protocol: Protocol, nodes: int = 3, crashes: int = 1) -> Model:
