@@ -27,7 +27,7 @@ Connect = Callable[..., LockSession]
 USR1 = signal.SIGUSR1
 ATTENTIVE = """
 from comitia.coordination import lease
-lease.ahead_s, lease.LOOK_S, lease.JUMP_S = lease.elapsed_s, 0.2, 0.2
+lease.wall_clock_offset_s, lease.MAX_SLEEP_S, lease.CLOCK_JUMP_S = lease.elapsed_s, 0.2, 0.2
 """
 """Does in another process what the fixture `attentive` does."""
 

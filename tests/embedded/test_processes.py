@@ -191,7 +191,7 @@ def test_nobody_waits_for_ever_for_a_member_that_stands_still(tmp_path, monkeypa
         async def ask_all():
             with comitia.within(0.1):
                 calls = stock.put.aio(LARGE), stock.put.aio("chair"), stock.of.aio("chair")
-            held = EmbeddedClient(stock, patience_s=0.1).call("COORDINATION.CLAIMS", "anybody")
+            held = EmbeddedClient(stock, timeout_s=0.1).call("COORDINATION.CLAIMS", "anybody")
             return await asyncio.gather(*calls, held, return_exceptions=True)
 
         told = asyncio.run(ask_all())
