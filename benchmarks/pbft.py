@@ -24,7 +24,7 @@ from comitia.bench.redis_load import RedisLoad, measure_redis
 from comitia.bft.messages import timestamp
 from comitia.kernel import Message, NodeId, Out
 from comitia.kernel.stable_state import StableCodec, Values
-from comitia.machines.sessions import Batch, encode_batch
+from comitia.machines.exactly_once import Batch, encode_batch
 from comitia.ops.temporary_cluster import temporary_cluster
 from comitia.protocols.pbft import PROTOCOL, Ed25519, PbftReplica, make, public_key
 from comitia.protocols.pbft import keys as crypto

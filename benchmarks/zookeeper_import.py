@@ -19,7 +19,7 @@ from pathlib import Path
 from harness import argument_parser
 
 from comitia.machines.zookeeper import acl as access
-from comitia.machines.zookeeper.records import string
+from comitia.machines.zookeeper.wire_records import string
 from comitia.ops.local_cluster import LocalCluster, Ports
 from comitia.system.ports import free_block
 

@@ -17,8 +17,8 @@ from pathlib import Path
 from harness import argument_parser, cpu_seconds, print_memory
 
 from comitia.clients.zookeeper import OPEN_ACL, connect_request, request_frame
-from comitia.machines.zookeeper import records
-from comitia.machines.zookeeper.records import INT, NO_MORE_STEPS, STEP, string
+from comitia.machines.zookeeper import wire_records
+from comitia.machines.zookeeper.wire_records import INT, NO_MORE_STEPS, STEP, string
 from comitia.ops.local_cluster import LocalCluster, Ports
 from comitia.system.ports import free_block
 
@@ -55,12 +55,12 @@ def idle(ports: list[int], pids: list[int], count: int) -> None:
             time.sleep(max(0, began_s + TIMEOUT_S / 3 * at / count - time.monotonic()))
             if again:
                 read_reply(sock)
-            sock.sendall(request_frame(records.PING))
+            sock.sendall(request_frame(wire_records.PING))
     took_s = time.monotonic() - began_s
     shares = [(cpu_seconds(pid) - old) / took_s for pid, old in zip(pids, before, strict=True)]
     print(f"{count:,} idle sessions: {', '.join(f'{each:.1%}' for each in shares)} of a core")
     for sock in clients:
-        sock.sendall(request_frame(records.CLOSE))
+        sock.sendall(request_frame(wire_records.CLOSE))
         sock.close()
 
 
@@ -69,9 +69,9 @@ def large(port: int, pids: list[int], count: int) -> None:
     read_reply(sock)
     for directory in (b"/directory-%04d" % number for number in range(count // 1000)):
         paths = [directory, *(b"%b/node-%04d" % (directory, number) for number in range(999))]
-        steps = (STEP.pack(records.CREATE, False, -1) + string(path) + rest for path in paths)
-        sock.sendall(request_frame(records.MULTI, b"".join(steps) + NO_MORE_STEPS))
-        if STEP.unpack_from(read_reply(sock), 16)[0] != records.CREATE:
+        steps = (STEP.pack(wire_records.CREATE, False, -1) + string(path) + rest for path in paths)
+        sock.sendall(request_frame(wire_records.MULTI, b"".join(steps) + NO_MORE_STEPS))
+        if STEP.unpack_from(read_reply(sock), 16)[0] != wire_records.CREATE:
             raise RuntimeError(f"{directory!r} was not created")
     for moment, wait_s in ("just written", 0), ("at rest", IDLE_S):
         time.sleep(wait_s)

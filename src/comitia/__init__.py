@@ -16,8 +16,8 @@ __version__ = "0.3.0.dev0"
 finder.install()
 
 if TYPE_CHECKING:
+    from comitia.coordination.connect_by_url import connect
     from comitia.coordination.errors import Lost, NotAcquired, Unreachable, Unsupported
-    from comitia.coordination.urls import connect
     from comitia.embedded.decorators import command, query
     from comitia.embedded.determinism import now, random
     from comitia.embedded.errors import NotExecuted, OutcomeUnknown
@@ -35,7 +35,7 @@ _WHERE = {
     "Unsupported": "comitia.coordination.errors",
     "close": "comitia.embedded.lifecycle",
     "command": "comitia.embedded.decorators",
-    "connect": "comitia.coordination.urls",
+    "connect": "comitia.coordination.connect_by_url",
     "now": "comitia.embedded.determinism",
     "open": "comitia.embedded.lifecycle",
     "query": "comitia.embedded.decorators",

@@ -37,7 +37,7 @@ from comitia.kernel import Protocol
 from comitia.sim.determinism import simulate_checked
 from comitia.sim.faults.kinds import parse_faults
 from comitia.sim.mutants import Mutant, kill
-from comitia.sim.replay.counterexample import explain
+from comitia.sim.replay.failure_report import explain
 from comitia.sim.run import DEFAULT_STEPS, Failure, Settings
 from comitia.sim.seed_summary import Tally
 

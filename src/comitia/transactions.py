@@ -44,7 +44,7 @@ from typing import Any, Protocol
 from comitia import kernel
 from comitia.errors import Error
 from comitia.kernel import Request
-from comitia.node.application import Application
+from comitia.node.application_interface import Application
 from comitia.node.config import Config, ConfigError
 from comitia.node.listen_addresses import listening
 from comitia.protocols.commit import CONSUS, TRANSACTIONS

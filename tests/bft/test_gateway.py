@@ -24,12 +24,12 @@ from comitia.bft.messages import (
     encode,
     timestamp,
 )
-from comitia.bft.replica_set import designated_replier
+from comitia.bft.replica_tracking import designated_replier
 from comitia.bft.reply_quorum import ReplyQuorum
 from comitia.kernel import BYTES_A_MS, NodeId, replace
+from comitia.machines.exactly_once import SessionTable
 from comitia.machines.redis import Redis
 from comitia.machines.reply import Reply, pack_replies
-from comitia.machines.sessions import SessionTable
 from comitia.service.outcome import FailedOutcomes, NotExecuted, Reason, Unknown
 
 NOW_MS = 1_800_000_000_000

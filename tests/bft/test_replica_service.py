@@ -18,9 +18,9 @@ from comitia.bft.messages import (
     timestamp,
 )
 from comitia.kernel import NodeId, Propose, View
+from comitia.machines.exactly_once import Batch, encode_batch
 from comitia.machines.redis import Redis
 from comitia.machines.reply import unpack_replies
-from comitia.machines.sessions import Batch, encode_batch
 from comitia.protocols.pbft import PROTOCOL
 from comitia.protocols.pbft.messages import ReadOnly
 

@@ -12,7 +12,12 @@ import pytest
 from click.testing import CliRunner
 
 from comitia import campaigns
-from comitia.campaigns import CampaignError, Unsplittable, history_check, large_histories
+from comitia.campaigns import (
+    CampaignError,
+    Unsplittable,
+    parallel_verification,
+    partitioned_history_check,
+)
 from comitia.campaigns.history_verification import VerifyOptions, make_model, verify_file
 from comitia.cli.commands.test.history import command
 from comitia.history import HistoryError, Register
@@ -51,7 +56,7 @@ def both(tmp_path, monkeypatch):
     monkeypatch.setattr("os.fsync", lambda descriptor: None)
 
     def compare(events, model="register", stretch=700, independent=False):
-        monkeypatch.setattr(history_check, "MAX_CHUNK_BYTES", stretch)
+        monkeypatch.setattr(partitioned_history_check, "MAX_CHUNK_BYTES", stretch)
         path, asked = write_history(tmp_path / "history", events), how(model, independent)
         answer = in_parts(path, asked, tmp_path / f"parts-{len(list(tmp_path.iterdir()))}")
         assert answer == as_a_whole(path, asked)
@@ -139,7 +144,7 @@ def test_an_interrupted_check_repeats_no_finished_task(tmp_path, monkeypatch):
             raise KeyboardInterrupt
         return ""
 
-    monkeypatch.setattr(history_check, "MAX_CHUNK_BYTES", 2000)
+    monkeypatch.setattr(partitioned_history_check, "MAX_CHUNK_BYTES", 2000)
     path, engines = write_history(tmp_path / "h", registers(5, 200, wrong=3)), [Inline(), Inline()]
     expected = in_parts(path, how(), tmp_path / "straight", engines[0])
     with pytest.raises(KeyboardInterrupt):
@@ -199,7 +204,7 @@ def test_the_command_says_how_to_go_on_after_ctrl_c(tmp_path, monkeypatch):
     def interrupted(*arguments):
         raise KeyboardInterrupt
 
-    monkeypatch.setattr(history_check, "_split", interrupted)
+    monkeypatch.setattr(partitioned_history_check, "_split", interrupted)
     path = write_history(tmp_path / "h", registers(5, 5))
     result = CliRunner().invoke(command, ["verify", str(path), "--folder", str(tmp_path / "f")])
     assert (result.exit_code, "the same command goes on" in result.output) == (130, True)
@@ -255,17 +260,19 @@ def test_the_command_explains_what_it_cannot_split(options, said, tmp_path, monk
 def test_a_file_is_as_large_as_its_unpacked_lines(pack, size, large, tmp_path, monkeypatch):
     (tmp_path / "h").write_bytes(pack(b"\n" * size))
     monkeypatch.setattr(
-        large_histories, "free_memory", lambda: 5000 * large_histories.MEMORY_PER_FILE_BYTE
+        parallel_verification,
+        "free_memory",
+        lambda: 5000 * parallel_verification.MEMORY_PER_FILE_BYTE,
     )
-    assert large_histories.too_large(str(tmp_path / "h")) is large
+    assert parallel_verification.too_large(str(tmp_path / "h")) is large
 
 
 @pytest.mark.slow
 def test_a_file_beyond_the_memory_is_split_without_being_asked(tmp_path, monkeypatch):
     path, page = write_history(tmp_path / "h", registers(2, 300, wrong=9)), tmp_path / "page.html"
     expected = as_a_whole(path, how())[1]
-    monkeypatch.setattr(large_histories, "free_memory", lambda: path.stat().st_size)
-    monkeypatch.setattr(large_histories, "verify_file", None)  # nothing is judged as a whole
+    monkeypatch.setattr(parallel_verification, "free_memory", lambda: path.stat().st_size)
+    monkeypatch.setattr(parallel_verification, "verify_file", None)  # nothing is judged as a whole
     result = CliRunner().invoke(command, ["verify", str(path), "--jobs", "1", "--html", str(page)])
     assert (result.exit_code, expected in result.output) == (1, True), result.output
     assert "not linearizable: key 9" in page.read_text()

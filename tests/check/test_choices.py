@@ -18,12 +18,12 @@ from comitia.explorer.manual_simulation import ManualSimulation
 from comitia.explorer.page import moments
 from comitia.history.trace import read_trace, write_trace
 from comitia.kernel import Fate, Message, Model, Node, NodeId, Out
-from comitia.node.application import Application
+from comitia.node.application_interface import Application
 from comitia.node.assembly import assemble
 from comitia.node.listen_addresses import listening
 from comitia.node.transport.address_book import AddressEntry
 from comitia.sim.determinism import simulate_checked
-from comitia.sim.replay.counterexample import explain, record
+from comitia.sim.replay.failure_report import explain, record
 from comitia.sim.run import Settings, build, simulate
 from comitia.system.addresses import Address
 from comitia.system.ports import free_ports

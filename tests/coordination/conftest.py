@@ -11,7 +11,7 @@ from timeouts import wait_for_port
 
 import comitia
 from comitia.bench.launchers import RedisLauncher
-from comitia.coordination import lease
+from comitia.coordination import lease_timer
 from comitia.coordination.session import LockSession
 
 
@@ -71,9 +71,9 @@ def attentive(monkeypatch: pytest.MonkeyPatch) -> None:
     They then detect a loss quickly, without a `ttl` so short that it would expire on a busy
     machine.
     """
-    monkeypatch.setattr(lease, "wall_clock_offset_s", lease.elapsed_s)
-    monkeypatch.setattr(lease, "MAX_SLEEP_S", 0.2)
-    monkeypatch.setattr(lease, "CLOCK_JUMP_S", 0.2)
+    monkeypatch.setattr(lease_timer, "wall_clock_offset_s", lease_timer.elapsed_s)
+    monkeypatch.setattr(lease_timer, "MAX_SLEEP_S", 0.2)
+    monkeypatch.setattr(lease_timer, "CLOCK_JUMP_S", 0.2)
 
 
 @pytest.fixture

@@ -14,7 +14,7 @@ from comitia.coordination.backends.cluster import ClusterBackend, ClusterSession
 from comitia.coordination.backends.interface import Claim, Holder
 from comitia.coordination.backends.redis_client import ErrorReply, NoAnswer
 from comitia.coordination.errors import CoordinationError
-from comitia.coordination.lease import Lease, elapsed_s
+from comitia.coordination.lease_timer import Lease, elapsed_s
 from comitia.coordination.session import LockSession
 from comitia.machines.locks import LockMachine
 from comitia.machines.reply import Failure, Reply

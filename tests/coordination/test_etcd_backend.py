@@ -10,8 +10,8 @@ from etcd3gw.exceptions import ConnectionFailedError, Etcd3Exception
 from lock_servers import Etcd as Servers
 
 from comitia.coordination.backends.etcd import EtcdSession, _parse_error
-from comitia.coordination.endpoints import Endpoint
 from comitia.coordination.errors import Unreachable
+from comitia.coordination.url_parser import Endpoint
 
 REFUSED = (
     "HTTPConnectionPool(host='a', port=2379): Max retries exceeded with url: /version (Caused by "

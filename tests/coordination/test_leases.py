@@ -11,7 +11,7 @@ import pytest
 from comitia.coordination.backends.interface import Claim, LockBackend
 from comitia.coordination.backends.queue_locks import QueueBackend, QueueEntry
 from comitia.coordination.errors import CoordinationError, Lost, NotAcquired, Unreachable
-from comitia.coordination.lease import Lease, SingleFlight, elapsed_s, with_timeout
+from comitia.coordination.lease_timer import Lease, SingleFlight, elapsed_s, with_timeout
 from comitia.coordination.session import LockSession
 
 
@@ -62,8 +62,8 @@ def test_who_renews_and_is_refused_is_told_when_its_time_is_over(
         await lease.keep_alive(refused)
         return told
 
-    monkeypatch.setattr("comitia.coordination.lease.elapsed_s", lambda: now_s[0])
-    monkeypatch.setattr("comitia.coordination.lease.asyncio.sleep", sleep)
+    monkeypatch.setattr("comitia.coordination.lease_timer.elapsed_s", lambda: now_s[0])
+    monkeypatch.setattr("comitia.coordination.lease_timer.asyncio.sleep", sleep)
     (why,) = asyncio.run(main())
     assert str(error) in why
 
@@ -83,8 +83,8 @@ def test_a_program_whose_machine_was_suspended_is_told_soon(
         await lease.keep_alive(stubborn)
         return lease.end_reason
 
-    monkeypatch.setattr("comitia.coordination.lease.elapsed_s", lambda: now_s[0])
-    monkeypatch.setattr("comitia.coordination.lease.asyncio.sleep", sleep)
+    monkeypatch.setattr("comitia.coordination.lease_timer.elapsed_s", lambda: now_s[0])
+    monkeypatch.setattr("comitia.coordination.lease_timer.asyncio.sleep", sleep)
     assert asyncio.run(main()) == "it was not renewed for 30 s"
     assert slept_s[0] < 1
 
@@ -107,8 +107,8 @@ def test_servers_are_asked_at_once_when_the_clock_was_set_right(
         await keeping
         assert lease.ended
 
-    monkeypatch.setattr("comitia.coordination.lease.wall_clock_offset_s", lambda: shown_s[0])
-    monkeypatch.setattr("comitia.coordination.lease.MAX_SLEEP_S", 0.01)
+    monkeypatch.setattr("comitia.coordination.lease_timer.wall_clock_offset_s", lambda: shown_s[0])
+    monkeypatch.setattr("comitia.coordination.lease_timer.MAX_SLEEP_S", 0.01)
     asyncio.run(main())
 
 

@@ -26,7 +26,7 @@ from comitia.coordination.session import LockSession
 Connect = Callable[..., LockSession]
 USR1 = signal.SIGUSR1
 ATTENTIVE = """
-from comitia.coordination import lease
+from comitia.coordination import lease_timer as lease
 lease.wall_clock_offset_s, lease.MAX_SLEEP_S, lease.CLOCK_JUMP_S = lease.elapsed_s, 0.2, 0.2
 """
 """Does in another process what the fixture `attentive` does."""

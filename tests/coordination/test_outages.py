@@ -9,7 +9,7 @@ import time
 import pytest
 
 import comitia
-from comitia.coordination import lease
+from comitia.coordination import lease_timer
 from comitia.coordination.backends.cluster import ClusterBackend
 from comitia.coordination.backends.redis_client import ErrorReply
 from comitia.coordination.session import LockSession
@@ -34,9 +34,9 @@ class Servers:
         self.machine, self.down, self.refused = LockMachine(), False, 0
         self._guard, self.ahead_s, self.sessions = threading.Lock(), 0, []
         self.now_s = lambda: time.monotonic() + self.ahead_s
-        for module in "lease", "backends.cluster", "locks":
+        for module in "lease_timer", "backends.cluster", "locks":
             monkeypatch.setattr(f"comitia.coordination.{module}.elapsed_s", self.now_s)
-        monkeypatch.setattr(lease, "MAX_SLEEP_S", 0.01)
+        monkeypatch.setattr(lease_timer, "MAX_SLEEP_S", 0.01)
 
     def connect(self):
         self.sessions.append(LockSession(lambda: ClusterBackend(lambda _: [self], TTL_S, "-")))
@@ -131,10 +131,10 @@ def test_a_program_that_was_only_cut_off_learns_that_the_cluster_has_ended_its_s
 def test_a_holder_is_told_at_the_deadline_and_not_after_the_pause_between_renewals(
     monkeypatch, resumable
 ):
-    monkeypatch.setattr(lease, "RETRY_S", TTL_S)
+    monkeypatch.setattr(lease_timer, "RETRY_S", TTL_S)
 
     async def scene():
-        kept, told = lease.Lease(0.05, lease.elapsed_s(), resumable), []
+        kept, told = lease_timer.Lease(0.05, lease_timer.elapsed_s(), resumable), []
         kept.on_end("holder", lambda: told.append(kept.end_reason), urgent=resumable)
         await asyncio.wait_for(kept.keep_alive(lambda: asyncio.sleep(TTL_S)), LONG_S)
         return told

@@ -17,8 +17,8 @@ from lock_servers import ZooKeeper as ZooKeeperServers
 from comitia.bench.launchers import ZOOKEEPER_JAR
 from comitia.coordination.backends import etcd
 from comitia.coordination.backends.zookeeper import ZooKeeperSession
-from comitia.coordination.endpoints import Endpoint
 from comitia.coordination.errors import Lost, Unreachable
+from comitia.coordination.url_parser import Endpoint
 
 
 class Member:

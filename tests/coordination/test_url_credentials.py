@@ -16,8 +16,8 @@ from lock_servers import Etcd, ZooKeeper
 import comitia
 from comitia.bench.launchers import ZOOKEEPER_JAR
 from comitia.cli import main
-from comitia.coordination.endpoints import Endpoint, parse_url, redact_url, share_credentials
 from comitia.coordination.session import LockSession
+from comitia.coordination.url_parser import Endpoint, parse_url, redact_url, share_credentials
 
 Connect = Callable[..., LockSession]
 

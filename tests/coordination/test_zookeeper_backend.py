@@ -18,8 +18,8 @@ from lock_servers import ZooKeeper as Servers
 import comitia
 from comitia.bench.launchers import ZOOKEEPER_JAR
 from comitia.coordination.backends import zookeeper
-from comitia.coordination.endpoints import Endpoint
 from comitia.coordination.errors import Unreachable
+from comitia.coordination.url_parser import Endpoint
 
 
 class Answer:

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from comitia.explorer.cluster_monitor import ClusterChange, ClusterMonitor
 from comitia.node.admin.status import NodeStatus, PeerStatus
 from comitia.ops.cluster_status import ClusterStatus
-from comitia.system.service_reports import Summary, Usage
+from comitia.system.operator_statistics import Summary, Usage
 
 
 def said(id: int, leader: int | None = 1, epoch: int = 1, **more: Any) -> NodeStatus:

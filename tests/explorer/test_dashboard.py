@@ -19,7 +19,7 @@ from comitia.explorer.dashboard import Dashboard
 from comitia.explorer.server import listen_on, server
 from comitia.ops.cluster_status import poll_nodes
 from comitia.ops.local_cluster import LocalCluster
-from comitia.system.service_reports import Excerpt, HeldLock, Summary, string_key
+from comitia.system.operator_statistics import Excerpt, HeldLock, Summary, string_key
 
 __all__ = ["browser", "tab"]
 playwright = pytest.importorskip("playwright.sync_api")

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from comitia import protocols
-from comitia.explorer.recording_replay import follow
 from comitia.explorer.session import Session
-from comitia.sim.replay.counterexample import record
+from comitia.explorer.trace_to_actions import follow
+from comitia.sim.replay.failure_report import record
 from comitia.sim.run import Settings
 
 

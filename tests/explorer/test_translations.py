@@ -13,9 +13,9 @@ from comitia import protocols
 from comitia.explorer.lessons import LESSONS
 from comitia.explorer.page import WEB_DIRECTORY
 from comitia.explorer.session import Scenario, Session
-from comitia.frontends.etcd.status_report import ADVICE
+from comitia.frontends.etcd.monitoring import ADVICE
 from comitia.ops.cluster_health import assess_health
-from comitia.system.service_reports import Summary, Usage
+from comitia.system.operator_statistics import Summary, Usage
 
 
 def words(name: str) -> dict[str, str]:

@@ -19,11 +19,11 @@ from comitia.extension import native
 from comitia.frontends.redis.permissions import plain_commands
 from comitia.machines.cluster_state import LEVEL
 from comitia.machines.etcd.machine import Etcd
+from comitia.machines.exactly_once import Batch, SessionTable, decode_batch, encode_batch
 from comitia.machines.redis import Redis
 from comitia.machines.reply import OK
-from comitia.machines.sessions import Batch, SessionTable, decode_batch, encode_batch
 from comitia.machines.zookeeper.machine import ZooKeeper
-from comitia.machines.zookeeper.records import string
+from comitia.machines.zookeeper.wire_records import string
 from comitia.wire.http2.connection import DATA, END_HEADERS, END_STREAM, HEADERS, frame
 from comitia.wire.redis.encoder import bulk_command, join
 

@@ -13,8 +13,8 @@ from plain_commands import KNOWN, MISFITS, command, damaged
 from comitia import extension
 from comitia.frontends.redis.permissions import plain_commands
 from comitia.machines.cluster_state import LEVEL
+from comitia.machines.exactly_once import Batch, encode_batch
 from comitia.machines.reply import OK, Failure
-from comitia.machines.sessions import Batch, encode_batch
 from comitia.wire.redis.encoder import ENCODERS, EncodedReply, bulk_command
 from comitia.wire.redis.parser import RequestParser
 

@@ -17,11 +17,11 @@ from comitia import extension
 from comitia.frontends.redis import RedisFrontend
 from comitia.frontends.redis.permissions import plain_commands
 from comitia.machines.cluster_state import LEVEL
+from comitia.machines.exactly_once import Batch, decode_batch, encode_batch
 from comitia.machines.locks import LockMachine
 from comitia.machines.multiplexer import Multiplexer
 from comitia.machines.redis import Redis
 from comitia.machines.reply import OK
-from comitia.machines.sessions import Batch, decode_batch, encode_batch
 from comitia.node.flow_control import FlowControl
 from comitia.service.key_expiry import KeyExpiry
 from comitia.wire.redis.encoder import bulk_command

@@ -16,12 +16,19 @@ from zookeeper_etcd_commands import PATHS, inner, of_etcd, of_zookeeper
 from comitia.frontends.etcd.dispatch import Dispatcher
 from comitia.machines.etcd.key_value import next_record, record
 from comitia.machines.etcd.machine import Etcd, encode
+from comitia.machines.exactly_once import Batch, decode_batch, encode_batch
 from comitia.machines.multiplexer import Multiplexer
 from comitia.machines.redis import Redis
-from comitia.machines.sessions import Batch, decode_batch, encode_batch
 from comitia.machines.zookeeper.machine import SENDER, ZooKeeper
 from comitia.machines.zookeeper.reads import READS
-from comitia.machines.zookeeper.records import GET_DATA, INT, STAT, VERSION, read_string, string
+from comitia.machines.zookeeper.wire_records import (
+    GET_DATA,
+    INT,
+    STAT,
+    VERSION,
+    read_string,
+    string,
+)
 from comitia.node.config import Config
 from comitia.service.batching.pending import PendingBatch
 from comitia.service.client_budget import ClientBudget

@@ -13,7 +13,7 @@ from comitia.machines.etcd.mvcc_store import MvccStore
 from comitia.machines.etcd.transactions import MOD
 from comitia.machines.zookeeper import acl
 from comitia.machines.zookeeper.machine import SENDER, ZooKeeper
-from comitia.machines.zookeeper.records import INT, LONG, string
+from comitia.machines.zookeeper.wire_records import INT, LONG, string
 
 PATHS = [b"/", b"/a", b"/a/b", b"/a/c", b"/long" + b"g" * 140, b"/zookeeper/config", b"a", b"/a/"]
 ACLS = [acl.encoded([(rights, *acl.ANYONE)]) for rights in (acl.ALL,) * 7 + (3, 29)]

@@ -16,8 +16,8 @@ from click.testing import CliRunner, Result
 from comitia.campaigns.history_files import find_histories
 from comitia.cli import main
 from comitia.history import HistoryError, events, read
-from comitia.history.formats.decoding import text_of
 from comitia.history.formats.readers import recorded
+from comitia.history.formats.text_decoding import text_of
 
 STALE: list[tuple[str, int, str, Any]] = [
     ("invoke", 4, "write", "blau"),

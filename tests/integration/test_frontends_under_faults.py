@@ -16,9 +16,9 @@ from comitia.cli import main
 from comitia.ops.local_cluster import LocalCluster, Ports
 from comitia.system.addresses import Address
 from comitia.system.ports import free_block, free_ports
-from comitia.torture.campaign import TorturePlan, TortureWorkload
 from comitia.torture.faults import FAULTS, FaultInjector, faketime
 from comitia.torture.partition_proxy import PartitionProxy
+from comitia.torture.runner import TorturePlan, TortureWorkload
 
 DOORS = ("zookeeper", "etcd")
 
@@ -92,7 +92,7 @@ def test_an_impossible_run_is_refused(words: str, said: str) -> None:
 def test_the_judges_find_a_mistake(
     door: str, mistake: str, finding: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("comitia.torture.campaign.MAX_VIOLATIONS", None)
+    monkeypatch.setattr("comitia.torture.runner.MAX_VIOLATIONS", None)
     cluster = LocalCluster(tmp_path, Ports.free(1))
     cluster.doors = {door: free_ports(1)[0]}
     cluster.programs[1] = (str(Path(__file__).with_name("buggy_member.py")), mistake)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
-from comitia.machines.redis.types.container import Container
+from comitia.machines.redis.types.value_base import Container
 
 
 class Bag(Container):

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from random import Random
 
+from comitia.machines.exactly_once import Batch, SessionTable, encode_batch
 from comitia.machines.redis import Redis
-from comitia.machines.sessions import Batch, SessionTable, encode_batch
 
 
 def commands(random: Random) -> list[list[bytes]]:

@@ -10,9 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from comitia.kernel import DecodeError
-from comitia.machines.redis import Redis
-from comitia.machines.reply import NULL_ARRAY, Failure, Reply
-from comitia.machines.sessions import (
+from comitia.machines.exactly_once import (
     RESTORED,
     Batch,
     BatchStatus,
@@ -22,6 +20,8 @@ from comitia.machines.sessions import (
     encode_batch,
     with_timestamp,
 )
+from comitia.machines.redis import Redis
+from comitia.machines.reply import NULL_ARRAY, Failure, Reply
 
 INCR = [b"INCR", b"n"]
 
@@ -84,7 +84,7 @@ def test_who_proposed_a_batch_executes_it_as_the_others_do_and_need_not_decode_i
     values = [proposer.encode(first), proposer.encode(second)]
     answers = [other.apply(value)[1:] for value in values]
     assert proposer.apply(bytes(bytearray(values[0])))[1:] == answers[0]  # back from elsewhere
-    monkeypatch.setattr("comitia.machines.sessions.decode_batch", None)
+    monkeypatch.setattr("comitia.machines.exactly_once.decode_batch", None)
     assert proposer.apply(values[1])[1:] == answers[1] == (BatchStatus.EXECUTED, [11, 3])
     assert proposer.digest() == other.digest()
 

@@ -11,7 +11,7 @@ import pytest
 
 from comitia import protocols
 from comitia.node import assembly
-from comitia.node.application import Application
+from comitia.node.application_interface import Application
 
 
 @pytest.mark.parametrize(("implementation", "warnings"), [("c", 0), ("python", 1)])

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from comitia.node.config import Config, ConfigError, load
-from comitia.node.port_protection import check_protected
+from comitia.node.listener_security_check import check_protected
 from comitia.system.addresses import Address
 
 

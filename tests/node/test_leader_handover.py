@@ -19,7 +19,7 @@ from comitia.node.host import Host
 from comitia.node.leader_handover import FULL_CHECKS, SLOW_CHECKS, LeaderHandover
 from comitia.node.transport.peer_status import PeerReport
 from comitia.protocols import load
-from comitia.system.durations import Durations
+from comitia.system.latency_histogram import Durations
 
 pytestmark = pytest.mark.usefixtures("quick_disk")
 

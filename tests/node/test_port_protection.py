@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from comitia.node.config import Config, ConfigError, load, password_in
-from comitia.node.port_protection import Unprotected, check_protected
+from comitia.node.listener_security_check import Unprotected, check_protected
 from comitia.service.auth import PasswordFile
 
 OPEN = {"redis": "0.0.0.0:7001", "peer": "10.0.0.1:7101"}

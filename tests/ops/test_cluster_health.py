@@ -17,7 +17,7 @@ from comitia.frontends.registry import servable_protocols
 from comitia.kernel import replace
 from comitia.node.admin.admin_requests import OperationRefused
 from comitia.node.admin.metrics import Metrics
-from comitia.node.admin.passwords import fingerprints
+from comitia.node.admin.password_consistency import fingerprints
 from comitia.node.admin.status import NodeStatus, status, unready
 from comitia.node.transport.address_book import AddressEntry
 from comitia.node.transport.peer_status import PeerReport

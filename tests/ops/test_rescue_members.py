@@ -12,7 +12,7 @@ from replicated_logs import LOGS
 from timeouts import copy_in_use
 
 from comitia.kernel import Ballot
-from comitia.machines.sessions import Batch, encode_batch
+from comitia.machines.exactly_once import Batch, encode_batch
 from comitia.node.transport.address_book import AddressEntry
 from comitia.ops.rescue.merge_logs import count_overwritten, merge_logs
 from comitia.ops.rescue.surviving_data import RescueFailed, SurvivingData

@@ -12,8 +12,8 @@ from comitia.cli import main
 from comitia.frontends.registry import server_factory
 from comitia.machines.etcd.machine import encode
 from comitia.machines.etcd.users import OPERATOR
+from comitia.machines.exactly_once import Batch, encode_batch
 from comitia.machines.reply import Failure
-from comitia.machines.sessions import Batch, encode_batch
 from comitia.node.storage.backup_file import Backup, BackupHeader, write
 from comitia.ops.backup import verify_backup
 

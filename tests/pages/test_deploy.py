@@ -17,7 +17,7 @@ import yaml
 
 from comitia.cli import main
 from comitia.node.config import Config, load
-from comitia.node.port_protection import check_protected
+from comitia.node.listener_security_check import check_protected
 
 DEPLOY = Path(__file__).parents[2] / "deploy"
 

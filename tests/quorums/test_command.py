@@ -10,7 +10,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from comitia.cli import main
-from comitia.quorums import evaluation
+from comitia.quorums import case_analysis
 
 
 def run(*arguments: str) -> Result:
@@ -112,7 +112,7 @@ def test_a_wrong_call_exits_with_2_and_says_why(arguments: tuple[str, ...], why:
 
 
 def test_a_system_too_intricate_to_be_checked_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(evaluation, "MAX_REMAINDERS", 100)
+    monkeypatch.setattr(case_analysis, "MAX_REMAINDERS", 100)
     pairs = [f"n{i}{{}}n{i % 20 + 1}" for i in range(1, 21)]
     reads = " + ".join(pair.format("*") for pair in pairs)
     result = run("analyze", reads, "--writes", "*".join(f"({p.format('+')})" for p in pairs))

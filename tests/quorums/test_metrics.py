@@ -9,8 +9,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from comitia.quorums import Majority, Member, any_of, evaluation, members_of, parse
-from comitia.quorums.evaluation import TooComplex
+from comitia.quorums import Majority, Member, any_of, case_analysis, members_of, parse
+from comitia.quorums.case_analysis import TooComplex
 from comitia.quorums.expression import ALWAYS, NEVER, Expression, gate
 from comitia.quorums.metrics import availability, cheapest_quorum, resilience
 from comitia.quorums.truth_table import TooManyQuorums, minimal_quorums
@@ -120,8 +120,8 @@ def test_no_set_is_left_when_more_fail_than_there_are() -> None:
 def test_what_is_too_intricate_is_refused(
     monkeypatch: pytest.MonkeyPatch, expression: Expression, why: str
 ) -> None:
-    monkeypatch.setattr(evaluation, "MAX_REMAINDERS", 500)
-    monkeypatch.setattr(evaluation, "MAX_SUMS", 5000)
+    monkeypatch.setattr(case_analysis, "MAX_REMAINDERS", 500)
+    monkeypatch.setattr(case_analysis, "MAX_SUMS", 5000)
     up = dict.fromkeys(expression.members, Fraction(1, 2))
     with pytest.raises(TooComplex, match=why):
         availability(expression, up)

@@ -8,10 +8,10 @@ import pytest
 from fake_cluster import Cluster
 
 from comitia.machines.cluster_state import LEVEL
+from comitia.machines.exactly_once import decode_batch
 from comitia.machines.locks import LockMachine
 from comitia.machines.multiplexer import Multiplexer
 from comitia.machines.redis import Redis
-from comitia.machines.sessions import decode_batch
 from comitia.node.flow_control import FlowControl
 from comitia.service.auth import Authenticator
 from comitia.service.key_expiry import KeyExpiry

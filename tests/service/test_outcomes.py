@@ -7,8 +7,8 @@ import pytest
 import comitia
 from comitia.embedded.member import caller_outcome as told_to_a_caller
 from comitia.frontends.redis.pipeline_abort import CODES, error_of
+from comitia.machines.exactly_once import NOT_KEPT
 from comitia.machines.reply import Failure
-from comitia.machines.sessions import NOT_KEPT
 from comitia.service.outcome import FailedOutcomes, NotExecuted, Reason, Unknown
 from comitia.wire.redis.outcomes import CommandOutcome, outcome_of
 

@@ -7,9 +7,9 @@ import pytest
 from fake_cluster import Client, Cluster
 
 from comitia.machines.etcd.machine import Etcd
+from comitia.machines.exactly_once import decode_batch
 from comitia.machines.multiplexer import Multiplexer
 from comitia.machines.redis import Redis
-from comitia.machines.sessions import decode_batch
 from comitia.machines.zookeeper.machine import ZooKeeper
 from comitia.service.batching.pending import MAX_BATCH
 from comitia.service.outcome import Reason

@@ -7,10 +7,10 @@ from fake_cluster import Client, Cluster
 from hypothesis import given
 from hypothesis import strategies as st
 
+from comitia.machines.exactly_once import decode_batch
 from comitia.machines.redis import Redis
 from comitia.machines.redis.command_spec import TOO_NEW
 from comitia.machines.reply import OK
-from comitia.machines.sessions import decode_batch
 from comitia.node.flow_control import MAX_IN_FLIGHT_BYTES, FlowControl
 from comitia.service import key_expiry
 from comitia.service import replicated as service_module

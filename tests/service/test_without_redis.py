@@ -10,7 +10,7 @@ from etcd_cluster import Stage, until
 from comitia.cli import main
 from comitia.clients.admin import status_of
 from comitia.node.config import Config, ConfigError, load
-from comitia.node.port_protection import check_protected
+from comitia.node.listener_security_check import check_protected
 
 
 @pytest.mark.parametrize("closed", [{"redis": "off"}, {"doors": {"redis": "off"}}])

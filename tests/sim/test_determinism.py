@@ -12,7 +12,7 @@ from primary import DURABLE, FORGETFUL, Ask, Durable, tutorial_code
 from comitia.kernel import Invariant
 from comitia.sim.determinism import simulate_checked
 from comitia.sim.faults.kinds import parse_faults
-from comitia.sim.replay.counterexample import explain
+from comitia.sim.replay.failure_report import explain
 from comitia.sim.run import Settings
 
 CALM = Settings(faults=parse_faults("all,-minority,-rot,-misdirected,-membership"))

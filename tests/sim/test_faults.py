@@ -12,7 +12,7 @@ from primary import DURABLE
 from comitia.protocols.raft import PROTOCOL as RAFT
 from comitia.sim.faults import disk_damage
 from comitia.sim.host import Host
-from comitia.sim.replay.counterexample import record
+from comitia.sim.replay.failure_report import record
 from comitia.sim.rng import Rng
 from comitia.sim.run import Settings, build, simulate
 from comitia.sim.simulation import Simulation

@@ -17,7 +17,7 @@ from comitia.cli.commands.test.check import command as check
 from comitia.cli.commands.test.sim import command
 from comitia.kernel import Protocol
 from comitia.sim.faults.kinds import parse_faults
-from comitia.sim.replay.counterexample import explain
+from comitia.sim.replay.failure_report import explain
 from comitia.sim.run import Settings, simulate
 
 

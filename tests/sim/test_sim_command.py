@@ -11,7 +11,7 @@ import pytest
 from click.testing import CliRunner
 from primary import tutorial_code
 
-from comitia.campaigns.results import ResultBatch
+from comitia.campaigns.seed_results import ResultBatch
 from comitia.cli.commands.test.sim import _option, command
 from comitia.history.trace import read_trace
 from comitia.protocols import raft

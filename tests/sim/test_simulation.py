@@ -17,7 +17,7 @@ from comitia.kernel import Broken, Invariant
 from comitia.sim.faults.byzantine import Adversary
 from comitia.sim.faults.kinds import ALL, EXTREME, draw_plan, parse_faults
 from comitia.sim.mutants import Survived, kill, replaced
-from comitia.sim.replay.counterexample import explain, record
+from comitia.sim.replay.failure_report import explain, record
 from comitia.sim.run import Settings, build, run_to_end, simulate
 
 CALM = parse_faults("all,-minority,-rot,-misdirected,-membership")
@@ -47,7 +47,7 @@ def test_neither_pythons_hash_seed_nor_its_memory_changes_a_trace(protocol: str)
     command = (
         "import hashlib; from comitia.history.trace import write_trace;"
         "from comitia.protocols import load; from comitia.sim.run import Settings;"
-        "from comitia.sim.replay.counterexample import record;"
+        "from comitia.sim.replay.failure_report import record;"
         "lines = [line for seed in range(2) for line in write_trace("
         f"*record(load('{protocol}'), seed, Settings(steps=200)))];"
         "print(hashlib.sha256(b''.join(lines)).hexdigest(), len(lines))"

@@ -20,7 +20,7 @@ from comitia.history.trace import (
 from comitia.history.trace_export import SHIVIZ_PARSER, to_mermaid, to_shiviz
 from comitia.kernel import Ballot, Log
 from comitia.sim.faults.kinds import parse_faults
-from comitia.sim.replay.counterexample import record
+from comitia.sim.replay.failure_report import record
 from comitia.sim.run import Settings
 
 HEADER, EVENTS = record(

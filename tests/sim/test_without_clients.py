@@ -13,7 +13,7 @@ from comitia.cli.commands.test.sim import command
 from comitia.kernel import Broken, Codec, Invariant, Message, Node, NodeId, Out, Protocol, View
 from comitia.protocols import load
 from comitia.sim.faults.kinds import ALL, parse_faults
-from comitia.sim.replay.counterexample import explain
+from comitia.sim.replay.failure_report import explain
 from comitia.sim.run import Settings, simulate
 
 

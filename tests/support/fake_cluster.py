@@ -7,9 +7,9 @@ from collections.abc import Callable
 from typing import Any, cast
 
 from comitia.kernel import NodeId, Propose, Read, Replica, Request, View
+from comitia.machines.exactly_once import decode_batch
 from comitia.machines.redis import Redis
 from comitia.machines.reply import Reply
-from comitia.machines.sessions import decode_batch
 from comitia.machines.state_machine import StateMachine
 from comitia.service.batching.proposal_rule import ProposalRule
 from comitia.service.replicated import ReplicatedService

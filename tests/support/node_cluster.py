@@ -10,7 +10,7 @@ from pathlib import Path
 
 from comitia.kernel import NodeId, Propose, Protocol, Request, Slot
 from comitia.kernel.stable_state import StableCodec
-from comitia.node.application import Application
+from comitia.node.application_interface import Application
 from comitia.node.host import Host
 from comitia.node.storage.durable_state import Storage
 from comitia.node.storage.identity import AdmissionGate

@@ -4,7 +4,7 @@ import resource
 
 import pytest
 
-from comitia.system import memory
+from comitia.system import memory_limit
 
 
 def process_in(tmp_path, group, system, limits, root="/"):
@@ -22,17 +22,17 @@ def process_in(tmp_path, group, system, limits, root="/"):
 def test_the_limits_of_a_control_group_and_of_its_ancestors_count(tmp_path):
     limits = {"a/memory.max": 700, "a/b/memory.max": "max", "a/b/memory.high": 900}
     process = process_in(tmp_path, "0::/a/b", "cgroup2 cgroup2 rw", limits | {"c/memory.max": 1})
-    assert sorted(memory.cgroup_limits(process)) == [700, 900]
+    assert sorted(memory_limit.cgroup_limits(process)) == [700, 900]
 
 
 def test_a_container_finds_its_group_of_version_1_at_the_root_of_the_mount(tmp_path):
     limits, system = {"memory.limit_in_bytes": 500}, "cgroup cgroup rw,memory"
     process = process_in(tmp_path, "4:memory:/docker/7", system, limits, root="/docker/7")
-    assert list(memory.cgroup_limits(process)) == [500]
+    assert list(memory_limit.cgroup_limits(process)) == [500]
 
 
 def test_a_system_without_control_groups_has_no_such_limits(tmp_path):
-    assert list(memory.cgroup_limits(tmp_path)) == []
+    assert list(memory_limit.cgroup_limits(tmp_path)) == []
 
 
 @pytest.mark.parametrize("limited", [resource.RLIMIT_DATA, resource.RLIMIT_AS])
@@ -41,6 +41,6 @@ def test_the_least_of_all_limits_holds(monkeypatch, limited):
         return 4000 if kind == limited else resource.RLIM_INFINITY, resource.RLIM_INFINITY
 
     monkeypatch.setattr(resource, "getrlimit", limits)
-    assert memory.memory_limit() == 4000
-    monkeypatch.setattr(memory, "cgroup_limits", lambda: [3000])
-    assert memory.memory_limit() == 3000
+    assert memory_limit.memory_limit() == 4000
+    monkeypatch.setattr(memory_limit, "cgroup_limits", lambda: [3000])
+    assert memory_limit.memory_limit() == 3000

@@ -3,7 +3,7 @@
 import pytest
 
 from comitia.tla import SpecError, load
-from comitia.tla.checking.witness_sets import WitnessSet
+from comitia.tla.checking.infinite_parameter_sets import WitnessSet
 
 COUNTER = """VARIABLE x
 Init == x = 0

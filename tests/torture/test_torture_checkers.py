@@ -13,7 +13,6 @@ from comitia.clients.errors import IndeterminateOutcome
 from comitia.clients.request_gate import RequestGate
 from comitia.system.addresses import Address
 from comitia.torture import lock_history
-from comitia.torture.campaign import TorturePlan, TortureWorkload
 from comitia.torture.etcd.history_check import (
     EtcdHistory,
     KeyVersion,
@@ -24,6 +23,7 @@ from comitia.torture.etcd.history_check import (
     find_violations,
 )
 from comitia.torture.lock_history import HoldInterval
+from comitia.torture.runner import TorturePlan, TortureWorkload
 
 
 @pytest.mark.parametrize(

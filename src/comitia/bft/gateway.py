@@ -31,11 +31,11 @@ from comitia.bft.messages import (
     timestamp,
 )
 from comitia.bft.read_only import ReadOnlyRequests
-from comitia.bft.replica_set import ReplicaSet
+from comitia.bft.replica_tracking import ReplicaSet
 from comitia.bft.reply_quorum import ReplyQuorum
 from comitia.kernel import BYTES_A_MS, NodeId
+from comitia.machines.exactly_once import Batch, encode_batch
 from comitia.machines.reply import Reply, unpack_replies
-from comitia.machines.sessions import Batch, encode_batch
 from comitia.machines.state_machine import Command
 from comitia.node.config import TIMEOUT_MS
 from comitia.node.flow_control import FlowControl

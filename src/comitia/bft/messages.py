@@ -1,8 +1,8 @@
 """The messages that clients and replicas exchange outside the PBFT protocol itself.
 
-A request is a batch (`comitia.machines.sessions`) signed by its client; its timestamp is derived
-from the batch.  `ReplicaReply` is the REPLY of PBFT's section 4.1.  It needs no signature, because
-it arrives on a connection on which the replica has authenticated itself.
+A request is a batch (`comitia.machines.exactly_once`) signed by its client; its timestamp is
+derived from the batch.  `ReplicaReply` is the REPLY of PBFT's section 4.1.  It needs no signature,
+because it arrives on a connection on which the replica has authenticated itself.
 """
 
 from __future__ import annotations

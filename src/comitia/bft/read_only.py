@@ -12,7 +12,7 @@ import asyncio
 from collections.abc import Callable, Sequence
 
 from comitia.bft.messages import ReplicaQuery, ReplicaReply, encode
-from comitia.bft.replica_set import ReplicaSet
+from comitia.bft.replica_tracking import ReplicaSet
 from comitia.bft.reply_quorum import ReplyQuorum
 from comitia.kernel import BYTES_A_MS, NodeId
 from comitia.machines.reply import Reply, unpack_replies

@@ -21,13 +21,13 @@ from comitia.bft.messages import (
     pack,
     timestamp,
 )
-from comitia.bft.replica_set import designated_replier
+from comitia.bft.replica_tracking import designated_replier
 from comitia.kernel import NodeId, Request, Slot
+from comitia.machines.exactly_once import RawBatch, decode_raw_batch
 from comitia.machines.multiplexer import find_machine
 from comitia.machines.redis import Redis, only_reads
-from comitia.machines.sessions import RawBatch, decode_raw_batch
 from comitia.machines.state_machine import StateMachine
-from comitia.node.application import HostAPI
+from comitia.node.application_interface import HostAPI
 from comitia.node.config import TIMEOUT_MS
 from comitia.protocols.pbft.messages import ReadOnly
 from comitia.service.outcome import NotExecuted, Reason

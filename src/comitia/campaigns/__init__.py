@@ -24,9 +24,9 @@ if TYPE_CHECKING:
     from comitia.campaigns.engines import SparkJobs
     from comitia.campaigns.errors import CampaignError
     from comitia.campaigns.history_buckets import Unsplittable
-    from comitia.campaigns.history_check import SplitVerdict, histories
-    from comitia.campaigns.results import Results
+    from comitia.campaigns.partitioned_history_check import SplitVerdict, histories
     from comitia.campaigns.seed_campaign import seeds
+    from comitia.campaigns.seed_results import Results
 
 __all__ = [
     "Bundle",
@@ -43,11 +43,11 @@ __all__ = [
 _MODULES = {
     "Bundle": "code_bundle",
     "CampaignError": "errors",
-    "Results": "results",
+    "Results": "seed_results",
     "SparkJobs": "engines",
-    "SplitVerdict": "history_check",
+    "SplitVerdict": "partitioned_history_check",
     "Unsplittable": "history_buckets",
-    "histories": "history_check",
+    "histories": "partitioned_history_check",
     "search": "disk_search",
     "seeds": "seed_campaign",
 }

@@ -32,8 +32,8 @@ from typing import Any, cast
 from comitia.campaigns.code_bundle import Bundle
 from comitia.campaigns.code_version import hash_seed
 from comitia.campaigns.directory import describe_callable, locked_directory, read_json, write_json
-from comitia.campaigns.engine_defaults import PROCESSES
 from comitia.campaigns.errors import CampaignError
+from comitia.campaigns.executor_defaults import PROCESSES
 from comitia.campaigns.level_files import (
     HEADS,
     Level,

@@ -17,8 +17,8 @@ from functools import partial
 from importlib import import_module
 from typing import Any
 
-from comitia.campaigns.engine_defaults import PROCESSES
 from comitia.campaigns.errors import CampaignError
+from comitia.campaigns.executor_defaults import PROCESSES
 from comitia.check.search.parallel import cores
 
 CONNECT_TIMEOUT_S = 30

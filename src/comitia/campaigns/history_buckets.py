@@ -30,7 +30,6 @@ from comitia.campaigns.stable_hash import stable_hash
 from comitia.history import Event, HistoryError, Model, Operation, operations
 from comitia.history.completions import kind_of
 from comitia.history.formats import edn
-from comitia.history.formats.decoding import text_of
 from comitia.history.formats.event_maps import (
     ParsedHistory,
     collect_events,
@@ -38,6 +37,7 @@ from comitia.history.formats.event_maps import (
     json_values,
 )
 from comitia.history.formats.readers import keyed
+from comitia.history.formats.text_decoding import text_of
 from comitia.history.operation import EventError
 from comitia.kernel.message import replace
 

@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from comitia.history import HistoryError, operations
-from comitia.history.formats.decoding import text_of
 from comitia.history.formats.readers import recorded
+from comitia.history.formats.text_decoding import text_of
 
 _JEPSEN_FILES = ("history.edn", "history.edn.gz", "history.txt", "history.txt.gz", "jepsen.log")
 """The files in which Jepsen records one run, the most informative first."""

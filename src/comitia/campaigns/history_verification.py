@@ -117,8 +117,8 @@ def verify_file(file: str, options: VerifyOptions) -> FileVerdict:
 def _stages(file: str, options: VerifyOptions, began: float) -> Iterator[FileVerdict]:
     """Yield ever more complete results: the verdict, then its explanation, then the HTML page."""
     from comitia.history import HistoryError, html_report
-    from comitia.history.formats.decoding import text_of
     from comitia.history.formats.readers import recorded
+    from comitia.history.formats.text_decoding import text_of
     from comitia.kernel.error_origin import USER_ERRORS
 
     end = began + _VERDICT_SHARE * options.timeout_s

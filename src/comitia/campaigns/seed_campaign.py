@@ -16,9 +16,9 @@ from comitia.campaigns.child_process import TaskResult
 from comitia.campaigns.code_bundle import Bundle
 from comitia.campaigns.code_version import hash_seed
 from comitia.campaigns.directory import describe_callable, locked_directory
-from comitia.campaigns.engine_defaults import PROCESSES
 from comitia.campaigns.errors import CampaignError
-from comitia.campaigns.results import ResultBatch, ResultFile, Results
+from comitia.campaigns.executor_defaults import PROCESSES
+from comitia.campaigns.seed_results import ResultBatch, ResultFile, Results
 from comitia.campaigns.worker_pool import WorkerPool, halves, open_pool
 from comitia.kernel import Protocol
 from comitia.sim.determinism import simulate_checked

@@ -4,8 +4,8 @@ A state is an integer made of the numbers that a state space assigns to values w
 them (`comitia.check.state_encoding`).  Only the driver, the *leader*, assigns numbers on its own.
 It logs each call that has assigned some, and publishes the log in *updates*. A driver that resumes
 replays these calls in order, and so does every worker, a *replica*. For a `World`, an update also
-has a delta of its caches (`comitia.check.nodes.step_cache`), which workers apply instead, because
-that is much faster.
+has a delta of its caches (`comitia.check.nodes.cache_transfer`), which workers apply instead,
+because that is much faster.
 
 This requires steps to be deterministic across processes.  Each update therefore has a hash of the
 new values in their order, and a process that computes another hash aborts the search.
@@ -25,8 +25,8 @@ from typing import Any
 from comitia.campaigns.directory import atomic_write
 from comitia.campaigns.errors import CampaignError
 from comitia.campaigns.stable_hash import stable_hash
+from comitia.check.nodes.cache_transfer import CacheDelta, CacheDeltaWriter
 from comitia.check.nodes.local_states import Seat
-from comitia.check.nodes.step_cache import CacheDelta, CacheDeltaWriter
 from comitia.check.nodes.world import World
 from comitia.check.state_encoding import Numbering, NumberingCall, NumberingFrozenError
 from comitia.check.state_space import Space, State, Violation

@@ -18,7 +18,7 @@ from comitia.check.state_space import State, Violation
 from comitia.kernel import Log, Node, NodeId
 
 if TYPE_CHECKING:
-    from comitia.check.nodes.node_table import Move
+    from comitia.check.nodes.move_cache import Move
     from comitia.check.nodes.world import World
 
 

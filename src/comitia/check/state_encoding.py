@@ -49,7 +49,7 @@ def assigns_numbers(method: Method) -> Method:
     """Mark a method that may number a model's own values, so that its calls can be replayed.
 
     Its arguments must be plain data, and its result must depend neither on the numbering of seats
-    nor on calls that number nothing.  See `comitia.check.nodes.step_cache`.
+    nor on calls that number nothing.  See `comitia.check.nodes.cache_transfer`.
     """
 
     @wraps(method)

@@ -1,7 +1,7 @@
 """Distributed locks: `with session.lock("x") as held:`, or `acquire()` and `release()`.
 
 These objects are used by the program's threads and tasks.  The session's event loop sends their
-requests to the servers: see `runtime.py`.
+requests to the servers: see `session_runtime.py`.
 """
 
 from __future__ import annotations
@@ -18,8 +18,8 @@ from typing import Any, Literal, NamedTuple, NoReturn, TypeVar
 
 from comitia.coordination.backends.interface import Claim, PlaceKind
 from comitia.coordination.errors import CoordinationError, Lost, NotAcquired, Unreachable
-from comitia.coordination.lease import Lease, cancel_and_wait, elapsed_s, with_timeout
-from comitia.coordination.runtime import SessionRuntime
+from comitia.coordination.lease_timer import Lease, cancel_and_wait, elapsed_s, with_timeout
+from comitia.coordination.session_runtime import SessionRuntime
 from comitia.coordination.shutdown import install_signal_handlers
 from comitia.coordination.sync_async import DualMethod, forbid_in_event_loop
 

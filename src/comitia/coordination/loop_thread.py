@@ -16,7 +16,7 @@ from queue import SimpleQueue
 from ssl import SSLContext
 from typing import Any, TypeVar
 
-from comitia.coordination.lease import cancel_and_wait
+from comitia.coordination.lease_timer import cancel_and_wait
 from comitia.node.transport.dialer import Dialer
 
 R = TypeVar("R")

@@ -9,9 +9,9 @@ from typing import Any, NoReturn, TypeVar
 
 from comitia.coordination.backends.interface import Holder, LockBackend, Place, PlaceKind
 from comitia.coordination.errors import NotAcquired
-from comitia.coordination.lease import with_timeout
+from comitia.coordination.lease_timer import with_timeout
 from comitia.coordination.locks import DistributedLock, LockOptions, OnLost, validate_wait
-from comitia.coordination.runtime import SessionRuntime
+from comitia.coordination.session_runtime import SessionRuntime
 from comitia.coordination.shutdown import install_signal_handlers
 from comitia.coordination.sync_async import DualMethod, dual_method, forbid_in_event_loop
 

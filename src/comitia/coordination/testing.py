@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import cast
 
 from comitia.coordination.backends.cluster import ClusterBackend
+from comitia.coordination.connect_by_url import TTL_S, connect
 from comitia.coordination.session import LockSession
-from comitia.coordination.urls import TTL_S, connect
 from comitia.embedded import testing
 
 

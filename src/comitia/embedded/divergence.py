@@ -25,7 +25,7 @@ import msgspec
 from comitia.embedded.decorators import CommandMethod
 from comitia.embedded.serialization import UNREADABLE
 from comitia.machines.state_machine import Command
-from comitia.node.application import HostAPI
+from comitia.node.application_interface import HostAPI
 from comitia.service.backend import ignore_replies
 from comitia.service.replicated import ReplicatedService
 from comitia.system.logging import Logger

@@ -9,9 +9,9 @@ from pathlib import Path
 from typing import Any, ClassVar, TypeVar, cast, get_origin, get_type_hints
 
 from comitia.embedded.call import CallTimeout
+from comitia.embedded.call_routing import OpenOptions, open_access
 from comitia.embedded.decorators import CommandMethod, replicated_methods
 from comitia.embedded.machine import MAX_BYTES, VERSION, ObjectMachine
-from comitia.embedded.member_access import OpenOptions, open_access
 from comitia.embedded.proxy import ObjectProxy, access_to
 from comitia.embedded.settings import Members, settings
 from comitia.embedded.timeouts import left_s

@@ -35,8 +35,8 @@ from comitia.embedded.serialization import SchemaUsage
 from comitia.embedded.stall_detection import StallDetector
 from comitia.errors import Error
 from comitia.kernel import Slot
+from comitia.machines.exactly_once import NOT_KEPT
 from comitia.machines.reply import Reply
-from comitia.machines.sessions import NOT_KEPT
 from comitia.machines.state_machine import Command
 from comitia.node.config import Config
 from comitia.node.host import Host

@@ -9,6 +9,7 @@ from functools import partial, update_wrapper
 from typing import Any, NoReturn
 
 from comitia.embedded.call import CallKind, CallTimeout, OnReply, PendingCall, await_reply
+from comitia.embedded.call_routing import MemberAccess
 from comitia.embedded.decorators import (
     BoundQuery,
     CommandMethod,
@@ -17,7 +18,6 @@ from comitia.embedded.decorators import (
 )
 from comitia.embedded.determinism import in_replicated_method
 from comitia.embedded.machine import MAX_BYTES
-from comitia.embedded.member_access import MemberAccess
 from comitia.embedded.serialization import Serializer
 from comitia.embedded.timeouts import left_s
 from comitia.machines.reply import Reply

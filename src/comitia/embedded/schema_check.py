@@ -22,7 +22,7 @@ from comitia.embedded.divergence import COMPARE, DivergenceCheck
 from comitia.embedded.errors import NotExecuted
 from comitia.embedded.machine import ObjectMachine
 from comitia.embedded.serialization import Field, SchemaUsage
-from comitia.node.application import HostAPI
+from comitia.node.application_interface import HostAPI
 from comitia.service.replicated import ReplicatedService
 
 RETRY_S = 0.1

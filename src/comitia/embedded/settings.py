@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from comitia.node.config import Config, ConfigError, load, pairs
-from comitia.node.port_protection import check_protected
+from comitia.node.listener_security_check import check_protected
 from comitia.node.storage import datadir
 from comitia.node.storage.identity import read
 from comitia.node.storage.wal import identity_in

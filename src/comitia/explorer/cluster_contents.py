@@ -1,7 +1,7 @@
 """Fetches a sample of a running cluster's keys, and its held locks, for the dashboard.
 
 The dashboard reads Redis as an ordinary client, with the user's permissions.  The other services
-give operators an excerpt over HTTP: see `comitia.system.service_reports`.
+give operators an excerpt over HTTP: see `comitia.system.operator_statistics`.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ import msgspec
 from comitia.clients.admin import call
 from comitia.clients.redis import RedisConnection
 from comitia.system.addresses import Address
-from comitia.system.service_reports import (
+from comitia.system.operator_statistics import (
     EXCERPT_ITEMS,
     LENGTH,
     Excerpt,

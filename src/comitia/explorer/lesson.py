@@ -8,8 +8,8 @@ from typing import Any, Final
 
 import msgspec
 
-from comitia.explorer.cluster_state import ClusterState
 from comitia.explorer.session import Action, Scenario, Session, act
+from comitia.explorer.simulated_state import ClusterState
 from comitia.history.trace import TraceEvent
 
 Goal = Callable[[ClusterState], bool]

@@ -22,8 +22,8 @@ from starlette.routing import Route
 from comitia.explorer import lessons
 from comitia.explorer.manual_simulation import ManualSimulation
 from comitia.explorer.page import page
-from comitia.explorer.recording_replay import follow
 from comitia.explorer.session import MAX_MOMENTS, Action, Scenario, Session
+from comitia.explorer.trace_to_actions import follow
 from comitia.kernel import Protocol
 from comitia.node.admin.json_http import error_response, json_response, read_body, reject_cross_site
 from comitia.tla.checking.refinement import Refinement

@@ -13,8 +13,8 @@ from typing import Any, Final, NamedTuple, Self
 import msgspec
 
 from comitia import protocols
+from comitia.explorer.disabled_safety_rules import without
 from comitia.explorer.manual_simulation import ImpossibleAction, ManualSimulation, start_simulation
-from comitia.explorer.optional_rules import without
 from comitia.kernel import NodeId, Protocol
 from comitia.sim.host import Host
 from comitia.sim.run import Settings
@@ -43,7 +43,7 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     options: dict[str, Any] = {}
     """Options of the protocol."""
     without: str = ""
-    """A rule of the protocol that all nodes ignore; see `optional_rules.py`."""
+    """A rule of the protocol that all nodes ignore; see `disabled_safety_rules.py`."""
 
 
 class Action(NamedTuple):

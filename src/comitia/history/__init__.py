@@ -29,10 +29,10 @@ from comitia.history.models import (
 from comitia.history.online import Online
 from comitia.history.operation import UNKNOWN, Event, HistoryError, Operation, operations
 from comitia.history.recorder import Recorder, appending
+from comitia.history.server_order_check import witnessed
 from comitia.history.transactions.isolation import isolation
 from comitia.history.verdict import Contradiction, Part, Verdict
 from comitia.history.weak_consistency import sequential, sessions
-from comitia.history.witness import witnessed
 
 __all__ = [
     "IMPOSSIBLE",

@@ -35,7 +35,7 @@ from comitia.history.containers.unique_items import (
 )
 from comitia.history.counting.counters import CounterSearch, adds_nothing, is_monotonic
 from comitia.history.counting.grow_only_sets import check_grow_only_set
-from comitia.history.counting.totals import balances, elements
+from comitia.history.counting.set_and_bank_checks import balances, elements
 from comitia.history.model import Model
 from comitia.history.models import (
     AppendLog,
@@ -51,7 +51,7 @@ from comitia.history.models import (
     UnorderedQueue,
 )
 from comitia.history.operation import Operation
-from comitia.history.registers import appends, operation_kinds
+from comitia.history.registers import append_to_register, operation_kinds
 from comitia.history.registers.beam_search import decide
 from comitia.history.registers.operation_kinds import Answer, Order, RegisterHistory
 from comitia.history.registers.repeated_appends import linearize_log
@@ -150,16 +150,18 @@ def _store(
     operations: Sequence[Operation], model: Model, key: Any, expired: Expired
 ) -> EngineResult | None:
     initial = model.initial(key)
-    found = appends.store(operations, key, initial)
+    found = append_to_register.store(operations, key, initial)
     if found is None:
-        return _by_search(operations, appends.PrefixPrunedStore(operations, initial), key, expired)
+        return _by_search(
+            operations, append_to_register.PrefixPrunedStore(operations, initial), key, expired
+        )
     return _by_register_engines(found, key, expired)
 
 
 def _log(
     operations: Sequence[Operation], model: Model, key: Any, expired: Expired
 ) -> EngineResult | None:
-    judged = _by_register_engines(appends.log(operations, key), key, expired)
+    judged = _by_register_engines(append_to_register.log(operations, key), key, expired)
     if judged is not None:
         return judged
     answer = linearize_log(operations, key, expired)

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from comitia.kernel import Node, NodeId, Protocol
 from comitia.kernel.stable_state import StableCodec
-from comitia.node.application import Application
+from comitia.node.application_interface import Application
 from comitia.node.host import Host
 from comitia.node.storage import datadir
 from comitia.node.storage.durable_state import Storage

@@ -18,7 +18,7 @@ import msgspec
 from comitia.kernel import Node, NodeId, Replica, View, replace
 from comitia.kernel.cluster_time import REPORT_INTERVAL_MS, ClusterClock
 from comitia.kernel.message import Record
-from comitia.node.application import Application
+from comitia.node.application_interface import Application
 from comitia.node.storage import datadir
 from comitia.node.transport.links import PeerLinks
 from comitia.node.transport.peer_status import PeerReport

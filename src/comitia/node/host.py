@@ -32,7 +32,7 @@ from comitia.kernel.node_contract import check_attribute_types, check_node
 from comitia.kernel.stable_state import StableCodec
 from comitia.node import timeout_extension
 from comitia.node.admin.admin_requests import AdminOperations
-from comitia.node.application import Application
+from comitia.node.application_interface import Application
 from comitia.node.clocks import Clocks
 from comitia.node.delivery import Delivery
 from comitia.node.effect_queue import EffectQueue

@@ -16,7 +16,7 @@ from comitia.kernel import (
     View,
     replace,
 )
-from comitia.node.application import Application
+from comitia.node.application_interface import Application
 from comitia.node.clocks import Clocks
 from comitia.node.storage.durable_state import Storage
 from comitia.node.tls.certificates import Certificates

@@ -18,7 +18,7 @@ from comitia.errors import Error
 from comitia.kernel import Compact, Node, NodeId, Propose, Protocol, Request, Slot, Table
 from comitia.kernel.admission import Disk, DiskIdentity, SourceCluster, cluster_id
 from comitia.kernel.stable_state import StableCodec, Values
-from comitia.node.application import Application
+from comitia.node.application_interface import Application
 from comitia.node.assembly import assemble
 from comitia.node.host import Host
 from comitia.node.storage import datadir

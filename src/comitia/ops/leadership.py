@@ -7,9 +7,9 @@ from collections.abc import Mapping
 from contextlib import suppress
 
 from comitia.node.admin.status import NodeStatus
+from comitia.ops.admin_requests import ChangeRejected, request_change
 from comitia.ops.cluster_status import ClusterUnreachable, cluster_status, node_names
 from comitia.ops.errors import OperationError
-from comitia.ops.node_requests import ChangeRejected, request_change
 from comitia.quorums import Electorate
 
 ELECTION_S = 5.0

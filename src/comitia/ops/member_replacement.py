@@ -11,10 +11,10 @@ from typing import NamedTuple
 
 from comitia.clients.admin import status_of
 from comitia.node.admin.status import NodeStatus
+from comitia.ops.admin_requests import ChangeRejected, request_change
 from comitia.ops.cluster_status import cluster_status
 from comitia.ops.leadership import find_coordinator
 from comitia.ops.membership import POLL_S, MembershipError, OnProgress, add_voter, check_changeable
-from comitia.ops.node_requests import ChangeRejected, request_change
 
 START_S = 30.0
 """How long the successor may take to restart under its new ID."""

@@ -17,9 +17,9 @@ from typing import NamedTuple
 
 from comitia.node.admin.fault_tolerance import spare
 from comitia.node.admin.status import NodeStatus
+from comitia.ops.admin_requests import ChangeOutcomeUnknown, ChangeRejected, request_change
 from comitia.ops.errors import OperationError
 from comitia.ops.leadership import find_coordinator
-from comitia.ops.node_requests import ChangeOutcomeUnknown, ChangeRejected, request_change
 from comitia.quorums.byzantine import quorum_size
 
 POLL_S = 0.2

@@ -14,8 +14,8 @@ from typing import Any, NamedTuple
 from comitia.frontends.registry import frontends_of, secondary_frontends
 from comitia.kernel import Protocol
 from comitia.kernel.admission import SourceCluster
+from comitia.machines.exactly_once import RESTORED
 from comitia.machines.multiplexer import Multiplexer
-from comitia.machines.sessions import RESTORED
 from comitia.machines.state_machine import Restorable
 from comitia.node.storage.backup_file import Backup, BackupError
 from comitia.ops.backup import BackupSummary, load_backup, verify_backup

@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from comitia.quorums.evaluation import BoundedMemo
+from comitia.quorums.case_analysis import BoundedMemo
 from comitia.quorums.expression import ALWAYS, NEVER, Expression, Gate, Member
 
 

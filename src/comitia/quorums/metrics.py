@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 from fractions import Fraction
 from typing import NamedTuple, TypeAlias
 
-from comitia.quorums.evaluation import BoundedMemo, check_sums, split_on_shared_member
+from comitia.quorums.case_analysis import BoundedMemo, check_sums, split_on_shared_member
 from comitia.quorums.expression import ALWAYS, NEVER, Expression, Gate, Member
 
 Number: TypeAlias = Fraction | float

@@ -13,7 +13,7 @@ from typing import Protocol
 from comitia._deprecated.members import old_attributes
 from comitia.machines.reply import Reply
 from comitia.machines.state_machine import Command
-from comitia.node.application import Application, HostAPI
+from comitia.node.application_interface import Application, HostAPI
 from comitia.node.config import TIMEOUT_MS, Config
 from comitia.node.flow_control import FlowControl
 from comitia.service.batching.polling import ClientPolling

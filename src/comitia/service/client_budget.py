@@ -24,7 +24,7 @@ from comitia.service.file_descriptors import DescriptorBudget
 from comitia.service.input_scheduler import InputScheduler
 from comitia.service.sliced_reads import SlicedReads
 from comitia.system.logging import Logger
-from comitia.system.memory import memory_limit
+from comitia.system.memory_limit import memory_limit
 
 SHARE, LEAST, MOST = 16, 32 << 20, 1 << 30
 """A pool's limit is the process's memory divided by `SHARE`, but between `LEAST` and `MOST` bytes.

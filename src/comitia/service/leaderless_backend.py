@@ -16,7 +16,7 @@ from typing import Any, Final, Protocol, cast
 from comitia.kernel import Node, Request
 from comitia.machines.reply import Reply
 from comitia.machines.state_machine import Command
-from comitia.node.application import HostAPI
+from comitia.node.application_interface import HostAPI
 from comitia.node.config import TIMEOUT_MS
 from comitia.service.backend import NO_MEMBER, BaseService, ignore_replies, is_member
 from comitia.service.outcome import (

@@ -16,7 +16,7 @@ from comitia.service.client_budget import ClientBudget
 from comitia.service.cluster_info import ClusterInfo
 from comitia.service.connection import LINGER_S, ClientConnection
 from comitia.system.logging import Logger
-from comitia.system.service_reports import Reporter, Summary
+from comitia.system.operator_statistics import Reporter, Summary
 
 if TYPE_CHECKING:
     from comitia.node.host import Host

@@ -15,7 +15,7 @@ from comitia.service.auth import Authenticator
 from comitia.service.outcome import FailedOutcomes, NotExecuted, Reason, ReplyCallback
 from comitia.service.quota import Quota, QuotaManager
 from comitia.service.replicated import ReplicatedService
-from comitia.system import service_reports
+from comitia.system import operator_statistics
 
 OUTDATED = NotExecuted(
     Reason.OUTDATED,
@@ -94,7 +94,7 @@ class MachineBackend:
         """Whether commands are refused because some member is too old to have the state machine."""
         return self.service.usable < self._needs
 
-    def report(self, summary: service_reports.Summary, listens: bool) -> None:
+    def report(self, summary: operator_statistics.Summary, listens: bool) -> None:
         """Add the size of the data and the quota to `summary`.
 
         If the front end `listens`, also add an alarm while it waits for an upgrade of other
@@ -106,7 +106,7 @@ class MachineBackend:
         if self.quota.safe:
             summary.stored["safe_bytes"] = self.quota.safe
         if listens and self.outdated:
-            summary.alarms[service_reports.OUTDATED] = (
+            summary.alarms[operator_statistics.OUTDATED] = (
                 "its clients are refused until every member has a version that knows the service"
             )
 

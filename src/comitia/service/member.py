@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from comitia.kernel import Protocol, replace
-from comitia.node.application import Application
+from comitia.node.application_interface import Application
 from comitia.node.assembly import assemble
 from comitia.node.clocks import wall_ms
 from comitia.node.config import Config, ConfigError

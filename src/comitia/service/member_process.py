@@ -14,7 +14,7 @@ import structlog
 from comitia import extension
 from comitia.kernel import Protocol as KernelProtocol
 from comitia.node.admin.event_log import EventLog
-from comitia.node.admin.passwords import fingerprints
+from comitia.node.admin.password_consistency import fingerprints
 from comitia.node.admin.systemd_status import StatusNotifier
 from comitia.node.config import Config
 from comitia.node.listen_addresses import listening
@@ -24,7 +24,7 @@ from comitia.service.heartbeat_watchdog import HeartbeatWatchdog
 from comitia.service.member import ClusterMember
 from comitia.service.server import Server
 from comitia.system import gc as collector
-from comitia.system.memory import share_heap, trim_heap
+from comitia.system.memory_limit import share_heap, trim_heap
 from comitia.system.systemd import notify
 
 TIME_S = 2.0

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable
 
 from comitia.kernel import NodeId
-from comitia.node.application import HostAPI
+from comitia.node.application_interface import HostAPI
 
 TIMEOUT_S = 0.5
 """How long a query waits for answers; a member that hangs is left out."""

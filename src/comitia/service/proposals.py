@@ -1,7 +1,7 @@
 """Sends a member's batches to the leader, retries them, and lets the leader propose them.
 
 A batch without an answer is sent again unchanged: sessions ensure that it cannot take effect twice
-(`comitia.machines.sessions`).
+(`comitia.machines.exactly_once`).
 
 Heartbeats and votes share disks and connections with batches.  So the bytes in flight are limited
 twice: at each member for its own batches, and at the leader for those of all members.  More batches
@@ -19,9 +19,15 @@ from collections.abc import Iterator, Sequence
 import msgspec
 
 from comitia.kernel import NodeId, Propose, Record
+from comitia.machines.exactly_once import (
+    Batch,
+    BatchStatus,
+    SessionTable,
+    decode_batch,
+    with_timestamp,
+)
 from comitia.machines.reply import Reply
-from comitia.machines.sessions import Batch, BatchStatus, SessionTable, decode_batch, with_timestamp
-from comitia.node.application import HostAPI
+from comitia.node.application_interface import HostAPI
 from comitia.service.batching.coalescing import Coalescing
 from comitia.service.batching.pending import RESEND_MS, InFlightBatch, PendingBatch
 from comitia.service.batching.proposal_rule import ProposalRule

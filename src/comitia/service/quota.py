@@ -25,7 +25,7 @@ from comitia.node.transport.peer_status import MemoryReport
 from comitia.service.outcome import FailedOutcomes
 from comitia.service.replicated import ReplicatedService
 from comitia.system.logging import Logger
-from comitia.system.memory import capacity, memory_left, memory_limit
+from comitia.system.memory_limit import capacity, memory_left, memory_limit
 from comitia.system.periodic import PeriodicTimer
 
 GROWTH: Final = 2

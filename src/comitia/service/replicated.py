@@ -20,10 +20,10 @@ from typing import Literal, Protocol
 
 from comitia._deprecated.members import adapt, old_attributes, old_members
 from comitia.kernel import NodeId, Propose, Read, Replica, Request, Slot
+from comitia.machines.exactly_once import Batch, BatchStatus, SessionTable, decode_batch
 from comitia.machines.reply import Reply
-from comitia.machines.sessions import Batch, BatchStatus, SessionTable, decode_batch
 from comitia.machines.state_machine import Command, OnReplies, RenewalClassifier, StateMachine
-from comitia.node.application import HostAPI
+from comitia.node.application_interface import HostAPI
 from comitia.node.config import TIMEOUT_MS
 from comitia.node.flow_control import INITIAL_IN_FLIGHT_BYTES
 from comitia.service.backend import NO_MEMBER, BaseService, ignore_replies, is_member

@@ -25,7 +25,7 @@ from comitia.service.listener import Listener
 from comitia.service.outcome import FailedOutcomes
 from comitia.service.quota import QuotaManager
 from comitia.service.replicated import ReplicatedService
-from comitia.system.service_reports import Reporter, Usage
+from comitia.system.operator_statistics import Reporter, Usage
 
 if TYPE_CHECKING:
     from comitia.node.host import Host

@@ -17,7 +17,7 @@ from comitia.tla.compiler.environment import CURRENT, NEXT, Environment
 from comitia.tla.compiler.expressions import Compiler
 from comitia.tla.compiler.subactions import NamedActions, Step, by_variables
 from comitia.tla.errors import CheckerLimitError, SpecError
-from comitia.tla.evaluation_notes import NoteTopic
+from comitia.tla.evaluation_warnings import NoteTopic
 from comitia.tla.stdlib.catalog import MODULES
 from comitia.tla.stdlib.io_exec import ALLOWED
 from comitia.tla.stdlib.standard import SearchContext, SearchNotStarted

@@ -18,7 +18,7 @@ from itertools import combinations, product, repeat
 from operator import contains
 from typing import Any, ClassVar, NoReturn
 
-from comitia.tla.evaluation_notes import NoteTopic, note
+from comitia.tla.evaluation_warnings import NoteTopic, note
 
 MAX_ENUMERATED = 20_000_000
 """Enumerating a set with more elements raises LimitError."""

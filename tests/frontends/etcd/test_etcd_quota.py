@@ -9,7 +9,7 @@ from etcd_cluster import Failed, Stage, until
 from comitia.machines.etcd.machine import Etcd, encode
 from comitia.machines.redis import Redis
 from comitia.service import quota as quotas
-from comitia.system.memory import LEAST_PART
+from comitia.system.memory_limit import LEAST_PART
 
 QUOTA, VALUE = 200_000, bytes(20_000)
 NO_SPACE = (8, "etcdserver: mvcc: database space exceeded")

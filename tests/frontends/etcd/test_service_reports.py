@@ -17,8 +17,8 @@ from comitia.explorer.cluster_contents import excerpts
 from comitia.node.admin.metrics import Metrics
 from comitia.node.host import Host
 from comitia.service.machine_backend import MachineBackend
+from comitia.system.operator_statistics import EXCERPT_ITEMS, Reporter, Summary
 from comitia.system.ports import free_ports
-from comitia.system.service_reports import EXCERPT_ITEMS, Reporter, Summary
 
 
 def staged(folder, **settings):

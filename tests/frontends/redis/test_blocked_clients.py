@@ -15,8 +15,8 @@ from served_member import Stage
 
 from comitia.frontends.redis import blocked_clients
 from comitia.machines.cluster_state import LEVEL
+from comitia.machines.exactly_once import Batch, SessionTable, decode_raw_batch, encode_batch
 from comitia.machines.redis import Redis
-from comitia.machines.sessions import Batch, SessionTable, decode_raw_batch, encode_batch
 from comitia.wire.redis.encoder import bulk_command
 
 SCENES = {

@@ -17,10 +17,10 @@ from redis_peer import Peer
 from served_member import Stage
 
 from comitia.frontends.redis import client_cache
+from comitia.machines.exactly_once import Batch, decode_raw_batch, encode_batch
 from comitia.machines.locks import LockMachine
 from comitia.machines.multiplexer import Multiplexer
 from comitia.machines.redis import Redis
-from comitia.machines.sessions import Batch, decode_raw_batch, encode_batch
 
 SCENES = {
     "what was read": """

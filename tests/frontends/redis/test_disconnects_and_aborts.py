@@ -20,7 +20,7 @@ from served_member import Stage
 from timeouts import wait
 
 from comitia.frontends.redis import connection, pipeline_abort
-from comitia.machines.sessions import Batch, encode_batch
+from comitia.machines.exactly_once import Batch, encode_batch
 from comitia.node import config
 from comitia.service import connection as service_connection
 from comitia.service import server

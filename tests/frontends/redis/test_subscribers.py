@@ -12,8 +12,8 @@ from served_member import Stage
 
 from comitia.frontends.redis import subscriptions
 from comitia.machines.cluster_state import LEVEL
+from comitia.machines.exactly_once import Batch, SessionTable, decode_raw_batch, encode_batch
 from comitia.machines.redis import Redis
-from comitia.machines.sessions import Batch, SessionTable, decode_raw_batch, encode_batch
 from comitia.service import connection
 from comitia.wire.redis.encoder import bulk_command
 

@@ -7,10 +7,10 @@ import struct
 import msgspec
 import pytest
 
-from comitia.machines.zookeeper import acl, bulk_import, records
+from comitia.machines.zookeeper import acl, bulk_import, wire_records
 from comitia.machines.zookeeper.bulk_import import VERDICT, Znode, load, read_nodes, verify
-from comitia.machines.zookeeper.records import STAT, KeeperError, string
 from comitia.machines.zookeeper.tree import CONTAINER, NO_OWNER, DataTree, stat_of
+from comitia.machines.zookeeper.wire_records import STAT, KeeperError, string
 
 PRIVATE = acl.encoded([(acl.ALL, *acl.digest_of(b"app:secret"))])
 ADMINISTERED = acl.encoded([(acl.ADMIN, *acl.ANYONE)])
@@ -54,21 +54,21 @@ def test_a_node_that_breaks_a_rule_is_refused_alone(tree: DataTree) -> None:
     loaded(tree, Znode(b"/p", acl=ADMINISTERED))
     tree.put(b"/p/kept", tree.get(b"/p"))
     refused = {
-        records.BAD_ARGUMENTS: [b"", b"a", b"//a", b"/a\0", b"/..", b"/zookeeper/a", b"/lock"],
-        records.NO_NODE: [b"/missing/a"],
-        records.EPHEMERAL_PARENT: [b"/lock/a"],
-        records.NO_AUTH: [b"/p/a"],
+        wire_records.BAD_ARGUMENTS: [b"", b"a", b"//a", b"/a\0", b"/..", b"/zookeeper/a", b"/lock"],
+        wire_records.NO_NODE: [b"/missing/a"],
+        wire_records.EPHEMERAL_PARENT: [b"/lock/a"],
+        wire_records.NO_AUTH: [b"/p/a"],
     }
     for error, paths in refused.items():
         assert loaded(tree, *map(Znode, paths), Znode(b"/fine")) == (*[error] * len(paths), 0)
-    assert loaded(tree, Znode(b"/p/kept", life=CONTAINER)) == (records.NO_AUTH,)
-    assert loaded(tree, Znode(b"/a", acl=acl.encoded([]))) == (records.INVALID_ACL,)
+    assert loaded(tree, Znode(b"/p/kept", life=CONTAINER)) == (wire_records.NO_AUTH,)
+    assert loaded(tree, Znode(b"/a", acl=acl.encoded([]))) == (wire_records.INVALID_ACL,)
 
 
 def test_a_closed_node_can_be_repeated_and_verified_but_neither_changed_nor_read(tree) -> None:
     node = Znode(b"/a", b"secret", PRIVATE)
     others = Znode(b"/a", b"other", PRIVATE), Znode(b"/a", b"secret")
-    assert loaded(tree, node, node, *others) == (0, 0, records.NO_AUTH, records.NO_AUTH)
+    assert loaded(tree, node, node, *others) == (0, 0, wire_records.NO_AUTH, wire_records.NO_AUTH)
     verdicts = VERDICT.iter_unpack(verify(tree, request(node, *others), b""))
     assert [flags for flags, *_ in verdicts] == [0, bulk_import.CLOSED, bulk_import.CLOSED]
 

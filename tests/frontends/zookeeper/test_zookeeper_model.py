@@ -14,7 +14,7 @@ from zookeeper_raw import SEQUENTIAL, create, fields
 from comitia.check import System, SystemSpace, breadth_first
 from comitia.frontends.zookeeper.session_renewal import may_send_for_s, renew_after_s
 from comitia.machines.zookeeper.machine import ATTACHED, SENDER, ZooKeeper
-from comitia.machines.zookeeper.records import LONG, RESULT
+from comitia.machines.zookeeper.wire_records import LONG, RESULT
 from comitia.service.lease_deadlines import spare_ms
 
 pytestmark = pytest.mark.slow

@@ -42,7 +42,7 @@ from zookeeper_raw import (
     until,
 )
 
-from comitia.machines.zookeeper.records import STAT
+from comitia.machines.zookeeper.wire_records import STAT
 from comitia.service.backend import ignore_replies
 
 

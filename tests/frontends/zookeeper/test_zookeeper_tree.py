@@ -25,8 +25,8 @@ from zookeeper_raw import (
 from comitia.kernel import DecodeError
 from comitia.machines.zookeeper.acl import encode_identities
 from comitia.machines.zookeeper.machine import ATTACHED, SENDER, ZooKeeper
-from comitia.machines.zookeeper.records import LONG, RESULT
 from comitia.machines.zookeeper.tree import CHUNK, CONTAINER_MS
+from comitia.machines.zookeeper.wire_records import LONG, RESULT
 from comitia.machines.zookeeper.writes import WORDS
 
 HERE = encode_identities([(b"ip", b"127.0.0.1")])

@@ -9,8 +9,8 @@ import pytest
 from comitia.machines.redis import lazy_free
 from comitia.machines.redis.rng import DeterministicRng
 from comitia.machines.redis.types import chunked_dict
-from comitia.machines.redis.types.container import PIECE
 from comitia.machines.redis.types.hashes import Hash
+from comitia.machines.redis.types.value_base import PIECE
 
 
 def hash_of(count: int) -> Hash:

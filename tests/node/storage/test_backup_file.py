@@ -15,8 +15,8 @@ from node_cluster import Cluster, Ledger, eventually
 
 from comitia.cli import main
 from comitia.kernel import Compact, View
+from comitia.machines.exactly_once import Batch, encode_batch
 from comitia.machines.redis import Redis
-from comitia.machines.sessions import Batch, encode_batch
 from comitia.node.storage import compaction
 from comitia.node.storage.backup_file import Backup, BackupError, stream
 from comitia.node.storage.compaction import Compaction, SnapshotBusy

@@ -24,7 +24,7 @@ from comitia.machines.redis.large_values import last_step, steps
 from comitia.machines.redis.rdb.encoding import add_trailer, checksum, strip_trailer
 from comitia.machines.redis.rdb.reader import CorruptRdb, RdbEntry, RdbFile
 from comitia.machines.redis.rdb.values import decode_value
-from comitia.machines.redis.types.container import Container
+from comitia.machines.redis.types.value_base import Container
 from comitia.ops.migrate.redis import importer
 from comitia.system.ports import free_ports
 from comitia.wire.redis.encoder import bulk_command

@@ -5,8 +5,8 @@ from __future__ import annotations
 from multipaxos_world import PaxosWorld, pvalue
 
 from comitia.kernel import Ballot, Out, Propose
+from comitia.machines.exactly_once import Batch, SessionTable, encode_batch
 from comitia.machines.redis import Redis
-from comitia.machines.sessions import Batch, SessionTable, encode_batch
 from comitia.protocols.multipaxos.messages import (
     CatchUp,
     Command,

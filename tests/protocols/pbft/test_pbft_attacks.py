@@ -13,7 +13,7 @@ from comitia.protocols.pbft import PROTOCOL, PbftReplica
 from comitia.protocols.pbft.byzantine_nodes import ATTACKS
 from comitia.protocols.pbft.invariants import ExecutedAgree
 from comitia.sim.faults.kinds import parse_faults
-from comitia.sim.replay.counterexample import explain
+from comitia.sim.replay.failure_report import explain
 from comitia.sim.run import Failure, Settings, build, run_to_end, simulate
 
 SIZES = (4, 7, 4, 5, 6)

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from comitia.check.counterexample import show
 from comitia.check.nodes.local_states import NodeEvent
-from comitia.check.nodes.node_table import Move
+from comitia.check.nodes.move_cache import Move
 from comitia.check.nodes.output_recorder import Envelope
 from comitia.check.state_space import State, WrongModel
 from comitia.kernel import Fate, Request

@@ -18,7 +18,7 @@ from comitia._deprecated.members import old_attributes, old_keywords
 from comitia.check.counterexample import Counterexample, build_counterexample
 from comitia.check.nodes.invariants import MAX_CACHED_VERDICTS
 from comitia.check.nodes.local_states import NodeEvent, Seat, StepResult
-from comitia.check.nodes.node_table import CRASH, STOP, Memo, Move, NodeTable
+from comitia.check.nodes.move_cache import CRASH, STOP, Memo, Move, NodeTable
 from comitia.check.nodes.run_prefix import NoSuchStep, PrefixStep, RunPrefix, apply_prologue
 from comitia.check.reductions.symmetry import NotSymmetric, SymmetryGroup, check_symmetry
 from comitia.check.search.deadlocks import has_liveness_properties, is_expected

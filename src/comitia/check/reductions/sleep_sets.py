@@ -23,7 +23,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from comitia.check.nodes.node_table import Move
+from comitia.check.nodes.move_cache import Move
 from comitia.check.nodes.world import World
 from comitia.check.report import Limits, OnProgress, Report
 from comitia.check.search.algorithm import POLL_EVERY

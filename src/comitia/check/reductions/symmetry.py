@@ -15,7 +15,7 @@ from typing import Any
 
 from comitia.check.nodes.local_states import DOWN, LocalState, Seat
 from comitia.check.nodes.log_invariants import LogInvariant
-from comitia.check.nodes.node_table import Memo, NodeTable
+from comitia.check.nodes.move_cache import Memo, NodeTable
 from comitia.check.nodes.output_recorder import Envelope
 from comitia.check.state_encoding import BITS, MASK, assigns_numbers
 from comitia.check.state_space import Space, State, Violation, WrongModel

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import click
 
-from comitia.campaigns.engine_defaults import PROCESSES
+from comitia.campaigns.executor_defaults import PROCESSES
 
 on_option = click.option(
     "--on",

@@ -62,7 +62,7 @@ def wrapper_options(function: Callable[..., Any]) -> Callable[..., Any]:
 
 def session(url: str, ttl: float = 10.0, title: str = "") -> LockSession:
     """Return a session with the servers at `url`.  Raises BadParameter for a malformed URL."""
-    from comitia.coordination.urls import connect
+    from comitia.coordination.connect_by_url import connect
 
     try:
         return connect(url, ttl=ttl, title=title)

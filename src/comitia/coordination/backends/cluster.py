@@ -16,9 +16,9 @@ from typing import Any, Protocol, cast
 
 from comitia.coordination.backends.interface import Claim, Holder, LockBackend, Place
 from comitia.coordination.backends.redis_client import ErrorReply, NoAnswer, RedisConnectionPool
-from comitia.coordination.endpoints import Endpoint
 from comitia.coordination.errors import CoordinationError, Lost, Unreachable, Unsupported
-from comitia.coordination.lease import Lease, SingleFlight, elapsed_s
+from comitia.coordination.lease_timer import Lease, SingleFlight, elapsed_s
+from comitia.coordination.url_parser import Endpoint
 from comitia.wire.redis.outcomes import outcome_of
 
 LONG_POLL_S = 2

@@ -26,8 +26,8 @@ from etcd3gw.client import Etcd3Client
 from etcd3gw.exceptions import Etcd3Exception
 
 from comitia.coordination.backends.queue_locks import QueueBackend, QueueEntry
-from comitia.coordination.endpoints import Endpoint
 from comitia.coordination.errors import CoordinationError, Lost, Unreachable
+from comitia.coordination.url_parser import Endpoint
 
 PREFIX = "comitia/"
 TOMBSTONE_PREFIX = f"{PREFIX}given up\0"

@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 from typing import Literal, NamedTuple
 
 from comitia.coordination.errors import Unsupported
-from comitia.coordination.lease import Lease
+from comitia.coordination.lease_timer import Lease
 
 POLL_S = 0.25
 """How often a session polls a backend that reports no changes."""

@@ -14,7 +14,7 @@ from typing import NamedTuple, Protocol, TypeVar, cast
 
 from comitia.coordination.backends.interface import Claim, Holder, LockBackend
 from comitia.coordination.errors import Lost, Unreachable
-from comitia.coordination.lease import Lease, SingleFlight, elapsed_s, wait_done
+from comitia.coordination.lease_timer import Lease, SingleFlight, elapsed_s, wait_done
 from comitia.system.io_thread import IOThread
 
 R = TypeVar("R")

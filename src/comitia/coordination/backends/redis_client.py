@@ -9,7 +9,7 @@ from redis.asyncio.retry import Retry
 from redis.backoff import NoBackoff
 from redis.exceptions import RedisError, ResponseError
 
-from comitia.coordination.endpoints import Endpoint
+from comitia.coordination.url_parser import Endpoint
 
 
 class NoAnswer(Exception):

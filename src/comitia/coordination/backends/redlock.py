@@ -39,9 +39,9 @@ from typing import Any, cast
 
 from comitia.coordination.backends.interface import Claim, Holder, LockBackend
 from comitia.coordination.backends.redis_client import ErrorReply, NoAnswer, RedisConnectionPool
-from comitia.coordination.endpoints import Endpoint
 from comitia.coordination.errors import Lost, Unreachable, Unsupported
-from comitia.coordination.lease import Lease, elapsed_s, wait_done
+from comitia.coordination.lease_timer import Lease, elapsed_s, wait_done
+from comitia.coordination.url_parser import Endpoint
 
 DRIFT, DRIFT_S = 0.01, 0.002
 """The allowance for clock drift: this fraction of the validity time, plus this many seconds."""

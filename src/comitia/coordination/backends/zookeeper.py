@@ -29,8 +29,8 @@ from kazoo.protocol.serialization import Create2
 from kazoo.security import CREATOR_ALL_ACL, OPEN_ACL_UNSAFE
 
 from comitia.coordination.backends.queue_locks import QueueBackend, QueueEntry
-from comitia.coordination.endpoints import Endpoint
 from comitia.coordination.errors import CoordinationError, Lost, Unreachable
+from comitia.coordination.url_parser import Endpoint
 
 ROOT = "/comitia"
 TIMEOUT_FACTOR = 2.0

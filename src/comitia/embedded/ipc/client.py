@@ -37,7 +37,7 @@ from comitia.embedded.ipc.server import (
     encode,
     socket_path,
 )
-from comitia.embedded.reply_order import ReplyChain
+from comitia.embedded.thread_wakeup import ReplyChain
 from comitia.machines.reply import unpack_replies
 
 DIRECT_SEND = sys.platform == "linux"

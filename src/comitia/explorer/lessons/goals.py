@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from comitia.explorer.cluster_state import ClusterState
+from comitia.explorer.simulated_state import ClusterState
 
 
 def now(state: ClusterState) -> bool:

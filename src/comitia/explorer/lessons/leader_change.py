@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from comitia.explorer.cluster_state import ClusterState
 from comitia.explorer.lesson import Hint, Lesson, Task, Text
 from comitia.explorer.lessons.goals import led, led_by_another, now, written
 from comitia.explorer.session import Scenario
+from comitia.explorer.simulated_state import ClusterState
 
 
 def n2_lacks_it(state: ClusterState) -> bool:

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from comitia.explorer.cluster_state import ClusterState
 from comitia.explorer.lesson import Hint, Lesson, Task, Text
 from comitia.explorer.lessons.goals import broken, led, led_by_another, now, written
 from comitia.explorer.session import Scenario
+from comitia.explorer.simulated_state import ClusterState
 
 PLAIN = {"pre_vote": False, "check_quorum": False, "reads": "index"}
 """Options for basic Raft: a deposed leader stays in its role until it hears of a later term."""

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from comitia.explorer.cluster_state import ClusterState
 from comitia.explorer.lesson import Hint, Lesson, Task, Text
 from comitia.explorer.session import Scenario
+from comitia.explorer.simulated_state import ClusterState
 
 HOLDS = "client, holding"
 

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from comitia.explorer.cluster_state import ClusterState
 from comitia.explorer.lesson import Hint, Lesson, Task, Text
 from comitia.explorer.lessons.goals import now
 from comitia.explorer.session import Scenario
+from comitia.explorer.simulated_state import ClusterState
 
 
 def states(state: ClusterState) -> set[str | None]:

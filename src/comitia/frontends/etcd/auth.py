@@ -10,8 +10,8 @@ from hmac import compare_digest
 from typing import Any
 
 from comitia.frontends.etcd.call import AsyncHandler, RpcCall
+from comitia.frontends.etcd.command_submission import MachineClient
 from comitia.frontends.etcd.credentials import PASSWORD_TOKEN, CredentialChecker, host_of
-from comitia.frontends.etcd.machine_client import MachineClient
 from comitia.machines.etcd import errors
 from comitia.machines.etcd.errors import EtcdError, GrpcCode, GrpcStatus
 from comitia.machines.etcd.mvcc_store import EVERYTHING

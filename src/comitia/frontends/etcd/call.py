@@ -11,7 +11,7 @@ from math import inf
 from typing import TYPE_CHECKING, Any
 
 from comitia.frontends.etcd import call_stats
-from comitia.frontends.etcd.machine_client import NOT_SENT
+from comitia.frontends.etcd.command_submission import NOT_SENT
 from comitia.machines.etcd.errors import GrpcCode, GrpcStatus
 from comitia.machines.etcd.key_value import Record, repeated_field
 from comitia.machines.varints import varint

@@ -20,8 +20,8 @@ from typing import Any, Protocol
 
 from comitia.frontends.etcd.call import REQUEST_TIMEOUT_S, RpcCall
 from comitia.frontends.etcd.call_stats import CallStats
+from comitia.frontends.etcd.command_submission import NOT_SENT, status_of
 from comitia.frontends.etcd.credentials import CredentialChecker
-from comitia.frontends.etcd.machine_client import NOT_SENT, status_of
 from comitia.frontends.etcd.request_limits import RequestLimits, estimate_response
 from comitia.frontends.etcd.response_writer import ResponseWriter
 from comitia.machines.etcd import errors

@@ -12,13 +12,13 @@ from typing import Any, TypeVar
 from comitia.frontends.etcd.auth import AuthService
 from comitia.frontends.etcd.call import RENEWAL_BATCH, AsyncHandler, RpcCall, new_lease
 from comitia.frontends.etcd.call_stats import CallStats
+from comitia.frontends.etcd.command_submission import NOT_SENT, EtcdReply, MachineClient
 from comitia.frontends.etcd.connection import EtcdConnection, Transport
 from comitia.frontends.etcd.credentials import CredentialChecker
 from comitia.frontends.etcd.health_pages import HealthPages, SendPage
 from comitia.frontends.etcd.http1 import Http1Transport
 from comitia.frontends.etcd.http2 import Http2Transport
 from comitia.frontends.etcd.locks import LockService
-from comitia.frontends.etcd.machine_client import NOT_SENT, EtcdReply, MachineClient
 from comitia.frontends.etcd.maintenance import MaintenanceService
 from comitia.frontends.etcd.reads import ReadService, only_reads
 from comitia.frontends.etcd.request_limits import RequestLimits

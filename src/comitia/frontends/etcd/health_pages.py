@@ -8,8 +8,8 @@ from urllib.parse import parse_qs
 import msgspec
 
 from comitia.frontends.etcd.call import Spawn
-from comitia.frontends.etcd.machine_client import MachineClient
-from comitia.frontends.etcd.status_report import CLUSTER_VERSION, VERSION, alarm_name, alarms
+from comitia.frontends.etcd.command_submission import MachineClient
+from comitia.frontends.etcd.monitoring import CLUSTER_VERSION, VERSION, alarm_name, alarms
 from comitia.machines.etcd import errors
 from comitia.machines.etcd.errors import EtcdError
 from comitia.service.cluster_info import ClusterInfo

@@ -15,10 +15,10 @@ from typing import Any
 from comitia.extension import USED, native
 from comitia.frontends.etcd import call_stats, grpc
 from comitia.frontends.etcd.call import RpcCall, timeout_s
+from comitia.frontends.etcd.command_submission import NOT_SENT
 from comitia.frontends.etcd.connection import EtcdConnection
 from comitia.frontends.etcd.grpc import CONTENT_TYPE, HEADERS, OK, GrpcCall, congested
 from comitia.frontends.etcd.json_gateway import HttpExchange
-from comitia.frontends.etcd.machine_client import NOT_SENT
 from comitia.service.connection import BUDGETED_BYTES
 from comitia.wire.etcd.messages import METHODS
 from comitia.wire.http2 import hpack

@@ -6,13 +6,13 @@ import socket
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
-from comitia.frontends.etcd import status_report
+from comitia.frontends.etcd import monitoring
 from comitia.frontends.etcd.compactor import Compactor
 from comitia.frontends.etcd.quota import QuotaEnforcer
 from comitia.machines.etcd.machine import Etcd
 from comitia.service.listener import Listener
 from comitia.service.machine_backend import MachineBackend
-from comitia.system.service_reports import Excerpt, Summary
+from comitia.system.operator_statistics import Excerpt, Summary
 
 if TYPE_CHECKING:
     from prometheus_client.core import Metric
@@ -63,7 +63,7 @@ class EtcdListener(Listener["EtcdConnection"]):
         if self._dispatcher:
             counted = self._dispatcher.stats.totals()
         summary.totals = counted | {"rejected_clients": self.rejected}
-        status_report.add_to_summary(summary, self.machine, self._watch_count)
+        monitoring.add_to_summary(summary, self.machine, self._watch_count)
         self.backend.report(summary, bool(self.port))
         return summary
 
@@ -71,7 +71,7 @@ class EtcdListener(Listener["EtcdConnection"]):
         if not self.port:
             return
         store = self.machine.store
-        yield from status_report.metrics(self.cluster, self.backend, store, self._watch_count)
+        yield from monitoring.metrics(self.cluster, self.backend, store, self._watch_count)
         if self._dispatcher:
             calls = (call for client in self.connections.values() for call in client.long_calls)
             yield from self._dispatcher.stats.metrics(
@@ -79,7 +79,7 @@ class EtcdListener(Listener["EtcdConnection"]):
             )
 
     def excerpt(self, prefix: bytes) -> Excerpt:
-        return status_report.excerpt(self.machine, prefix, self.backend.guard.protected)
+        return monitoring.excerpt(self.machine, prefix, self.backend.guard.protected)
 
     async def close(self) -> None:
         self._compactor.stop()

@@ -13,7 +13,7 @@ from collections.abc import Awaitable
 from typing import Any
 
 from comitia.frontends.etcd.call import AsyncHandler, RpcCall, Spawn, new_lease
-from comitia.frontends.etcd.machine_client import MachineClient
+from comitia.frontends.etcd.command_submission import MachineClient
 from comitia.frontends.etcd.reads import ReadService
 from comitia.frontends.etcd.response_writer import ResponseWriter
 from comitia.frontends.etcd.watch_events import prefix_end

@@ -11,9 +11,9 @@ from functools import partial
 from typing import Any
 
 from comitia.frontends.etcd.call import AsyncHandler, RpcCall
-from comitia.frontends.etcd.machine_client import MachineClient
+from comitia.frontends.etcd.command_submission import MachineClient
+from comitia.frontends.etcd.monitoring import VERSION, alarm_name, alarms
 from comitia.frontends.etcd.response_writer import ResponseWriter
-from comitia.frontends.etcd.status_report import VERSION, alarm_name, alarms
 from comitia.machines.etcd import errors, long_reads
 from comitia.machines.etcd.errors import EtcdError, GrpcCode, GrpcStatus
 from comitia.machines.etcd.machine import GET

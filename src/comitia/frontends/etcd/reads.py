@@ -11,7 +11,7 @@ from typing import Any, TypeVar
 import msgspec
 
 from comitia.frontends.etcd.call import RpcCall
-from comitia.frontends.etcd.machine_client import MachineClient
+from comitia.frontends.etcd.command_submission import MachineClient
 from comitia.frontends.etcd.response_writer import ResponseWriter
 from comitia.machines.etcd import long_reads, requests
 from comitia.machines.etcd.errors import GrpcStatus

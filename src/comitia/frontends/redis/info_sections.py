@@ -15,7 +15,7 @@ from comitia.frontends.redis.client_state import ClientState
 from comitia.frontends.redis.commands.client import REDIS_VERSION
 from comitia.frontends.redis.memory_usage import human, total_bytes, used_bytes
 from comitia.frontends.redis.shared_state import ServerState
-from comitia.system.memory import peak_bytes
+from comitia.system.memory_limit import peak_bytes
 
 ON_REQUEST: Final = ("Commandstats", "Latencystats")
 """The sections that INFO returns only if the client names them, or asks for all."""

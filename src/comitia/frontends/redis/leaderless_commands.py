@@ -22,7 +22,7 @@ from comitia.machines.redis.arguments import MAX_STRING
 from comitia.machines.redis.commands import run
 from comitia.machines.redis.commands.scripts import NO_SCRIPT
 from comitia.machines.redis.databases import Databases
-from comitia.machines.redis.types.container import KINDS, Value
+from comitia.machines.redis.types.value_base import KINDS, Value
 from comitia.machines.reply import OK, Failure, Reply
 from comitia.machines.state_machine import Command
 from comitia.protocols.abd.messages import ReadRegister, WriteRegister

@@ -25,7 +25,7 @@ from comitia.service.outcome import FailedOutcomes
 from comitia.service.quota import QuotaManager
 from comitia.service.replicated import ReplicatedService
 from comitia.system.logging import Logger
-from comitia.system.memory import capacity
+from comitia.system.memory_limit import capacity
 from comitia.system.periodic import PeriodicTimer
 
 CHECK_S: Final = 0.1

@@ -6,7 +6,7 @@ import os
 import resource
 from typing import Final
 
-from comitia.system.memory import peak_bytes
+from comitia.system.memory_limit import peak_bytes
 
 PAGE: Final = resource.getpagesize()
 

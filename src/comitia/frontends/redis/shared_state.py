@@ -7,18 +7,18 @@ import socket
 from collections.abc import Iterable, Mapping
 
 from comitia import extension
-from comitia.frontends.redis import status_report
+from comitia.frontends.redis import monitoring
 from comitia.frontends.redis.blocked_clients import BlockedClients
 from comitia.frontends.redis.client_cache import TrackingTable
 from comitia.frontends.redis.client_pause import ClientPause
 from comitia.frontends.redis.client_state import ClientState
-from comitia.frontends.redis.command_naming import RedisCommandNaming
 from comitia.frontends.redis.event_dispatch import databases_of, events_of
 from comitia.frontends.redis.maxmemory import MemoryLimiter
 from comitia.frontends.redis.member_addresses import ReplicationView
 from comitia.frontends.redis.memory_usage import used_bytes
 from comitia.frontends.redis.permissions import AccessControl, plain_commands
 from comitia.frontends.redis.pipeline_abort import NOT_LOADED
+from comitia.frontends.redis.stats_command_names import RedisCommandNaming
 from comitia.frontends.redis.subscriptions import Subscriptions
 from comitia.machines.redis.command_spec import CommandTable
 from comitia.machines.redis.databases import COUNT
@@ -27,7 +27,7 @@ from comitia.service.command_stats import CommandStats
 from comitia.service.listener import Listener
 from comitia.service.replicated import ReplicatedService
 from comitia.system.addresses import Address
-from comitia.system.service_reports import Reporter, Summary
+from comitia.system.operator_statistics import Reporter, Summary
 
 
 class ServerState(Listener[ClientState]):
@@ -102,13 +102,13 @@ class ServerState(Listener[ClientState]):
         summary.local["blocked_clients"] = len(self.blocked) + len(self.pause)
         if self.limiter is not None:  # with registers, no member knows all keys
             summary.stored["keys"] = self.keys
-        status_report.add_to_summary(summary, self.stats, self.limiter, self.out_of_memory)
+        monitoring.add_to_summary(summary, self.stats, self.limiter, self.out_of_memory)
         return summary
 
     def other_services(self) -> Mapping[str, Reporter]:
         service = self._restored
         if isinstance(service, ReplicatedService) and databases_of(service).coordination.timed:
-            return {"locks": status_report.LockReporter(databases_of(service), service.stats)}
+            return {"locks": monitoring.LockReporter(databases_of(service), service.stats)}
         return {}
 
     def nodes(self, here: Address) -> ReplicationView:

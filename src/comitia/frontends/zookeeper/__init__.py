@@ -13,5 +13,5 @@
 | `session_renewal.py` | keeps the sessions of this member's clients alive |
 | `ensemble_config.py` | keeps the list of members in `/zookeeper/config` up to date |
 | `four_letter_words.py` | answers `ruok`, `mntr` and the other four-letter words |
-| `status_report.py` | reports statistics, alarms and metrics to operators |
+| `monitoring.py` | reports statistics, alarms and metrics to operators |
 """

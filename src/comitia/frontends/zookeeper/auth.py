@@ -16,7 +16,7 @@ from comitia.frontends.zookeeper.client_session import ClientSession
 from comitia.machines.zookeeper import acl
 from comitia.machines.zookeeper.acl import DEFAULT, LOGIN, SASL, SUPER, Identity
 from comitia.machines.zookeeper.machine import ZooKeeper
-from comitia.machines.zookeeper.records import AUTH_FAILED, NO_AUTH, UNIMPLEMENTED, KeeperError
+from comitia.machines.zookeeper.wire_records import AUTH_FAILED, NO_AUTH, UNIMPLEMENTED, KeeperError
 from comitia.service.auth import AccessLevel, Authenticator
 from comitia.system.login_throttle import LoginThrottle, TooManyAttempts
 from comitia.wire.zookeeper.sasl import DigestHandshake

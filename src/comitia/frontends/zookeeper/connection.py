@@ -35,10 +35,10 @@ from comitia.frontends.zookeeper.session_renewal import (
 from comitia.machines.reply import Reply
 from comitia.machines.sliced_work import SlicedWork
 from comitia.machines.state_machine import Command
-from comitia.machines.zookeeper import acl, records
+from comitia.machines.zookeeper import acl, wire_records
 from comitia.machines.zookeeper.machine import ATTACHED, SENDER
 from comitia.machines.zookeeper.reads import READS, Answer
-from comitia.machines.zookeeper.records import (
+from comitia.machines.zookeeper.wire_records import (
     AUTH,
     CLOSE,
     EXISTS,
@@ -82,12 +82,12 @@ _LOGGED: Final = frozenset((*WORDS, CLOSE))
 _WATCHING: Final = {
     EXISTS: watches.DATA,
     GET_DATA: watches.DATA,
-    records.GET_CHILDREN: watches.CHILDREN,
-    records.GET_CHILDREN2: watches.CHILDREN,
+    wire_records.GET_CHILDREN: watches.CHILDREN,
+    wire_records.GET_CHILDREN2: watches.CHILDREN,
 }
 _UNAUTHENTICATED: Final = frozenset((PING, AUTH, SASL, CLOSE))
 """The operations that a client may send before it has logged in."""
-_FATAL_ERRORS: Final = frozenset((records.AUTH_FAILED, records.AUTH_REQUIRED))
+_FATAL_ERRORS: Final = frozenset((wire_records.AUTH_FAILED, wire_records.AUTH_REQUIRED))
 """The connection closes after a reply with one of these errors."""
 
 log = Logger("comitia")
@@ -362,7 +362,7 @@ class ZooKeeperConnection(ClientSession):
         while requests and self._size < FLUSH_BYTES and not self.closing:
             operation = requests[0][1]
             if not self.admitted and operation not in _UNAUTHENTICATED:
-                self._reply(self._answer(refusal=records.AUTH_REQUIRED))
+                self._reply(self._answer(refusal=wire_records.AUTH_REQUIRED))
             elif operation in _LOGGED:
                 self._submit()
                 break
@@ -503,7 +503,7 @@ class ZooKeeperConnection(ClientSession):
                 elif at < len(request):
                     body = self._read_and_watch(operation, path)
                 else:
-                    raise KeeperError(records.MALFORMED)
+                    raise KeeperError(wire_records.MALFORMED)
             else:
                 body = LOCAL.get(operation, unknown)(self.server.local_context, self, request)
         except FAULTS as fault:
@@ -519,7 +519,10 @@ class ZooKeeperConnection(ClientSession):
         return REPLY.pack(16 + len(body), xid, zxid, error) + body
 
     async def _long_read(self, xid: int, operation: int, steps: SlicedWork[bytes]) -> None:
-        server, sets_watches = self.server, operation in (records.SET_WATCHES, records.SET_WATCHES2)
+        server, sets_watches = (
+            self.server,
+            operation in (wire_records.SET_WATCHES, wire_records.SET_WATCHES2),
+        )
         async with nullcontext() if sets_watches else server.long_replies:
             frame = await server.budget.sliced_reads.run(self._framed(xid, steps, sets_watches))
         events, self._held_events, self._task = self._held_events or (), None, None
@@ -603,12 +606,12 @@ class ZooKeeperConnection(ClientSession):
 _SUPPORTED: Final = frozenset((*READS, *LOCAL))
 """The supported operations other than writes; as in ZooKeeper, others end the connection."""
 _SHORT: Final = frozenset(
-    (EXISTS, GET_DATA, PING, records.GET_ACL, records.SYNC, records.ADD_WATCH)
+    (EXISTS, GET_DATA, PING, wire_records.GET_ACL, wire_records.SYNC, wire_records.ADD_WATCH)
 )
 """These operations are always quick, so they may be pipelined between writes of one batch."""
 _NO_ERROR: Final = INT.pack(0)
 _LOST: Final = (
-    INT.pack(records.CONNECTION_LOSS),
-    INT.pack(records.EXPIRED),
-    INT.pack(records.MOVED),
+    INT.pack(wire_records.CONNECTION_LOSS),
+    INT.pack(wire_records.EXPIRED),
+    INT.pack(wire_records.MOVED),
 )

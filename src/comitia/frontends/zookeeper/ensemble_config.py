@@ -15,8 +15,8 @@ from typing import Final
 
 from comitia.machines.reply import Reply
 from comitia.machines.zookeeper.machine import ZooKeeper
-from comitia.machines.zookeeper.records import INT, STAT, VERSION
 from comitia.machines.zookeeper.tree import CONFIG, parts_of
+from comitia.machines.zookeeper.wire_records import INT, STAT, VERSION
 from comitia.service.backend import ignore_replies
 from comitia.service.cluster_info import ClusterInfo
 from comitia.service.machine_backend import MachineBackend

@@ -10,7 +10,7 @@ from hashlib import blake2b
 from time import monotonic
 from typing import TYPE_CHECKING, Any, Final
 
-from comitia.frontends.zookeeper import status_report
+from comitia.frontends.zookeeper import monitoring
 from comitia.frontends.zookeeper.auth import ClientAuthenticator
 from comitia.frontends.zookeeper.client_session import ClientSession
 from comitia.frontends.zookeeper.ensemble_config import EnsembleConfig
@@ -24,13 +24,13 @@ from comitia.machines.sliced_work import run_to_completion
 from comitia.machines.zookeeper.acl import OPEN, READ, permissions
 from comitia.machines.zookeeper.machine import ZooKeeper
 from comitia.machines.zookeeper.reads import PAGE
-from comitia.machines.zookeeper.records import LONG
 from comitia.machines.zookeeper.tree import CHILDREN_CHANGED, DETACHED, LEFT, UPGRADED, Change
+from comitia.machines.zookeeper.wire_records import LONG
 from comitia.service.listener import Listener
 from comitia.service.machine_backend import MachineBackend
 from comitia.service.outcome import NotExecuted
 from comitia.system.logging import Logger
-from comitia.system.service_reports import Excerpt, Summary
+from comitia.system.operator_statistics import Excerpt, Summary
 from comitia.wire.zookeeper import jute
 
 if TYPE_CHECKING:
@@ -167,14 +167,14 @@ class ZooKeeperListener(Listener["ZooKeeperConnection"]):
 
     def summary(self) -> Summary:
         summary = super().summary()
-        status_report.add_to_summary(summary, self.info, self.errors)
+        monitoring.add_to_summary(summary, self.info, self.errors)
         return summary
 
     def metrics(self) -> Iterable[Metric]:
-        return status_report.metrics(self.info) if self.port else ()
+        return monitoring.metrics(self.info) if self.port else ()
 
     def excerpt(self, prefix: bytes) -> Excerpt:
-        return status_report.excerpt(self.machine.tree, prefix)
+        return monitoring.excerpt(self.machine.tree, prefix)
 
     # -- changes --
 

@@ -16,10 +16,10 @@ from comitia.frontends.zookeeper.client_session import ClientSession
 from comitia.frontends.zookeeper.missed_events import ChangeHistory, WatchRecovery
 from comitia.frontends.zookeeper.watches import MODES_BY_TYPE, PERSISTENT, RECURSIVE, WatchTable
 from comitia.machines.sliced_work import SlicedWork
-from comitia.machines.zookeeper import acl, bulk_import, records
+from comitia.machines.zookeeper import acl, bulk_import, wire_records
 from comitia.machines.zookeeper.machine import ZooKeeper
 from comitia.machines.zookeeper.reads import PAGE, Answer, encoded, multi_read
-from comitia.machines.zookeeper.records import INT, LONG, KeeperError, read_string, string
+from comitia.machines.zookeeper.wire_records import INT, LONG, KeeperError, read_string, string
 from comitia.service.machine_backend import MachineBackend
 from comitia.wire.zookeeper import jute
 
@@ -47,14 +47,14 @@ def _auth(member: RequestContext, client: ClientSession, request: bytes) -> byte
     if scheme == b"ip":
         return b""  # every client has this identity from the start
     if scheme != b"digest" or len(secret) > MAX_SECRET or len(client.identities) >= MAX_IDENTITIES:
-        raise KeeperError(records.AUTH_FAILED)
+        raise KeeperError(wire_records.AUTH_FAILED)
     member.auth.digest(client, secret)
     return b""
 
 
 def _sasl(member: RequestContext, client: ClientSession, request: bytes) -> bytes:
     if len(client.identities) >= MAX_IDENTITIES:
-        raise KeeperError(records.AUTH_FAILED)
+        raise KeeperError(wire_records.AUTH_FAILED)
     return string(member.auth.sasl(client, read_string(request, 0)[0]))
 
 
@@ -83,7 +83,7 @@ def _add_watch(member: RequestContext, client: ClientSession, request: bytes) ->
     path, at = read_string(request, 0)
     (mode,) = INT.unpack_from(request, at)
     if mode not in (0, 1):
-        raise KeeperError(records.BAD_ARGUMENTS)
+        raise KeeperError(wire_records.BAD_ARGUMENTS)
     member.watches.add(client, RECURSIVE if mode else PERSISTENT, path)
     return INT.pack(0)
 
@@ -94,10 +94,10 @@ def _check_watches(
     path, at = read_string(request, 0)
     watches = member.watches
     if (modes := MODES_BY_TYPE.get(INT.unpack_from(request, at)[0])) is None:
-        raise KeeperError(records.MALFORMED)
+        raise KeeperError(wire_records.MALFORMED)
     found = [mode for mode in modes if watches.has(client, mode, path)]
     if not found:
-        raise KeeperError(records.NO_WATCHER)
+        raise KeeperError(wire_records.NO_WATCHER)
     for mode in found if remove else ():
         watches.remove(client, mode, path)
     return b""
@@ -146,21 +146,21 @@ def _refuse(code: int, member: RequestContext, client: ClientSession, request: b
     raise KeeperError(code)
 
 
-unknown: Final = partial(_refuse, records.UNIMPLEMENTED)
+unknown: Final = partial(_refuse, wire_records.UNIMPLEMENTED)
 
 LOCAL: Final[dict[int, Callable[[RequestContext, ClientSession, bytes], Answer]]] = {
-    records.PING: _ping,
-    records.AUTH: _auth,
-    records.SASL: _sasl,
-    records.WHO_AM_I: _who_am_i,
-    records.MULTI_READ: _multi_read,
-    records.GET_EPHEMERALS: _ephemerals,
-    records.ADD_WATCH: _add_watch,
-    records.CHECK_WATCHES: partial(_check_watches, False),
-    records.REMOVE_WATCHES: partial(_check_watches, True),
-    records.SET_WATCHES: partial(_set_watches, 3),
-    records.SET_WATCHES2: partial(_set_watches, 5),
+    wire_records.PING: _ping,
+    wire_records.AUTH: _auth,
+    wire_records.SASL: _sasl,
+    wire_records.WHO_AM_I: _who_am_i,
+    wire_records.MULTI_READ: _multi_read,
+    wire_records.GET_EPHEMERALS: _ephemerals,
+    wire_records.ADD_WATCH: _add_watch,
+    wire_records.CHECK_WATCHES: partial(_check_watches, False),
+    wire_records.REMOVE_WATCHES: partial(_check_watches, True),
+    wire_records.SET_WATCHES: partial(_set_watches, 3),
+    wire_records.SET_WATCHES2: partial(_set_watches, 5),
     bulk_import.LIMIT: _import_limit,
     bulk_import.VERIFY: _import_verify,
-    records.RECONFIG: partial(_refuse, records.NO_RECONFIG),
+    wire_records.RECONFIG: partial(_refuse, wire_records.NO_RECONFIG),
 }

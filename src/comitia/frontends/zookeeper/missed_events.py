@@ -20,7 +20,6 @@ from typing import Final
 from comitia.frontends.zookeeper.client_session import ClientSession
 from comitia.frontends.zookeeper.watches import CHILDREN, DATA, PERSISTENT, RECURSIVE, WatchTable
 from comitia.machines.zookeeper.acl import OPEN, READ, permissions
-from comitia.machines.zookeeper.records import CZXID, MZXID, PZXID, STAT
 from comitia.machines.zookeeper.tree import (
     CHILDREN_CHANGED,
     CREATED,
@@ -30,6 +29,7 @@ from comitia.machines.zookeeper.tree import (
     DataTree,
     stat_of,
 )
+from comitia.machines.zookeeper.wire_records import CZXID, MZXID, PZXID, STAT
 
 HISTORY_LENGTH: Final = 65_536
 """The number of changes that a member keeps."""

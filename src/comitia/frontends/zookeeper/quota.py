@@ -13,7 +13,8 @@ from typing import Any
 from comitia.machines.reply import Reply
 from comitia.machines.state_machine import Command
 from comitia.machines.zookeeper.machine import ZooKeeper
-from comitia.machines.zookeeper.records import (
+from comitia.machines.zookeeper.tree import DataTree, acl_of, parts_of
+from comitia.machines.zookeeper.wire_records import (
     CHECK,
     DELETE,
     FAULTS,
@@ -24,7 +25,6 @@ from comitia.machines.zookeeper.records import (
     SET_ACL,
     SET_DATA,
 )
-from comitia.machines.zookeeper.tree import DataTree, acl_of, parts_of
 from comitia.machines.zookeeper.writes import SEQUENTIAL, WORDS, WRITES, Fields, failed_multi
 from comitia.service.machine_backend import MachineBackend
 from comitia.service.outcome import FailedOutcomes, ReplyCallback

@@ -16,9 +16,9 @@ from dataclasses import dataclass
 from typing import Any
 
 from comitia.history.event_ranks import NEVER
-from comitia.history.registers.linearization import Trail
 from comitia.history.registers.lookahead import Lookahead
 from comitia.history.registers.open_operations import OpenOperations
+from comitia.history.registers.order_reconstruction import Trail
 
 UNSEEN = object()
 """Represents every value that no operation will find before it is overwritten."""

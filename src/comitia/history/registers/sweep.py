@@ -34,7 +34,6 @@ from comitia.history.registers.dominance import (
     canonicalize,
     undominated,
 )
-from comitia.history.registers.linearization import unroll
 from comitia.history.registers.lookahead import Lookahead
 from comitia.history.registers.open_operations import OpenOperations
 from comitia.history.registers.operation_kinds import (
@@ -45,6 +44,7 @@ from comitia.history.registers.operation_kinds import (
     Order,
     RegisterHistory,
 )
+from comitia.history.registers.order_reconstruction import unroll
 from comitia.history.verdict import Expired, SearchTimeout, never
 
 _BRANCHES: Final = 64

@@ -28,14 +28,14 @@ from comitia.history.graph import Graph
 from comitia.history.operation import Event, in_words
 from comitia.history.strict_equality import to_strict
 from comitia.history.transactions.cycles import LEVELS, PASS_THROUGH, forbidden_cycles
-from comitia.history.transactions.registers import RegisterChecker, version_order_anomalies
-from comitia.history.transactions.transaction import (
+from comitia.history.transactions.parsing import (
     READS,
     Transaction,
     contradiction_of,
     cycle_contradiction,
     transactions,
 )
+from comitia.history.transactions.registers import RegisterChecker, version_order_anomalies
 from comitia.history.transactions.version_order import Dependency, Versions
 from comitia.history.verdict import (
     Contradiction,

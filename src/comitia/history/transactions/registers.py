@@ -13,7 +13,7 @@ from typing import Any
 from comitia.history.graph import Graph
 from comitia.history.operation import HistoryError, Operation, in_words
 from comitia.history.transactions.cycles import forbidden_cycles
-from comitia.history.transactions.transaction import (
+from comitia.history.transactions.parsing import (
     READS,
     Transaction,
     contradiction_of,

@@ -13,8 +13,8 @@ from math import ceil
 from typing import Any
 
 from comitia.machines.redis.arguments import INT64_MAX, WRONG_TYPE, CommandError
-from comitia.machines.redis.types.container import Container
 from comitia.machines.redis.types.doubles import double
+from comitia.machines.redis.types.value_base import Container
 from comitia.machines.reply import Failure
 
 Args = Sequence[bytes]

@@ -15,7 +15,7 @@ from typing import Final
 from comitia.machines.redis.arguments import CommandError, integer
 from comitia.machines.redis.command_spec import Command, Function, text_of
 from comitia.machines.redis.keyspace import Keyspace
-from comitia.machines.redis.types.container import Container
+from comitia.machines.redis.types.value_base import Container
 from comitia.machines.reply import OK, Failure, Reply
 
 Args = Sequence[bytes]

@@ -30,7 +30,7 @@ from sortedcontainers import SortedList
 from comitia.machines.redis import lazy_free, snapshot_chunks
 from comitia.machines.redis.arguments import WRONG_TYPE, CommandError
 from comitia.machines.redis.snapshot_chunks import Deadlines, KeyChunk, Values
-from comitia.machines.redis.types.container import Container, Value
+from comitia.machines.redis.types.value_base import Container, Value
 from comitia.machines.snapshot_chunks import as_chunk
 
 if TYPE_CHECKING:

@@ -11,12 +11,12 @@ from collections.abc import Iterable, Iterator, Sequence
 from heapq import merge
 from typing import Final
 
-from comitia.machines.redis.types.container import Container
 from comitia.machines.redis.types.hashes import Hash
 from comitia.machines.redis.types.lists import List
 from comitia.machines.redis.types.sets import Set
 from comitia.machines.redis.types.sorted_sets import SortedSet
 from comitia.machines.redis.types.streams import UNKNOWN, ConsumerGroup, Stream
+from comitia.machines.redis.types.value_base import Container
 
 STEP: Final = 256 << 10
 """The approximate limit of a step in bytes, unless a single element is longer."""

@@ -24,7 +24,7 @@ from comitia.machines.redis.databases import (
 from comitia.machines.redis.key_listeners import BatchEvents, ChangedKeys, DatabaseKey, Publication
 from comitia.machines.redis.scripts.call_stats import ScriptCallStats
 from comitia.machines.redis.transactions import INTERNAL, MANY, decode_exec, without_restrictions
-from comitia.machines.redis.types.container import Container
+from comitia.machines.redis.types.value_base import Container
 from comitia.machines.reply import Reply
 from comitia.machines.state_machine import OnReplies
 

@@ -12,7 +12,7 @@ from typing import Any
 
 import msgspec
 
-from comitia.machines.redis.types.container import KINDS, Container, Value
+from comitia.machines.redis.types.value_base import KINDS, Container, Value
 from comitia.machines.snapshot_chunks import as_chunk
 
 CHUNK = 1 << 20

@@ -5,12 +5,12 @@ Hunt, Konar, Junqueira and Reed, "ZooKeeper: Wait-free coordination for Internet
 
 | file | holds |
 |---|---|
-| `records.py` | the numbers of operations and errors, and the fields of requests |
+| `wire_records.py` | the numbers of operations and errors, and the fields of requests |
 | `tree.py` | the nodes, and the rules for creating, changing and deleting them |
 | `acl.py` | identities and access control lists |
 | `writes.py`, `reads.py` | each request, from its bytes to those of its reply |
 | `sessions.py` | a session |
-| `legacy_replies.py` | the stored replies that logs of feature level 2 need |
+| `legacy_reply_cache.py` | the stored replies that logs of feature level 2 need |
 | `bulk_import.py` | the requests with which an import stores and checks many nodes |
 | `machine.py` | the commands of the log, and snapshots |
 

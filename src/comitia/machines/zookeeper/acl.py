@@ -16,7 +16,13 @@ from hashlib import sha1
 from ipaddress import ip_address, ip_network
 from typing import Final
 
-from comitia.machines.zookeeper.records import INT, INVALID_ACL, KeeperError, read_string, string
+from comitia.machines.zookeeper.wire_records import (
+    INT,
+    INVALID_ACL,
+    KeeperError,
+    read_string,
+    string,
+)
 
 READ, WRITE, CREATE, DELETE, ADMIN, ALL = 1, 2, 4, 8, 16, 31
 MAX_ACL: Final = 64 << 10

@@ -19,7 +19,20 @@ import msgspec
 
 from comitia.machines.zookeeper import acl as access
 from comitia.machines.zookeeper.acl import permissions
-from comitia.machines.zookeeper.records import (
+from comitia.machines.zookeeper.tree import (
+    ACL_CHANGED,
+    CHILDREN_CHANGED,
+    CONTAINER,
+    CREATED,
+    DATA_CHANGED,
+    MAX_TTL_MS,
+    DataTree,
+    is_name,
+    node_of,
+    parent_of,
+    parts_of,
+)
+from comitia.machines.zookeeper.wire_records import (
     BAD_ARGUMENTS,
     CHILDREN,
     CTIME,
@@ -36,19 +49,6 @@ from comitia.machines.zookeeper.records import (
     read_string,
     string,
     wrapped,
-)
-from comitia.machines.zookeeper.tree import (
-    ACL_CHANGED,
-    CHILDREN_CHANGED,
-    CONTAINER,
-    CREATED,
-    DATA_CHANGED,
-    MAX_TTL_MS,
-    DataTree,
-    is_name,
-    node_of,
-    parent_of,
-    parts_of,
 )
 
 LOAD, VERIFY, LIMIT = 1001, 1002, 1003

@@ -13,7 +13,8 @@ from typing import Final
 
 from comitia.machines.sliced_work import SlicedWork, run_to_completion
 from comitia.machines.zookeeper import acl
-from comitia.machines.zookeeper.records import (
+from comitia.machines.zookeeper.tree import DataTree, acl_of, stat_of
+from comitia.machines.zookeeper.wire_records import (
     BAD_ARGUMENTS,
     CHILDREN,
     EXISTS,
@@ -35,7 +36,6 @@ from comitia.machines.zookeeper.records import (
     string,
     strings,
 )
-from comitia.machines.zookeeper.tree import DataTree, acl_of, stat_of
 
 PAGE: Final = 1000
 """The number of names or paths handled per slice; a read with more runs in slices."""

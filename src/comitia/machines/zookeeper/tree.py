@@ -26,7 +26,7 @@ from comitia.extension import USED, native
 from comitia.machines.snapshot_chunks import as_chunk
 from comitia.machines.zookeeper import acl as access
 from comitia.machines.zookeeper.acl import OPEN, permissions
-from comitia.machines.zookeeper.records import (
+from comitia.machines.zookeeper.wire_records import (
     AVERSION,
     BAD_ARGUMENTS,
     BAD_VERSION,

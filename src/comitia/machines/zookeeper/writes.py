@@ -11,7 +11,8 @@ from typing import Any, Final
 
 from comitia.machines.zookeeper.acl import read_acl
 from comitia.machines.zookeeper.bulk_import import LOAD, load, read_nodes
-from comitia.machines.zookeeper.records import (
+from comitia.machines.zookeeper.tree import CONTAINER, MAX_TTL_MS, NO_OWNER, DataTree, stat_of
+from comitia.machines.zookeeper.wire_records import (
     BAD_ARGUMENTS,
     CHECK,
     CREATE,
@@ -34,7 +35,6 @@ from comitia.machines.zookeeper.records import (
     read_string,
     string,
 )
-from comitia.machines.zookeeper.tree import CONTAINER, MAX_TTL_MS, NO_OWNER, DataTree, stat_of
 
 Fields = tuple[Any, ...]
 """The decoded fields of a request; the last item is the offset after the request."""

@@ -2,7 +2,7 @@
 
 Beside Comitia's own names there are the equivalent names of etcd, so that existing dashboards work.
 Each service adds its figures, also under the names of the system that it replaces: see
-`comitia.system.service_reports`.
+`comitia.system.operator_statistics`.
 """
 
 from __future__ import annotations
@@ -21,8 +21,8 @@ from comitia import __version__
 from comitia.node.admin.fault_tolerance import health
 from comitia.node.admin.status import unready
 from comitia.node.host import Host
-from comitia.system.durations import BOUNDS_S, Durations
-from comitia.system.memory import memory_limit
+from comitia.system.latency_histogram import BOUNDS_S, Durations
+from comitia.system.memory_limit import memory_limit
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 

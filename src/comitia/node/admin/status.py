@@ -11,9 +11,9 @@ import msgspec
 from comitia import __version__, extension
 from comitia.kernel import Replica
 from comitia.node.admin.fault_tolerance import health, outside
-from comitia.node.admin.passwords import difference
+from comitia.node.admin.password_consistency import difference
 from comitia.node.tls.certificates import expiry_advice
-from comitia.system.service_reports import Summary, Usage
+from comitia.system.operator_statistics import Summary, Usage
 
 if TYPE_CHECKING:  # `comitia status` reads the record, and needs no host
     from comitia.node.host import Host

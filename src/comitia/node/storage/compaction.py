@@ -28,7 +28,7 @@ from comitia.node.storage import snapshots
 from comitia.node.storage.snapshots import SnapshotWriter
 from comitia.system.io_thread import CLOSING_S, IOThread
 from comitia.system.logging import Logger
-from comitia.system.memory import capacity, memory_limit, trim_heap
+from comitia.system.memory_limit import capacity, memory_limit, trim_heap
 
 if TYPE_CHECKING:
     from comitia.node.node_state import NodeState

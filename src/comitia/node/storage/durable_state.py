@@ -37,8 +37,8 @@ from comitia.node.storage.wal_segment import (
     Identity,
     Item,
 )
-from comitia.system.durations import Durations
 from comitia.system.io_thread import CLOSING_S, IOJob, IOThread
+from comitia.system.latency_histogram import Durations
 from comitia.system.logging import Logger
 from comitia.system.periodic import aligned_delay
 

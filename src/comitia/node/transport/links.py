@@ -40,7 +40,7 @@ from comitia.node.transport.peer_connection import (
 from comitia.node.transport.peer_status import PeerReport, ReportError
 from comitia.system.addresses import Address
 from comitia.system.logging import Logger
-from comitia.system.memory import memory_limit
+from comitia.system.memory_limit import memory_limit
 from comitia.system.periodic import PeriodicTimer
 
 QUEUE_BYTES, QUEUE_PART = 64 << 20, 16

@@ -17,7 +17,7 @@ from pathlib import Path
 
 from comitia.kernel import Node, NodeId, Protocol, Slot
 from comitia.kernel.stable_state import StableCodec
-from comitia.node.application import Application
+from comitia.node.application_interface import Application
 from comitia.node.host import Host
 from comitia.node.storage import backup_file, datadir
 from comitia.node.storage.snapshots import extend

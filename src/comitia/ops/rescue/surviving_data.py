@@ -16,7 +16,7 @@ from comitia.frontends.registry import keeps_log, server_factory
 from comitia.kernel import Node, NodeId, Protocol, Replica, Slot
 from comitia.kernel.admission import Admission, DiskIdentity, SourceCluster
 from comitia.kernel.stable_state import StableCodec
-from comitia.node.application import Application
+from comitia.node.application_interface import Application
 from comitia.node.clocks import wall_ms
 from comitia.node.storage import datadir
 from comitia.node.storage import identity as identity_file

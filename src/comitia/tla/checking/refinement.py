@@ -19,9 +19,13 @@ from typing import Any, ClassVar
 from comitia.kernel import Broken, Invariant, Node, NodeId, Protocol
 from comitia.kernel.invariant import Addressed, Sent
 from comitia.kernel.specification import Exchange, Specification, Through
+from comitia.tla.checking.infinite_parameter_sets import (
+    WitnessSet,
+    introduced_values,
+    require_existential_use,
+)
 from comitia.tla.checking.refinement_coverage import RefinementCoverage
 from comitia.tla.checking.step_explanations import StepExplainer
-from comitia.tla.checking.witness_sets import WitnessSet, introduced_values, require_existential_use
 from comitia.tla.compiled_spec import CompiledSpec, State
 from comitia.tla.compiler.subactions import label_of
 from comitia.tla.errors import SpecError

@@ -30,7 +30,7 @@ from comitia.tla.compiler.branch_context import (
 )
 from comitia.tla.compiler.environment import CURRENT, Environment, StateAccess
 from comitia.tla.compiler.expressions import Compiler
-from comitia.tla.compiler.multiplicity import is_application_of, repeated
+from comitia.tla.compiler.generated_state_count import is_application_of, repeated
 from comitia.tla.compiler.python_ast import assign, call, const, name, signature, target, tuple_
 from comitia.tla.compiler.runtime import UNBOUND
 from comitia.tla.errors import SpecError

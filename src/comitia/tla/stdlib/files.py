@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from comitia.text_files import TextError, text_in
-from comitia.tla.evaluation_notes import NoteTopic, note
+from comitia.tla.evaluation_warnings import NoteTopic, note
 from comitia.tla.stdlib.standard import (
     IMPURE,
     READS,

@@ -7,7 +7,7 @@ from itertools import combinations, product
 from typing import Any
 
 from comitia.kernel.strong_components import components
-from comitia.tla.evaluation_notes import NoteTopic, note
+from comitia.tla.evaluation_warnings import NoteTopic, note
 from comitia.tla.stdlib.standard import table
 from comitia.tla.values import (
     Function,

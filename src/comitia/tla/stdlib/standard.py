@@ -12,7 +12,7 @@ from functools import reduce
 from itertools import pairwise, permutations, product
 from typing import Any, ClassVar
 
-from comitia.tla.evaluation_notes import Notes, NoteTopic, note
+from comitia.tla.evaluation_warnings import Notes, NoteTopic, note
 from comitia.tla.set_operators import is_large
 from comitia.tla.strict_equality import distinct, member, same, subset
 from comitia.tla.values import (

@@ -13,11 +13,11 @@ from collections import defaultdict
 from collections.abc import Callable, Iterator
 from typing import Final, NamedTuple
 
-from comitia.machines.zookeeper import records
+from comitia.machines.zookeeper import wire_records
 from comitia.machines.zookeeper.acl import OPEN, read_acl
 from comitia.machines.zookeeper.bulk_import import RESERVED, Znode
-from comitia.machines.zookeeper.records import FAULTS, INT, LONG, read_string, string
 from comitia.machines.zookeeper.tree import CONTAINER, MAX_TTL_MS, parent_of
+from comitia.machines.zookeeper.wire_records import FAULTS, INT, LONG, read_string, string
 from comitia.wire.zookeeper import snappy
 
 SNAPSHOT, LOG = b"ZKSN", b"ZKLG"
@@ -39,7 +39,12 @@ _END_OF_RECORD: Final = b"B"
 _SEAL: Final = string(b"/")
 
 _DELETE_CONTAINER, _OPEN_SESSION, _ERROR = 20, -10, -1
-_CREATES: Final = (records.CREATE, records.CREATE2, records.CREATE_CONTAINER, records.CREATE_TTL)
+_CREATES: Final = (
+    wire_records.CREATE,
+    wire_records.CREATE2,
+    wire_records.CREATE_CONTAINER,
+    wire_records.CREATE_TTL,
+)
 _CONTAINER_OWNER, _TTL_OWNER = -(1 << 63), -(1 << 56)
 """The special values of the owner field that mark a container and a TTL node."""
 UNKNOWN_ACL: Final = b"?"
@@ -200,28 +205,28 @@ class RecoveredTree:
         operation, body = transaction.operation, transaction.body
         if operation in _CREATES:
             return self._create(transaction)
-        if operation == records.MULTI:
+        if operation == wire_records.MULTI:
             return self._multi(transaction)
         if operation in (_OPEN_SESSION, _ERROR):
             return 4
-        if operation == records.CLOSE:
+        if operation == wire_records.CLOSE:
             for path in [*self._owned.get(transaction.session, ())]:
                 self._delete(path, transaction.zxid)
             self._owned.pop(transaction.session, None)
             return max(len(body) - _DIGEST.size, 0) if self._digest is not None else len(body)
         path, at = read_string(body, 0)
         node = self.nodes.get(path) or Znode(path)
-        if operation in (records.DELETE, _DELETE_CONTAINER):
+        if operation in (wire_records.DELETE, _DELETE_CONTAINER):
             self._delete(path, transaction.zxid)
             return at
-        if operation in (records.SET_DATA, records.RECONFIG):
+        if operation in (wire_records.SET_DATA, wire_records.RECONFIG):
             node.data, at = _data(body, at)
             (node.version,) = INT.unpack_from(body, at)
             node.mzxid, node.mtime = transaction.zxid, transaction.time_ms
-        elif operation == records.SET_ACL:
+        elif operation == wire_records.SET_ACL:
             node.acl, at = self._acl(body, at)
             (node.aversion,) = INT.unpack_from(body, at)
-        elif operation != records.CHECK:
+        elif operation != wire_records.CHECK:
             raise CorruptDataFile(
                 f"the transaction {transaction.zxid:#x} has the unknown type {operation}"
             )
@@ -236,11 +241,11 @@ class RecoveredTree:
         path, at = read_string(body, 0)
         data, at = _data(body, at)
         acl, at = self._acl(body, at)
-        ephemeral, life = False, CONTAINER if operation == records.CREATE_CONTAINER else 0
-        if operation in (records.CREATE, records.CREATE2):
+        ephemeral, life = False, CONTAINER if operation == wire_records.CREATE_CONTAINER else 0
+        if operation in (wire_records.CREATE, wire_records.CREATE2):
             ephemeral, at = body[at : at + 1] == b"\1", at + 1
         (counter,), at = INT.unpack_from(body, at), at + 4
-        if operation == records.CREATE_TTL:
+        if operation == wire_records.CREATE_TTL:
             (life,), at = LONG.unpack_from(body, at), at + 8
         self._drop(path)  # the snapshot may show it, or a later node of this name
         node = Znode(path, data, acl, life, zxid, zxid, time_ms, time_ms, pzxid=zxid)

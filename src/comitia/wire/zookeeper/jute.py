@@ -2,7 +2,7 @@
 
 A frame is a length of four bytes and that many bytes.  A client's first frame asks for a session.
 Each later one is a request: an xid, which the reply repeats, an operation, and its fields
-(`comitia.machines.zookeeper.records`).
+(`comitia.machines.zookeeper.wire_records`).
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from __future__ import annotations
 import struct
 from typing import Final, NamedTuple
 
-from comitia.machines.zookeeper.records import SET_WATCHES, SET_WATCHES2, read_string, string
+from comitia.machines.zookeeper.wire_records import SET_WATCHES, SET_WATCHES2, read_string, string
 
 MAX_WATCHES: Final = 4 << 20
 """A setWatches request may have this many bytes, even if the limit for other requests is lower."""

@@ -5,8 +5,8 @@ from __future__ import annotations
 import click
 
 from comitia.cli.support.node_options import node_id, node_option
+from comitia.ops.admin_requests import set_log_level
 from comitia.ops.cluster_status import cluster_status
-from comitia.ops.node_requests import set_log_level
 
 
 @click.command(epilog="Example: comitia log debug n2")

@@ -9,7 +9,7 @@ import click
 from comitia.cli.support.backup_report import print_next_steps, print_plan
 from comitia.cli.support.confirm import confirm, yes_option
 from comitia.cli.support.logs import log_errors_only
-from comitia.cli.support.object_names import protocol_named
+from comitia.cli.support.object_loader import protocol_named
 
 
 @click.command(epilog="Example: comitia rescue /var/lib/comitia --data /srv/new")

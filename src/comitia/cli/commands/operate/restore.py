@@ -10,7 +10,7 @@ from comitia.cli.support.backup_report import print_next_steps, print_plan, prin
 from comitia.cli.support.confirm import confirm, yes_option
 from comitia.cli.support.logs import log_errors_only
 from comitia.cli.support.node_options import output_option
-from comitia.cli.support.object_names import protocol_named
+from comitia.cli.support.object_loader import protocol_named
 
 
 @click.command(epilog="Example: comitia restore --dry-run monday.backup")

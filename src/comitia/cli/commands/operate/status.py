@@ -12,7 +12,7 @@ from comitia.node.admin.service_summary import ServiceSummary, described
 from comitia.node.admin.status import NodeStatus
 from comitia.ops.cluster_health import ClusterHealth, assess_health, extension_usage
 from comitia.ops.cluster_status import cluster_status
-from comitia.system.service_reports import OUTDATED
+from comitia.system.operator_statistics import OUTDATED
 
 
 @click.command(epilog="Example: comitia status -o json")

@@ -33,8 +33,8 @@ def check(file: Path) -> None:
     The check includes environment variables, certificates and the password.  If a node could not
     start with these settings, the output names the line and the exit code is 2.
     """
-    from comitia.cli.support.object_names import protocol_named
-    from comitia.node.port_protection import check_protected
+    from comitia.cli.support.object_loader import protocol_named
+    from comitia.node.listener_security_check import check_protected
     from comitia.node.tls.certificates import Certificates
     from comitia.node.tls.keyring import name_of
     from comitia.service.member import options

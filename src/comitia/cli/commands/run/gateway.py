@@ -17,7 +17,7 @@ from comitia.node.config import (
     pairs,
     password_in,
 )
-from comitia.node.port_protection import check_protected
+from comitia.node.listener_security_check import check_protected
 from comitia.system.event_loop import run
 
 

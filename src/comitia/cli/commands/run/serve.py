@@ -10,9 +10,9 @@ from typing import Any
 import click
 
 from comitia.cli.support.logs import logs_to_stderr
-from comitia.cli.support.object_names import protocol_named
+from comitia.cli.support.object_loader import protocol_named
 from comitia.node.config import TABLES, ConfigError, load, pairs, password_in
-from comitia.node.port_protection import Unprotected, check_protected
+from comitia.node.listener_security_check import Unprotected, check_protected
 from comitia.ops.local_cluster import OUTDATED
 from comitia.system import gc as collector
 from comitia.system.event_loop import run

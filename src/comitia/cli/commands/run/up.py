@@ -153,7 +153,7 @@ def _stop(number: int, frame: FrameType | None) -> None:
 
 def servable_protocol(name: str) -> Protocol:
     """Return the protocol called `name`.  Raises UsageError if it cannot serve clients."""
-    from comitia.cli.support.object_names import protocol_named
+    from comitia.cli.support.object_loader import protocol_named
     from comitia.frontends.registry import server_factory
 
     try:

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from comitia.cli.support.object_names import protocol_named, with_refinement
+from comitia.cli.support.object_loader import protocol_named, with_refinement
 from comitia.cli.support.specification_options import (
     load_specification,
     specification_options,

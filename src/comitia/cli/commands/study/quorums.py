@@ -13,7 +13,7 @@ import click
 from comitia.cli.support.quorum_report import as_json, format_number, print_report, print_table
 from comitia.quorums import ExpressionError, ReadWrite, parse
 from comitia.quorums.byzantine import check_dissemination, check_masking
-from comitia.quorums.evaluation import TooComplex
+from comitia.quorums.case_analysis import TooComplex
 from comitia.quorums.intersection import InsufficientOverlap
 from comitia.quorums.linear_program import Infeasible
 from comitia.quorums.optimal_strategy import Goal, Objective, best_strategy

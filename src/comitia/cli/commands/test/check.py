@@ -17,9 +17,9 @@ from typing import TYPE_CHECKING, Any, NoReturn
 
 import click
 
-from comitia.campaigns.engine_defaults import PROCESSES, bundle_of, slots
+from comitia.campaigns.executor_defaults import PROCESSES, bundle_of, slots
 from comitia.cli.support.engine_options import on_option
-from comitia.cli.support.object_names import load_object, protocol_named, with_refinement
+from comitia.cli.support.object_loader import load_object, protocol_named, with_refinement
 from comitia.cli.support.progress import progress_bar
 from comitia.cli.support.specification_options import (
     load_specification,

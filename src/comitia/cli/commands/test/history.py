@@ -11,15 +11,15 @@ from pathlib import Path
 
 import click
 
-from comitia.campaigns.engine_defaults import PROCESSES
 from comitia.campaigns.errors import CampaignError
+from comitia.campaigns.executor_defaults import PROCESSES
 from comitia.campaigns.history_verification import (
     ISOLATION_LEVELS,
     FileVerdict,
     VerifyOptions,
     load_model_class,
 )
-from comitia.campaigns.large_histories import verify_by_key, verify_files, why_unsplittable
+from comitia.campaigns.parallel_verification import verify_by_key, verify_files, why_unsplittable
 from comitia.cli.support.engine_options import on_option
 from comitia.cli.support.history_files import create_history_file
 from comitia.cli.support.progress import progress_bar

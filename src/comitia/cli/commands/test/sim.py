@@ -15,15 +15,15 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from comitia.campaigns.engine_defaults import PROCESSES, bundle_of, slots
+from comitia.campaigns.executor_defaults import PROCESSES, bundle_of, slots
 from comitia.cli.support.engine_options import on_option
-from comitia.cli.support.object_names import protocol_named, with_refinement
+from comitia.cli.support.object_loader import protocol_named, with_refinement
 from comitia.cli.support.progress import ProgressBar, progress_bar
 from comitia.cli.support.trace_directory import default_trace_directory
 from comitia.system.signals import stopping_like_ctrl_c
 
 if TYPE_CHECKING:
-    from comitia.campaigns.results import ResultBatch, Results
+    from comitia.campaigns.seed_results import ResultBatch, Results
     from comitia.history.trace import Header, TraceEvent
     from comitia.kernel import Protocol
     from comitia.sim.run import Settings
@@ -238,7 +238,7 @@ class _CampaignRunner:
     """Runs seeds, and shows their progress and their results."""
 
     def __init__(self, name: str, settings: Settings, span: range) -> None:
-        from comitia.campaigns.results import Results
+        from comitia.campaigns.seed_results import Results
         from comitia.sim.seed_summary import Tally
 
         self._name, self._settings, self._span = name, settings, span
@@ -249,7 +249,7 @@ class _CampaignRunner:
 
     def run_in_process(self, protocol: Protocol) -> int:
         """Run one seed in this process, where a debugger can reach it; return the exit code."""
-        from comitia.campaigns.results import ResultBatch
+        from comitia.campaigns.seed_results import ResultBatch
         from comitia.sim.determinism import simulate_checked
 
         def run() -> None:
@@ -380,7 +380,7 @@ def _print_counterexamples(
 
     If a single `seed` has passed, write its trace only if `trace` asks for it.
     """
-    from comitia.sim.replay.counterexample import explain, record
+    from comitia.sim.replay.failure_report import explain, record
 
     for failure in sorted(tally.first.values(), key=lambda failure: failure.seed):
         counterexample = explain(

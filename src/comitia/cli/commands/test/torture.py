@@ -103,7 +103,7 @@ def command(
     from comitia.ops.temporary_cluster import select_protocols
     from comitia.system.event_loop import run
     from comitia.system.signals import stopping_like_ctrl_c
-    from comitia.torture.campaign import TorturePlan, TortureReport, torture
+    from comitia.torture.runner import TorturePlan, TortureReport, torture
 
     names = () if faults == "all" else tuple(faults.split(","))
     check_faults(names, door)
@@ -183,7 +183,7 @@ def _create(data: Path | None) -> Path | None:
 
 def print_report(report: object) -> None:
     """Print the result of a run in two lines, followed by any violations."""
-    from comitia.torture.campaign import TortureReport
+    from comitia.torture.runner import TortureReport
 
     assert isinstance(report, TortureReport)
     broken = ", ".join(f"{count} {name}" for name, count in sorted(report.faults.items()))

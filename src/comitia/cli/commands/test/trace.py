@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from comitia.cli.support.object_names import protocol_named
+from comitia.cli.support.object_loader import protocol_named
 from comitia.cli.support.specification_options import (
     load_specification,
     refusal,

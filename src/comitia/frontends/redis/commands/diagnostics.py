@@ -17,7 +17,7 @@ from comitia.machines.redis.command_spec import CommandTable, text_of
 from comitia.machines.redis.transactions import decode_exec, without_restrictions
 from comitia.machines.reply import OK, Failure, Reply, Verbatim
 from comitia.machines.state_machine import Command
-from comitia.system.memory import peak_bytes
+from comitia.system.memory_limit import peak_bytes
 
 commands = CommandTable(local=True)
 Args = Sequence[bytes]

@@ -21,7 +21,7 @@ from comitia.machines.redis.databases import with_database
 from comitia.machines.redis.large_values import count_command, last_step, steps
 from comitia.machines.redis.rdb.encoding import strip_trailer
 from comitia.machines.redis.transactions import encode_exec
-from comitia.machines.redis.types.container import Container, Value
+from comitia.machines.redis.types.value_base import Container, Value
 from comitia.machines.reply import OK, Failure, Reply
 from comitia.machines.state_machine import Command
 from comitia.service.backend import Backend

@@ -21,7 +21,7 @@ from comitia.machines.redis.rdb.values import (
     encode_value,
     version_of,
 )
-from comitia.machines.redis.types.container import Value
+from comitia.machines.redis.types.value_base import Value
 from comitia.machines.reply import OK, Failure, Reply
 
 commands = CommandTable()

@@ -20,7 +20,7 @@ from comitia.machines.redis.arguments import (
 from comitia.machines.redis.command_spec import CommandTable, wrong_arity
 from comitia.machines.redis.keyspace import Keyspace
 from comitia.machines.redis.types import lcs as subsequences
-from comitia.machines.redis.types.container import Container
+from comitia.machines.redis.types.value_base import Container
 from comitia.machines.reply import OK, Failure, Reply
 
 commands = CommandTable()

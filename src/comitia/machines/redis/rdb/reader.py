@@ -20,7 +20,7 @@ from comitia.machines.redis.rdb.values import (
     skip_module,
     value_of,
 )
-from comitia.machines.redis.types.container import Value
+from comitia.machines.redis.types.value_base import Value
 
 HEAD: Final = 9
 """The length of the file header in bytes: the magic string and the format's version."""

@@ -15,12 +15,12 @@ from math import isnan
 from comitia.machines.redis.arguments import MAX_STRING
 from comitia.machines.redis.rdb.encoding import VERSION, RdbDecoder, ValueTooLarge, length, string
 from comitia.machines.redis.rdb.listpacks import listpack, read_intset, read_listpack, read_ziplist
-from comitia.machines.redis.types.container import Value
 from comitia.machines.redis.types.hashes import Hash
 from comitia.machines.redis.types.lists import List
 from comitia.machines.redis.types.sets import Set
 from comitia.machines.redis.types.sorted_sets import SortedSet
 from comitia.machines.redis.types.streams import UNKNOWN, ConsumerGroup, Stream
+from comitia.machines.redis.types.value_base import Value
 from comitia.machines.sliced_work import sorted_in_runs
 
 _DOUBLE = struct.Struct("<d")

@@ -19,7 +19,7 @@ from zlib import crc32
 
 from comitia.machines.redis.lazy_free import LazilyFreed
 from comitia.machines.redis.rng import DeterministicRng
-from comitia.machines.redis.types.container import PIECE, Container
+from comitia.machines.redis.types.value_base import PIECE, Container
 
 ROW = 512
 TRIES = 20

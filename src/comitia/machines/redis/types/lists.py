@@ -7,7 +7,7 @@ from itertools import islice
 from typing import Any
 
 from comitia.machines.redis.types.chunked_list import ChunkedList
-from comitia.machines.redis.types.container import PIECE, Container
+from comitia.machines.redis.types.value_base import PIECE, Container
 
 
 class List(ChunkedList[bytes], Container):

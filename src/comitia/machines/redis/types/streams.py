@@ -6,8 +6,8 @@ from collections.abc import Iterator, Sequence
 from itertools import count, islice
 from typing import Any, Self
 
-from comitia.machines.redis.types.container import PIECE, Container
 from comitia.machines.redis.types.stream_index import StreamIndex
+from comitia.machines.redis.types.value_base import PIECE, Container
 
 Fields = tuple[bytes, ...]
 """The fields of a stream entry: alternating names and values."""

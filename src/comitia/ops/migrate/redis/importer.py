@@ -21,7 +21,7 @@ from comitia.machines.redis.large_values import count_command, last_step, steps
 from comitia.machines.redis.rdb.encoding import add_trailer
 from comitia.machines.redis.rdb.reader import RdbEntry, RdbLibrary, RdbScript
 from comitia.machines.redis.rdb.values import UnsupportedValue, encode_value, version_of
-from comitia.machines.redis.types.container import Container
+from comitia.machines.redis.types.value_base import Container
 from comitia.ops.migrate.differences import key_name
 from comitia.ops.migrate.redis.aof_replay import Item
 from comitia.ops.migrate.report import RETRY_TIMEOUT_S, MigrationError, MigrationReport, OnProgress

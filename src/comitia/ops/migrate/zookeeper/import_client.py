@@ -17,9 +17,9 @@ import msgspec
 
 from comitia.clients.errors import RequestError
 from comitia.clients.zookeeper import ZooKeeperClient
-from comitia.machines.zookeeper import records
+from comitia.machines.zookeeper import wire_records
 from comitia.machines.zookeeper.bulk_import import LIMIT, MOST, Znode
-from comitia.machines.zookeeper.records import INT, KeeperError, string
+from comitia.machines.zookeeper.wire_records import INT, KeeperError, string
 from comitia.ops.migrate.report import RETRY_TIMEOUT_S, MigrationError
 from comitia.system.addresses import Address
 
@@ -33,10 +33,10 @@ CONNECT_S: Final = 10.0
 RETRY_DELAY_S: Final = 0.3
 SESSION_TIMEOUT_S: Final = 30.0
 _REFUSALS: Final = {
-    records.UNIMPLEMENTED: "it is not a Comitia cluster, or some members need an upgrade",
-    records.AUTH_REQUIRED: "it needs the password of an operator (--password-file)",
-    records.AUTH_FAILED: "it does not accept the identities (--password-file, --digest-file)",
-    records.NO_AUTH: "it needs the password of an operator (--password-file)",
+    wire_records.UNIMPLEMENTED: "it is not a Comitia cluster, or some members need an upgrade",
+    wire_records.AUTH_REQUIRED: "it needs the password of an operator (--password-file)",
+    wire_records.AUTH_FAILED: "it does not accept the identities (--password-file, --digest-file)",
+    wire_records.NO_AUTH: "it needs the password of an operator (--password-file)",
 }
 
 _encode: Final = msgspec.msgpack.Encoder().encode
@@ -66,7 +66,7 @@ class ImportClient:
         """End the session."""
         if self._session is not None:
             with suppress(RequestError, KeeperError):
-                self._exchange(records.CLOSE, b"")
+                self._exchange(wire_records.CLOSE, b"")
             self._drop()
 
     def _drop(self) -> None:
@@ -99,7 +99,7 @@ class ImportClient:
         try:
             return self.ask(operation, string(_encode(nodes)))
         except KeeperError as refused:
-            if refused.code == records.QUOTA_EXCEEDED:
+            if refused.code == wire_records.QUOTA_EXCEEDED:
                 raise MigrationError(
                     "the tree exceeds the cluster's quota: raise zookeeper_quota_bytes on all "
                     "members, and give them enough memory"
@@ -139,7 +139,9 @@ class ImportClient:
         self._session = asyncio.Runner(loop_factory=asyncio.new_event_loop), client
         try:
             for digest in self._digests:
-                self._exchange(records.AUTH, bytes(4) + string(b"digest") + string(digest.encode()))
+                self._exchange(
+                    wire_records.AUTH, bytes(4) + string(b"digest") + string(digest.encode())
+                )
             (self.limit,) = INT.unpack(self._exchange(LIMIT, b""))
         except KeeperError as refused:
             self._drop()

@@ -18,10 +18,17 @@ from typing import Final
 from msgspec.structs import replace as replaced
 
 from comitia.machines.zookeeper import acl as access
-from comitia.machines.zookeeper import bulk_import, records
+from comitia.machines.zookeeper import bulk_import, wire_records
 from comitia.machines.zookeeper.bulk_import import LOAD, RESERVED, VERDICT, VERIFY, Znode
-from comitia.machines.zookeeper.records import INT, OWNER, STAT, KeeperError, read_string, string
 from comitia.machines.zookeeper.tree import CONTAINER, parent_of
+from comitia.machines.zookeeper.wire_records import (
+    INT,
+    OWNER,
+    STAT,
+    KeeperError,
+    read_string,
+    string,
+)
 from comitia.ops.migrate.differences import Differences
 from comitia.ops.migrate.report import MigrationReport, OnProgress
 from comitia.ops.migrate.zookeeper.import_client import ImportClient
@@ -36,10 +43,10 @@ _ASPECTS: Final = {
     bulk_import.OTHER_KIND: "whether it is ephemeral, a container, or has a time to live",
 }
 _ERRORS: Final = {
-    records.INVALID_ACL: "the cluster does not accept its ACL",
-    records.NO_AUTH: "an ACL in the cluster does not let this client store it (--digest-file)",
-    records.BAD_ARGUMENTS: "its path is not allowed, or is that of an ephemeral node",
-    records.EPHEMERAL_PARENT: "its parent in the cluster is ephemeral",
+    wire_records.INVALID_ACL: "the cluster does not accept its ACL",
+    wire_records.NO_AUTH: "an ACL in the cluster does not let this client store it (--digest-file)",
+    wire_records.BAD_ARGUMENTS: "its path is not allowed, or is that of an ephemeral node",
+    wire_records.EPHEMERAL_PARENT: "its parent in the cluster is ephemeral",
 }
 _LISTED: Final = 10_000
 """A comparison fetches details for at most this many nodes that only the cluster has."""
@@ -145,8 +152,8 @@ class TreeImporter:
     def _plan(self, replace: bool) -> tuple[list[Znode], list[Znode]]:
         """Return the nodes to store first, and those to store again in their final form."""
         storing, finishing, other = [], [], []
-        root = STAT.unpack(self._client.ask(records.EXISTS, string(b"/") + b"\0"))
-        unused_root = not (root[records.VERSION] or root[records.AVERSION])
+        root = STAT.unpack(self._client.ask(wire_records.EXISTS, string(b"/") + b"\0"))
+        unused_root = not (root[wire_records.VERSION] or root[wire_records.AVERSION])
         for node, (flags, version, counter, _) in self._comparisons(self._fitting(), skipping=True):
             differs = flags or _behind(node.version, version)
             if flags & bulk_import.MISSING or (
@@ -275,9 +282,9 @@ class TreeImporter:
     def _find_extra(self, parent: bytes, surplus: int, found: Differences) -> None:
         """Record the persistent children of `parent` that only the cluster has."""
         try:
-            reply = self._client.ask(records.GET_CHILDREN, string(parent) + b"\0")
+            reply = self._client.ask(wire_records.GET_CHILDREN, string(parent) + b"\0")
         except KeeperError as refused:
-            if refused.code != records.NO_NODE:
+            if refused.code != wire_records.NO_NODE:
                 why = "this client may not list them (--digest-file)"
                 found.extra[f"{surplus:,} children of {name_of(parent)}"] = why
             return
@@ -290,11 +297,13 @@ class TreeImporter:
                 found.extra[name_of(path)] = ""
                 continue
             try:
-                stat = STAT.unpack(self._client.ask(records.EXISTS, string(path) + b"\0"))
+                stat = STAT.unpack(self._client.ask(wire_records.EXISTS, string(path) + b"\0"))
             except KeeperError:
                 continue  # a client has deleted it meanwhile
             if not stat[OWNER]:
-                found.extra[name_of(path)] = "with nodes below it" if stat[records.CHILDREN] else ""
+                found.extra[name_of(path)] = (
+                    "with nodes below it" if stat[wire_records.CHILDREN] else ""
+                )
 
 
 def _names(reply: bytes) -> Iterator[bytes]:

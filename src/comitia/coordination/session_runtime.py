@@ -16,7 +16,7 @@ from typing import Any, TypeVar
 
 from comitia.coordination.backends.interface import LockBackend
 from comitia.coordination.errors import Unreachable
-from comitia.coordination.lease import with_timeout
+from comitia.coordination.lease_timer import with_timeout
 from comitia.coordination.loop_thread import LoopThread
 from comitia.coordination.shutdown import SHUTDOWN_TIMEOUT_S, register_owner, unregister_owner
 

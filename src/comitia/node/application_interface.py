@@ -17,7 +17,7 @@ from comitia._deprecated.members import old_members
 from comitia.kernel import Node, NodeId, Request, Slot, View
 from comitia.node.flow_control import FlowControl
 from comitia.node.transport.peer_status import MemoryReport
-from comitia.system.service_reports import Reporter, Usage
+from comitia.system.operator_statistics import Reporter, Usage
 
 
 @old_members("foresee", "knows")

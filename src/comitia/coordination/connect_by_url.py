@@ -11,8 +11,8 @@ from importlib import import_module
 from pathlib import Path
 
 from comitia.coordination.backends.interface import LockBackend
-from comitia.coordination.endpoints import Endpoint, parse_url, redact_url, share_credentials
 from comitia.coordination.session import LockSession
+from comitia.coordination.url_parser import Endpoint, parse_url, redact_url, share_credentials
 
 TTL_S = 10.0
 """The default time to live: a session that is not renewed for this long loses its locks."""

@@ -16,7 +16,7 @@ from comitia.sim.cluster import Cluster
 from comitia.sim.determinism import DETERMINISM, LAWS
 from comitia.sim.faults.injector import FAULTS_OVER
 from comitia.sim.liveness_check import LIVENESS_BOUND, LIVENESS_INVARIANTS
-from comitia.sim.replay.healing import HealingReplay
+from comitia.sim.replay.liveness_replay import HealingReplay
 from comitia.sim.replay.replayer import Replay
 from comitia.sim.replay.shrink import Shrinker, is_first_start
 from comitia.sim.replay.tape import Input, Recording

@@ -5,7 +5,7 @@ from __future__ import annotations
 from comitia.frontends.redis.maxmemory import MemoryLimiter
 from comitia.machines.redis import Redis
 from comitia.service.command_stats import CommandStats
-from comitia.system.service_reports import Reporter, Summary
+from comitia.system.operator_statistics import Reporter, Summary
 
 OOM = (
     "the data exceed maxmemory, and commands that store more are refused: delete keys, or raise it"

@@ -14,7 +14,7 @@ from comitia.machines.etcd.mvcc_store import EVERYTHING, MvccStore
 from comitia.machines.etcd.users import OPERATOR
 from comitia.service.cluster_info import ClusterInfo
 from comitia.service.machine_backend import MachineBackend
-from comitia.system.service_reports import (
+from comitia.system.operator_statistics import (
     EXAMINED,
     EXCERPT_ITEMS,
     Excerpt,

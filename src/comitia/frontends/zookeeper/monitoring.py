@@ -12,7 +12,7 @@ from prometheus_client.core import GaugeMetricFamily, Metric
 from comitia.frontends.zookeeper.four_letter_words import ServerInfo, mntr_values
 from comitia.machines.zookeeper.acl import READ, permissions
 from comitia.machines.zookeeper.tree import DataTree, acl_of, parent_of, parts_of
-from comitia.system.service_reports import (
+from comitia.system.operator_statistics import (
     EXAMINED,
     EXCERPT_ITEMS,
     Excerpt,

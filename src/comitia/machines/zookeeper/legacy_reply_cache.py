@@ -14,7 +14,6 @@ from typing import Final
 
 import msgspec
 
-from comitia.machines.zookeeper.records import CZXID, MZXID, STAT
 from comitia.machines.zookeeper.sessions import SessionRecord
 from comitia.machines.zookeeper.tree import (
     ACL_CHANGED,
@@ -26,6 +25,7 @@ from comitia.machines.zookeeper.tree import (
     acl_of,
     stat_of,
 )
+from comitia.machines.zookeeper.wire_records import CZXID, MZXID, STAT
 
 KEPT: Final = 16 << 10
 """The maximum size of a session's reply cache, in bytes."""

@@ -24,7 +24,7 @@ from comitia.campaigns.directory import (
     locked_directory,
     require_visible,
 )
-from comitia.campaigns.engine_defaults import PROCESSES
+from comitia.campaigns.executor_defaults import PROCESSES
 from comitia.campaigns.history_buckets import (
     HistorySource,
     JoinedHistory,

@@ -13,7 +13,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from comitia.campaigns.engine_defaults import PROCESSES, bundle_of, slots
+from comitia.campaigns.executor_defaults import PROCESSES, bundle_of, slots
 from comitia.campaigns.history_verification import (
     ISOLATION_LEVELS,
     FileVerdict,
