@@ -105,7 +105,7 @@ class DiskIdentity(Record):
 def without_marks(identity: DiskIdentity) -> tuple[object, ...]:
     """Return the part of `identity` that must be durable before this member sends anything more.
 
-    The marks of others' logs are left out, because they change with every record.
+    The lengths (`mark`) of the peers' logs are left out, because they change with every record.
     """
     known = tuple((id, disk.id) for id, disk in identity.known)
     return identity.disk, identity.cluster, identity.settled, identity.founders, known
@@ -160,7 +160,7 @@ class Admission:
     ) -> None:
         """`founders` are the configured initial members, if this node is one of them.
 
-        Otherwise pass none; the node then joins the first cluster that it meets.
+        Otherwise leave `founders` empty; the node then joins the first cluster that it meets.
         """
         self.id, self.name, self.identity = id, name, identity
         self.mark = 0
@@ -175,7 +175,8 @@ class Admission:
         self._found()
 
     def start(self, mark: int, life: bytes) -> PeerRefusal | None:
-        """Record the start of the incarnation with the id `life`, whose log ends at `mark`.
+        """Record that a new process of this member has started, with the random id `life` and a log
+        that ends at the position `mark`.
 
         Return a refusal if another member has already reported this disk as an older copy.
         """
@@ -204,7 +205,8 @@ class Admission:
 
     @property
     def disagreeing(self) -> tuple[NodeId, list[NodeId], list[NodeId]] | None:
-        """A peer that was started with other initial members: its id, its list and ours.
+        """A peer that was configured with other initial members, as (its id, its initial members,
+        our initial members).
 
         None if there is no such peer.  Only meaningful while this member is `founding`.
         """
@@ -270,8 +272,10 @@ class Admission:
         return None
 
     def met(self, peer: NodeId, intro: Introduction, dialled: bool = False) -> None:
-        """Record the introduction of an admitted peer; `dialled` means reached at its
-        own address.
+        """Record the introduction `intro` of an admitted peer.
+
+        `dialled` means that this member has opened the connection, to the peer's configured
+        address.
         """
         self._heard[peer] = intro
         if dialled and peer in self._founders and intro.founding:
@@ -297,7 +301,9 @@ class Admission:
         self.identity = replace(self.identity, known=tuple(sorted(known.items(), key=_number)))
 
     def lacks(self, known: Disk) -> bool:
-        """Return whether `known`, a peer's record of this member, shows another or a newer disk."""
+        """Return whether this member has lost data, judging by `known`, a peer's record of its
+        disk: the record shows a different disk, or a later state of this one.
+        """
         return _contradiction(self.id, self.introduction(), {self.id: known}) is not None
 
     def _knows(self, peer: NodeId) -> bool:

@@ -81,8 +81,8 @@ class ClusterClock(Record):
         )
 
     def heard(self, peer: NodeId, elapsed_ms: int, wall_ms: int, time_ms: int) -> ClusterClock:
-        """Return the clock after a report of `peer`; `time_ms` is 0 if the peer has no cluster
-        time.
+        """Return a copy of this clock, updated with the wall time and the cluster time that `peer`
+        has reported; `time_ms` is 0 if the peer has no cluster time.
         """
         others = dict(self.others)
         others[peer] = ClockReport(wall_ms, time_ms, elapsed_ms)
@@ -110,11 +110,11 @@ class ClusterClock(Record):
         silent: Collection[NodeId] = (),
         alone: bool = False,
     ) -> bool:
-        """Return whether this member should start cluster time, in a protocol without a leader.
+        """Return whether this member should initialize cluster time, where no leader does so.
 
-        Once a majority of members have met, the one with the lowest number starts it.  With
-        `alone`, members do not trust each other's time, and each starts its own.  The `silent`
-        members run a version that does not report clocks.
+        Once a majority of `voters` are in contact, the one with the lowest id does it.  With
+        `alone`, members do not trust each other's time, and each initializes its own.  The `silent`
+        members are connected, but run a version that does not report clocks.
         """
         told = {self.id, *self._fresh(elapsed_ms)}.intersection(voters)
         met = told.union(silent).intersection(voters)
@@ -127,11 +127,12 @@ class ClusterClock(Record):
         voters: Collection[NodeId],
         seen_ms: int = 0,
     ) -> ClusterClock:
-        """Return the clock with cluster time started, for when no member knows the time.
+        """Return a copy of this clock with cluster time initialized; call it if no member knows the
+        time.
 
-        Only one member calls this, the leader if there is one, and all others take the time over
-        from it.  It continues from the time that was `kept` if it can.  Otherwise the wall clocks
-        decide, together with the latest time in the log, `seen_ms`.
+        Only one member calls this, the leader if there is one, and all others adopt its time.  The
+        time continues from the one saved in `kept`, if there is one.  Otherwise it is the lower
+        median of the wall clocks that are not behind `seen_ms`, the latest time in the log.
         """
         if self.known:
             return self

@@ -28,8 +28,8 @@ class Invariant:
     A hook raises `Broken` if the property is violated; by default it does nothing.
 
     `watch` names the node attributes that the property depends on: `on_step` is then called only
-    when a step has rebound one of them, or the node has restarted.  If `watch` is empty, `on_step`
-    is called after every step.
+    when a step has assigned a new value to one of them, or the node has restarted.  If `watch` is
+    empty, `on_step` is called after every step.
     """
 
     watch: ClassVar[tuple[str, ...]] = ()

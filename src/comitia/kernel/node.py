@@ -41,7 +41,9 @@ Micros = int
 
 
 class LawBroken(AssertionError, TypeError):
-    """A node or a runtime has broken a law of `comitia.kernel.node`; the text says where."""
+    """A node or a runtime has violated the contract in `comitia.kernel.node`, such as the rule that
+    attributes are immutable; the text says where.
+    """
 
     def __init__(self, text: str, law: str = "LawOfValues") -> None:
         super().__init__(text)
@@ -94,8 +96,8 @@ class Out:
         raise NotImplementedError
 
     def install(self, slot: Slot) -> None:
-        """Replace the state machine's state by the snapshot of `slot`, which came with the current
-        message.
+        """Make the host replace the state machine's state by the snapshot of `slot`, which came
+        with the message that is being handled.
         """
         raise NotImplementedError
 

@@ -75,7 +75,7 @@ def describe_mutable(value: Any) -> str:
 
 
 def check_node(node: Node) -> None:
-    """Raise LawBroken if `node` breaks a law already before its first step."""
+    """Raise LawBroken if `node` violates the contract in `node.py` even before its first step."""
     cls: Any = type(node)
     kind = cls.__name__
     if not hasattr(node, "id"):

@@ -63,8 +63,8 @@ class Log(Generic[T]):
         return tuple(self._backing[low - self._offset : high + 1 - self._offset])
 
     def fitting(self, first: int, size: Callable[[T], int], limit: int) -> tuple[int, int]:
-        """Return how far the items from position `first` on fit into `limit`: (last position, total
-        size).
+        """Return (last position, total size) of the longest run of items that starts at position
+        `first` and whose total `size` is at most `limit`.
 
         The item at `first`, which must be in the log, is always included, however large it is.
         """
@@ -77,10 +77,10 @@ class Log(Generic[T]):
         return last, total
 
     def trailing(self, last: int, most: int, size: Callable[[T], int], limit: int) -> int:
-        """Return the position at which the longest allowed run of items that ends at `last` begins.
+        """Return the first position of the longest run of items that ends at position `last`, has
+        at most `most` items, and whose total `size` is at most `limit`.
 
-        The run has at most `most` items, with a total size of at most `limit`.  If no item fits,
-        the result is `last + 1`.
+        If not even one item fits, the result is `last + 1`.
         """
         first, total = last + 1, 0
         lowest = max(self.first, first - most)

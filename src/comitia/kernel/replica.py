@@ -34,9 +34,9 @@ def choose_beat(options: Record, name: str, timeout_ms: int) -> None:
     it.
 
     Followers that hear nothing for `timeout_ms` elect another leader.  The default is a third of
-    that, and at most 100 ms; so two heartbeats may be lost, and a lease lasts from one to the next.
-    More frequent heartbeats would cost idle members more, and would not reveal a dead leader
-    sooner.
+    that, and at most 100 ms; so two heartbeats may be lost, and a lease lasts from one heartbeat to
+    the next.  More frequent heartbeats would cost idle members more, and would not reveal a dead
+    leader sooner.
     """
     if not getattr(options, name):
         force_setattr(cast(Any, options), name, min(100, timeout_ms // 3))
@@ -82,8 +82,8 @@ class Replica(Sections):
         return b""
 
     def describes(self, message: Message, slot: Slot) -> bool:
-        """Return whether `message` is about the snapshot of `slot`; a Byzantine sender may mix them
-        up.
+        """Return whether `message` refers to the snapshot of `slot`; a Byzantine sender may attach
+        a message to the wrong snapshot.
         """
         return True
 
@@ -91,8 +91,8 @@ class Replica(Sections):
         """Return whether the host may delay `message` until the node has other input.
 
         An idle leader mostly receives answers to its heartbeats.  If it handles them together with
-        the next heartbeat, they need no turn of their own.  Return true only if a timer is due
-        soon.
+        the next heartbeat, they cause no extra wake-up.  Return true only if a timer is due soon,
+        which bounds the delay.
         """
         return False
 
@@ -127,8 +127,8 @@ class Replica(Sections):
     def answer_questions(self, until: int, slot: Slot, out: Out) -> None:
         """Answer the queued reads up to sequence number `until` with the read index `slot`.
 
-        One answer of the leader covers all earlier reads, since it was still leading after they
-        began.
+        A read index from the leader is valid for all earlier reads too, because the leader was
+        still leading after they began.
         """
         for read in self.take_questions(until):
             out.answer(read, slot)

@@ -21,7 +21,7 @@ from comitia.kernel.invariant import Addressed, Sent
 
 
 class Exchange(NamedTuple):
-    """The messages of one step of a node."""
+    """The messages that a node has received and sent in one step."""
 
     received: Addressed | None = None
     """The sender and the message that the node handled in this step, if any."""
@@ -75,17 +75,18 @@ class Specification:
 
 
 class Through(tuple[Any, ...]):
-    """A series of values for one variable, when one step of a node is several steps of the
-    specification.
+    """The successive values of one TLA+ variable, which a refinement mapping returns when one step
+    of a node corresponds to several steps of the specification.
     """
 
     __slots__ = ()
 
 
 def one_by_one(former: Any, new: Any) -> Through:
-    """Return the values that lead from `former` to `new`, each adding or removing one element.
+    """Return the intermediate values that turn the set or sequence `former` into `new`, adding or
+    removing one element at a time.
 
-    A set first loses elements, then grows, in their order.  A sequence loses its end, then grows.
+    Removals come first.  A set changes in sorted order of its elements, and a sequence at its end.
     """
     if former == new:
         return Through()

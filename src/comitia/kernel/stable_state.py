@@ -98,7 +98,7 @@ class StableCodec:
         return tuple(values)
 
     def restore(self, node: Node, values: Values) -> None:
-        """Set the stable attributes of `node` to `values`; those unset keep their initial value."""
+        """Set the stable attributes of `node` to `values`, skipping each value that is `UNSET`."""
         for name, value in zip(self.names, values, strict=True):
             if value is not UNSET:
                 setattr(node, name, value)
@@ -115,7 +115,9 @@ def _decoder(hint: Any) -> Callable[[msgspec.Raw], Any]:
 
 
 def _splice(old: Log[Any] | UnsetType, new: Log[Any]) -> tuple[int, int, tuple[Any, ...]]:
-    """Return (first, keep, items): `new` is the items `first` to `keep` of `old`, then `items`."""
+    """Return how to build the log `new` from `old`, as (first, keep, items): take the positions
+    `first` to `keep` of `old`, and append `items`.
+    """
     if isinstance(old, UnsetType) or old.last < new.first - 1 or old.first > new.first:
         return new.first, new.first - 1, tuple(new)
     keep = old.shared_until(new)

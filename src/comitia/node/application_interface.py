@@ -1,10 +1,10 @@
-"""The interface between a host, which runs one node, and the service on top of it.
+"""The interface between a `Host`, the object that runs one node, and the service on top of it.
 
 All calls are made in the host's event loop; none may block, and none may raise for a client's
-mistake.  One turn of the host consists of the node's steps for peers' messages, its steps for the
-`requests` of the application, and `after_turn`.  The node's outputs arrive in their order, as
-`apply`, `answered` and `refused`, once the disk has the state on which they depend: in the same
-turn, or on slow disks between turns.
+mistake.  The host works in *turns*: in each, it passes the node the waiting messages of peers, then
+the application's `requests`, and finally calls `after_turn`.  The node's outputs reach the
+application in order, as `apply`, `answered` and `refused`, once the state on which they depend is
+on disk: in the same turn, or on slow disks between turns.
 """
 
 from __future__ import annotations
@@ -59,9 +59,9 @@ class Application:
         return False
 
     def requests(self) -> Iterable[Request]:
-        """Return the requests for the node in this turn, and forget them.
+        """Return the requests that are queued for the node, and clear the queue.
 
-        `HostAPI.wake` ensures that there is a turn.
+        The host calls this once per turn; call `HostAPI.wake` to schedule a turn.
         """
         return ()
 
@@ -95,11 +95,11 @@ class Application:
         """
 
     def snapshot(self) -> Iterator[bytes]:
-        """Return the present state, in chunks of about a millisecond's work.
+        """Return the serialized state, in chunks that each take about a millisecond to produce.
 
         The host takes the chunks one by one over many turns, while `apply` goes on; together they
-        show the state at the moment of this call.  An empty chunk means that the next is not ready
-        yet.
+        show the state at the moment of this call.  An empty chunk means that the next chunk is not
+        ready yet.
         """
         return iter(())
 
@@ -107,7 +107,9 @@ class Application:
         """Replace the whole state by the one that `snapshot` has cut into `chunks`."""
 
     def digest(self) -> bytes:
-        """Return a digest that replicas share after the same slots; it may take a while."""
+        """Return a hash of the state, equal on replicas that have applied the same slots; computing
+        it may take a while.
+        """
         return bytes(32)
 
     def write_refused(self, reason: str | None) -> None:
@@ -118,7 +120,9 @@ class Application:
         """
 
     def may_use_reserve(self, value: bytes) -> bool:
-        """Return whether `value` is small and vital enough to use the reserve of a full disk."""
+        """Return whether `value` is small and important enough to be written to the log's reserved
+        space when the disk is full.
+        """
         return False
 
 
@@ -143,7 +147,9 @@ class HostAPI(Protocol):
 
     @property
     def known(self) -> int:
-        """Return the feature level that all members support, according to their latest reports."""
+        """Return the highest feature level that all members support, according to their latest
+        reports.
+        """
 
     @property
     def memories(self) -> Sequence[MemoryReport]:
@@ -173,7 +179,9 @@ class HostAPI(Protocol):
 
     @property
     def has_reserve(self) -> bool:
-        """Return whether the log has room for the values that `may_use_reserve`."""
+        """Return whether the log still has reserved space for the writes that are allowed on a full
+        disk; see `Application.may_use_reserve`.
+        """
 
     def wake(self) -> None:
         """Schedule a turn, in which the host collects `Application.requests`."""
@@ -188,6 +196,6 @@ class HostAPI(Protocol):
     def timed(self) -> bool:
         """Return whether cluster time is known.
 
-        Before that, `now_ms` is this machine's estimate, and no request may have it as its
+        Until it is, `now_ms` is this machine's estimate, and no request may have it as its
         timestamp; a leader always knows cluster time.
         """

@@ -1,4 +1,6 @@
-"""Builds a host from its parts: storage, address book, admission gate and links."""
+"""Builds a `Host`, which runs one node, from its storage, address book, admission check and peer
+connections.
+"""
 
 from __future__ import annotations
 

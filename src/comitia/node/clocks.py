@@ -1,9 +1,9 @@
-"""Keeps cluster time in a real node: feeds `ClusterClock` with the system's clocks and peers'
-reports.
+"""Maintains cluster time, the clock that all members share, by feeding a `ClusterClock` with this
+machine's clocks and the peers' reports.
 
-The file `clock` in the data directory pairs a cluster time with a reading of the elapsed clock and
-the boot id, so that cluster time keeps running while the process is down.  The file is not synced:
-after a reboot its content is useless anyway.
+The file `clock` in the data directory pairs a cluster time with a reading of the monotonic clock
+and the boot id, so that cluster time keeps running while the process is down.  The file is not
+synced: after a reboot its content is useless anyway.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ log = Logger("comitia.host")
 
 
 class ClockOwner(Protocol):
-    """What `Clocks` needs from the host."""
+    """The methods that `Clocks` needs from the `Host` that owns it."""
 
     id: NodeId
     node: Node
@@ -49,14 +49,16 @@ class ClockOwner(Protocol):
 
     @property
     def waiting(self) -> str | None:
-        """Return why the node does not take part yet, if so."""
+        """Return why the node does not participate in its cluster yet; None once it does."""
 
     def wake(self) -> None:
         """Schedule a turn of the host."""
 
 
 class SavedTime(Record):
-    """The content of the file `clock`: cluster time at one reading of the elapsed clock."""
+    """The content of the file `clock`: a cluster time, and the monotonic clock's reading at that
+    moment.
+    """
 
     boot: str
     elapsed_ms: int
@@ -130,10 +132,11 @@ class Clocks:
         self._without_leader()
 
     def begin(self) -> None:
-        """Start cluster time unless it is known already; a member calls this when it leads.
+        """Initialize cluster time unless it is known already; a member calls this when it leads.
 
-        Followers receive the time before any entry with such a timestamp, because both use the same
-        connection.  The next leader receives it from one of the members that elect it.
+        Followers learn cluster time before they receive any log entry that is stamped with it,
+        because both travel on the same connection.  The next leader learns it from one of the
+        members that elect it.
         """
         if self.clock.known:
             return
@@ -145,12 +148,16 @@ class Clocks:
     def _trusting(self) -> bool:
         """Whether this member adopts cluster time from its peers.
 
-        If members may be Byzantine, each starts the time by itself, with the median of all clocks.
+        If members may be Byzantine, each initializes cluster time by itself, from the median of all
+        clocks.
         """
         return not self._host.links.byzantine
 
     def _without_leader(self) -> None:
-        """Start cluster time if no leader will, and it is this member's turn to do so."""
+        """Initialize cluster time if this member is responsible for that; see `ClusterClock.first`.
+
+        This applies only where no leader does it: in leaderless and Byzantine protocols.
+        """
         host = self._host
         led = isinstance(host.node, Replica) and self._trusting
         if self.clock.known or led or host.waiting is not None:

@@ -1,4 +1,6 @@
-"""The settings of a node: a TOML file, then COMITIA_* variables, then flags."""
+"""The settings of a node, from a TOML file, COMITIA_* variables and flags; later sources override
+earlier ones.
+"""
 
 from __future__ import annotations
 
@@ -156,7 +158,9 @@ class Config(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
         return self.address("advertise", self.advertise or founder or self.peer)
 
     def asked_at(self) -> Address | None:
-        """Return the address for operators on other machines; None if only this one has access."""
+        """Return the address at which other machines reach this node's admin HTTP server; None if
+        it listens only on loopback while the peer address is not local.
+        """
         http, peer = self.address("http", self.http), self.reached_at()
         if http.everywhere:
             return Address(peer.host, http.port)
@@ -169,9 +173,9 @@ class Config(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
         return found | {n: self.address("doors", at) for n, at in self.doors.items() if at != OFF}
 
     def opened(self, offered: Collection[str]) -> dict[str, Address]:
-        """Return the addresses on which a node opens front ends, out of those `offered`.
+        """Return the listen address of each configured front end that the protocol offers, by name.
 
-        Raises ConfigError if the configuration names another.
+        Raises ConfigError if the configuration names a front end that is not in `offered`.
         """
         listens = self.listens()
         misspelt = [name for name in self.doors if name not in DOORS]  # even if they are off
@@ -184,7 +188,11 @@ class Config(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
         return {name: at for name, at in listens.items() if name in offered}
 
     def served_at(self, door: str = "redis") -> Address | None:
-        """Return a front end's address for clients on other machines; None without access."""
+        """Return the address that this node advertises to clients of the front end `door`.
+
+        Return None if that front end is off, or listens only on loopback while the peer address is
+        not local.
+        """
         if (at := self.listens().get(door)) is None:
             return None
         advertised = {"redis": self.advertise_redis} | self.advertise_doors
@@ -197,8 +205,10 @@ class Config(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
         return None if at.here_only and not peer.here_only else at
 
     def etcd_retention(self) -> tuple[int, int] | None:
-        """Return the milliseconds and the revisions of etcd's history to keep, of which at most one
-        is not 0; None for the default.  Raises ConfigError.
+        """Return how much of etcd's history to keep, as (milliseconds, revisions).
+
+        At most one of the two is not 0.  None means that the setting is not given.  Raises
+        ConfigError.
         """
         if not (text := str(self.etcd_auto_compaction_retention)):
             return None
@@ -281,7 +291,9 @@ class Config(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
 def gathered(
     path: Path | None, environment: Mapping[str, str], flags: Mapping[str, Any]
 ) -> dict[str, tuple[Any, str]]:
-    """Return each setting that was given, with its source.  Raises ConfigError."""
+    """Return each setting that was given, by name, as (value, the line, variable or flag that set
+    it).  Raises ConfigError.
+    """
     found: dict[str, tuple[Any, str]] = {}
     if path is not None:
         try:
@@ -323,7 +335,7 @@ def load(path: Path | None, environment: Mapping[str, str], flags: Mapping[str, 
 
 
 def _settings(text: str) -> dict[str, Any]:
-    """Return the settings in TOML, in which only comments may have bytes that are not UTF-8."""
+    """Parse the TOML `text`.  Raises TextError for bytes that are not UTF-8, except in comments."""
     for number, line in enumerate(text.split("\n"), 1):
         if why := undecoded(line.partition("#")[0]):
             raise TextError(f"line {number}: {why}")

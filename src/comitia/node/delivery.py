@@ -31,7 +31,7 @@ log = Logger("comitia.host")
 
 
 class Delivery(NodeState):
-    """The part of `Host` that passes a turn's outputs to peers, the application and operators."""
+    """The part of `Host` that passes the node's outputs to peers, the application and operators."""
 
     timers: Timers
     transfers: SnapshotTransfers
@@ -51,7 +51,7 @@ class Delivery(NodeState):
         raise NotImplementedError
 
     def post(self, to: NodeId, message: Message) -> None:
-        """Send `message`; a message to this node itself is input of the next round."""
+        """Send `message` to the node `to`; a message to this node itself is queued as its input."""
         if to == self.id:
             self._hear(to, message)
             return
@@ -74,9 +74,10 @@ class Delivery(NodeState):
         self.compaction.applied_bytes += len(value)
 
     def execute_tentatively(self, slot: Slot, value: bytes, vote: bytes) -> None:
-        """Let the application execute `value` tentatively.
+        """Let the application execute `value` before it is decided.
 
-        This is skipped if the node cannot restart to undo it, or if a caller waits in `settled`.
+        This is skipped if the node cannot restart, which is the only way to undo the execution, or
+        if a caller of `settled` is waiting for a state without undecided values.
         """
         if self.restarts and not self._settle_waiters:
             self.application.execute_tentatively(slot, value, vote)

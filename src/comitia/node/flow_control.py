@@ -68,7 +68,9 @@ class FlowControl:
     # Backpressure.
 
     def hold(self, size: int) -> None:
-        """Count `size` bytes that a front end holds back as in flight, until it calls `release`."""
+        """Count `size` bytes that a front end is buffering as in flight, until it calls
+        `release`.
+        """
         self.came(0, size)
 
     def release(self, size: int) -> None:
@@ -82,8 +84,8 @@ class FlowControl:
                 resume()
 
     def worked(self, size: int, took_s: float) -> None:
-        """Adapt `limit`, given that commands of `size` bytes took `took_s` to execute
-        and answer.
+        """Adjust the limit on bytes in flight, given that commands of `size` bytes took `took_s` to
+        execute and answer.
         """
         self._worked += size
         self._worked_s += took_s
@@ -95,7 +97,7 @@ class FlowControl:
             self._worked, self._worked_s = self._worked * weight, worked_s * weight
 
     def on_room(self, resume: Callable[[], None]) -> None:
-        """Call `resume` whenever `full` has become False again."""
+        """Register `resume`, to be called whenever backpressure ends (`full` becomes False)."""
         self._resume.append(resume)
 
     # Timeouts.

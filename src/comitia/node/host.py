@@ -1,9 +1,9 @@
 """Runs one node in an event loop, with its storage, its links to peers and its application.
 
-In each turn the host collects all input (peers' frames, timers, requests), and steps the node
-through it.  It then makes the changed stable attributes durable with one record and one sync, and
-releases the node's outputs; `turn.py` says which of them wait for the disk.  The node's messages to
-itself come back as input.
+The `Host` works in *turns*.  In each, it collects all input (peers' frames, timers, requests), and
+passes it to the node's handlers.  It then makes the changed stable attributes durable with one
+record and one sync, and releases the node's outputs; `turn.py` says which of them wait for the
+disk.  The node's messages to itself come back as input.
 """
 
 from __future__ import annotations
@@ -68,7 +68,9 @@ log = Logger("comitia.host")
 
 
 class Host(Delivery):
-    """Runs a node until the host is closed, or stops with an error in `failure`."""
+    """Runs a protocol's node until `close` is called, or until an error stops it; the future
+    `failure` then holds that error.
+    """
 
     def __init__(
         self,
@@ -294,7 +296,9 @@ class Host(Delivery):
     # Input.
 
     def _enter(self, step: Callable[..., None], *arguments: Any, presses: bool = True) -> None:
-        """Queue `step` for the node's next turn; with `presses`, also schedule that turn."""
+        """Queue a call of the handler `step` for the node's next turn, and schedule that turn
+        unless `presses` is false.
+        """
         self._inbox.append((step, arguments))
         if len(self._inbox) == INBOX:
             self.links.pause(True)
@@ -361,7 +365,8 @@ class Host(Delivery):
     def _may_have_missed(self, due_s: float) -> bool:
         """Return whether peers' messages may still be unread because this process was stalled.
 
-        Only a leader can rule that out, because its heartbeat timer reveals every stall.
+        A follower always assumes so.  A leader knows, because every stall delays its frequent
+        heartbeat timer.
         """
         return self._leader != self.id or self.timers.stood_still(due_s)
 
@@ -382,8 +387,8 @@ class Host(Delivery):
         return max(self.applied, self.snapshot_slot)
 
     def _needless(self, src: NodeId, message: bytes) -> None:
-        """Pass the node the message of a snapshot offer that was declined, so that it
-        can answer.
+        """Deliver the protocol `message` that came with a declined snapshot offer, so that the node
+        can still answer `src`.
         """
         with contextlib.suppress(DecodeError):
             self._hear(src, self.protocol.codec.decode(message))
@@ -542,7 +547,9 @@ class Host(Delivery):
             self.application.write_refused(reason)
 
     def fail(self, error: BaseException) -> None:
-        """Stop the node because of `error`; `failure` notifies the caller that runs it."""
+        """Stop the node, and set `error` on the future `failure`, which the owner of this host
+        awaits.
+        """
         if not self.failure.done():
             log.error("the node stops", error=repr(error))
         self.timers.close()

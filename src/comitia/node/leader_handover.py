@@ -64,7 +64,7 @@ class LeaderHandover:
     async def leave(self) -> None:
         """Transfer leadership to another voter if possible, because this member is about to stop.
 
-        The owner of the host calls this first, while clients are still served.
+        Call this at the start of a shutdown, while clients are still served.
         """
         host = self._host
         if self._task is None or host.view.leader != host.id or host.storage.stuck is not None:
@@ -128,7 +128,9 @@ class LeaderHandover:
         return to, f"syncs take {own_ms:.1f} ms here and {fastest_ms:.1f} ms there"
 
     def _better_disks(self) -> dict[NodeId, float]:
-        """Return the sync times of voters that accept writes and have kept up."""
+        """Return the fsync latency in ms of each voter that could take over: it is connected,
+        accepts writes and has kept up with the log.
+        """
         host = self._host
         return {
             id: report.sync_ms
@@ -140,7 +142,7 @@ class LeaderHandover:
         }
 
     def kept_up(self, report: PeerReport) -> bool:
-        """Return whether the sender of `report` has committed what this member had two
-        checks ago.
+        """Return whether the sender of `report` has reached the commit index that this member had
+        two periodic checks ago.
         """
         return report.committed >= self._committed[0]

@@ -63,7 +63,7 @@ def _here_only(host: str | int) -> bool:
 def places(config: Config, listed: NodeId = 0) -> list[AddressEntry]:
     """Return the members' addresses from the configuration, including this node.
 
-    If `listed` is given, the configuration has this node under that other number.
+    `listed` is the id under which the configuration lists this node, if it has got a new id since.
     """
     own = AddressEntry(config.node, config.reached_at(), config.asked_at(), listed=listed)
     founders = config.founders().items()  # at this node's address, its old number is gone

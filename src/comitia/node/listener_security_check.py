@@ -13,7 +13,8 @@ class Unprotected(Error, ValueError):
 def check_protected(config: Config, password: str | None, signed: bool = False) -> None:
     """Raise Unprotected if other machines reach a port without encryption or authentication.
 
-    `signed`: peers prove their identity by keys of their own, as in PBFT.
+    With `signed`, peers authenticate with signing keys, as in PBFT, so the peer port needs no TLS
+    certificates.
     """
     if config.unprotected:
         return

@@ -89,10 +89,10 @@ class NodeState:
 
     @property
     def caught_up(self) -> bool:
-        """Whether the node has at some time since its start applied all that its peers had
-        committed.
+        """Whether the node has caught up at least once since its start: it had applied everything
+        that its peers had committed.
 
-        Later it may lag for a while, like any follower under load.
+        This stays true if the node lags again later, like any follower under load.
         """
         if self._caught_up or not isinstance(self.node, Replica):
             return True  # registers are read from a quorum, whatever this member has missed
@@ -135,11 +135,10 @@ class NodeState:
         )
 
     def at_work(self) -> None:
-        """Notify the peers that the application blocks the loop but makes progress, so that they
-        wait.
+        """Notify the peers that this node is busy but alive, so that they extend their timeouts.
 
-        Call this every few milliseconds meanwhile; `comitia.service.heartbeat_watchdog` does so for
-        Python code.
+        Call this every few milliseconds while the application blocks the event loop;
+        `comitia.service.heartbeat_watchdog` does so for Python code.
         """
         if not self._held_up:
             self._held_up, self._at_work_s = True, 0.0
@@ -160,7 +159,9 @@ class NodeState:
 
     @property
     def known(self) -> int:
-        """Return the feature level that all members support, according to their latest reports."""
+        """Return the highest feature level that all members support, according to their latest
+        reports.
+        """
         view, reports = self.view, self.links.reports
         others = {*view.voters, *view.learners} - {self.id}
         told = [reports[id].knows if id in reports else 0 for id in others]
@@ -231,10 +232,10 @@ class NodeState:
 
     @property
     def no_writes(self) -> str | None:
-        """Return why clients cannot write through this member; None when they can.
+        """Return the disk problem that keeps clients from writing through this member, or None.
 
-        A follower without room for another segment still forwards writes, unless the leader has no
-        room either.
+        A follower whose disk has no space for another log segment still forwards writes, unless the
+        leader's disk is full too.
         """
         storage = self.storage
         if storage.stuck or not storage.low:
@@ -246,7 +247,9 @@ class NodeState:
 
     @property
     def has_reserve(self) -> bool:
-        """Return whether the log's present segment has room beyond what elections need."""
+        """Return whether the current segment of the write-ahead log has more free space than is set
+        aside for elections.
+        """
         return self.storage.stuck is None and self.storage.wal.free_bytes > ELECTION_BYTES
 
     @property
@@ -255,10 +258,10 @@ class NodeState:
         return self.node.snapshot_slot if isinstance(self.node, Replica) else 0
 
     async def settled(self) -> None:
-        """Wait until the application's state includes all decided values and no others.
+        """Wait until the application's state holds no tentatively executed, undecided values.
 
-        The caller sees such a state until it awaits anything else.  Raises TimeoutError, which
-        names the cause.
+        This stays true until the caller's next `await`.  Raises TimeoutError, which names the
+        cause.
         """
         self._settle_waiters += 1
         try:

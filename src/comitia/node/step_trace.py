@@ -1,12 +1,12 @@
 """Records a real node's steps in files, which `comitia trace check` checks against a specification.
 
 Each process writes a file of its own, `n2-0003.steps` for the third start of n2.  It holds pickles:
-the name of the protocol, a `Start`, and then for each turn a `Taken` before its write to the log
-and a `Released` after it.  A step is recorded as the attributes that it has rebound; of a log or a
-table, only the changes.
+the name of the protocol, a `Start`, and then for each turn (a batch of steps) a `Taken` before its
+write to the write-ahead log and a `Released` after it.  A step is recorded as the attributes that
+it has assigned; for a `Log` or a `Table`, only the changes are recorded.
 
-A process that is killed leaves turns that were taken and not released.  The state that the next
-process restores shows how many of them have reached the disk.
+A process that is killed leaves `Taken` records without a `Released`.  The state that the next
+process restores shows how many of those turns have reached the disk.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ class TraceError(Error, ValueError):
 
 
 class Start(Record):
-    """The first record of a process: the node's attributes as they were restored from disk."""
+    """The first trace record of a process: the node's attributes as restored from disk."""
 
     id: NodeId
     founders: tuple[NodeId, ...]
@@ -43,14 +43,16 @@ class Start(Record):
 
 
 class Taken(Record):
-    """Records the steps of one turn, before their state is written to disk."""
+    """A trace record with a batch of the node's steps, written before their state goes to disk."""
 
     at_ns: int
     steps: list[Attributes]
 
 
 class Released(Record):
-    """Records that the oldest waiting turn is durable, and that its messages leave the node."""
+    """A trace record which says that the oldest pending `Taken` batch of steps is now durable, and
+    that its messages are sent.
+    """
 
     at_ns: int
 
@@ -71,7 +73,7 @@ class TableChange(Record):
 
 
 class StepRecorder:
-    """Writes down the steps of one node; its host calls the methods."""
+    """Records the steps of one node in a trace file; the `Host` that runs the node calls it."""
 
     def __init__(self, folder: Path, protocol: Protocol, founders: tuple[NodeId, ...]) -> None:
         self._folder, self._protocol, self._founders = folder, protocol, founders
@@ -102,7 +104,7 @@ class StepRecorder:
         self._write(Taken(time.time_ns(), steps))
 
     def released(self) -> None:
-        """Write that the oldest waiting turn is now durable.  Raises OSError."""
+        """Record that the oldest pending batch of steps is now durable.  Raises OSError."""
         self._write(Released(time.time_ns()))
 
     def _changes(self, node: Node) -> Attributes:
@@ -156,7 +158,7 @@ class TraceReader:
     """Reads the trace files of all nodes of a cluster from one directory."""
 
     def __init__(self, folder: Path) -> None:
-        """Raises TraceError."""
+        """Find the trace files in `folder`.  Raises TraceError if there are none."""
         self._folder = folder
         self._paths = [path for path in _files(folder, "*") if path.stat().st_size]
         if not self._paths:
@@ -165,7 +167,10 @@ class TraceReader:
         """The name of the protocol that the nodes ran."""
 
     def nodes(self, protocol: Protocol) -> dict[NodeId, Node]:
-        """Return the initial members before their first steps.  Raises TraceError."""
+        """Return each initial member's node, by id, in its state before its first step.
+
+        Raises TraceError.
+        """
         if self.protocol != protocol.name:
             raise TraceError(f"the nodes ran {self.protocol}, and not {protocol.name}")
         starts: dict[NodeId, Start] = {}
@@ -191,7 +196,10 @@ class TraceReader:
         return {id: _node(kind, id, _after({}, starts[id].attributes)) for id in founders}
 
     def steps(self, first: Node) -> Iterator[TracedStep]:
-        """Yield the steps that follow `first`, one of `nodes`.  Raises TraceError."""
+        """Yield the durable steps of one node, in order.  Raises TraceError.
+
+        `first` is that node in its initial state, as `nodes` returns it.
+        """
         kind, id = type(first), first.id
         durable: Attributes = {}
         waiting: deque[tuple[Path, Taken]] = deque()
@@ -231,7 +239,10 @@ class TraceReader:
 
 
 def _survivors(kind: type[Node], state: Attributes, turns: list[Taken], disk: Attributes) -> int:
-    """Return how many of the `turns` after `state` lead to the stable attributes on `disk`."""
+    """Return how many of the pending `turns` reached the disk before a crash.
+
+    That is the number of turns which, applied to `state`, give the stable attributes on `disk`.
+    """
     for count, turn in enumerate(turns):
         if _same(kind, state, disk):
             return count

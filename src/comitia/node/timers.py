@@ -1,8 +1,8 @@
-"""A node's named timers on the event loop.  Restarting one, as every turn does, usually costs only
-a dict entry.
+"""A node's named timers on the event loop.  Restarting a timer, which happens very often, usually
+only updates a dict entry.
 
-Timers are due at whole milliseconds of the loop's time. uvloop only counts these: it would wake a
-timer up to half a millisecond early, and again and again until it is due.
+Timers are due at whole milliseconds of the loop's time. uvloop's resolution is one millisecond: it
+would otherwise fire a timer up to half a millisecond early, and then repeatedly until it is due.
 """
 
 from __future__ import annotations

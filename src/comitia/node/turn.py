@@ -1,4 +1,5 @@
-"""One turn of a node, and the rule for what must be durable before its outputs leave.
+"""A *turn*, in which a node handles one batch of input, and the rule for what must be durable
+before its outputs leave.
 
 A turn plays the part of `Ready` in etcd-io/raft.  The host steps the node through its input with a
 `Turn` as its `Out`, and then works in this order:
@@ -50,7 +51,7 @@ class Turn(Out):
         """The sender and the slot of the snapshot that came with the present message."""
 
     def step(self) -> None:
-        """Begin the next step of the node, for which `now` reads the clock anew."""
+        """Begin the node's next step, so that `now` reads the clock again."""
         self._now = 0
 
     @property

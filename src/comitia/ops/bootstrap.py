@@ -41,7 +41,9 @@ class BootstrapError(Error):
 
 
 class BootstrapApplication(Application):
-    """The application of a member during bootstrap: it only waits for the marker."""
+    """The application of a member during bootstrap: it only waits until the *marker*, the one log
+    entry that the bootstrap proposes, is committed.
+    """
 
     def __init__(self, mark: bytes) -> None:
         super().__init__()
@@ -220,7 +222,8 @@ async def bootstrap_registers(
     directory: Path,
     origins: tuple[SourceCluster, ...] = (),
 ) -> None:
-    """Create the data directories of a register protocol, from the state of `nodes`.
+    """Create the data directories for a protocol without a log, such as CASPaxos, from the state of
+    `nodes`.
 
     Raises BootstrapError, OSError.
     """
@@ -229,7 +232,9 @@ async def bootstrap_registers(
 
 
 def _partial_states(values: Values) -> Iterator[Values]:
-    """Yield states that grow towards `values`, by at most `KEYS_PER_RECORD` keys at a time."""
+    """Yield a series of stable states that ends with `values`: the tables start empty, and each
+    state adds at most `KEYS_PER_RECORD` keys.
+    """
     state: Values = tuple(Table() if isinstance(value, Table) else value for value in values)
     yield state
     for index, value in enumerate(values):

@@ -122,9 +122,11 @@ def _unreached(
 
 
 def _reference_node(found: Mapping[int, NodeStatus]) -> NodeStatus:
-    """Return the status of the leader that most nodes follow, or else of the newest node.
+    """Return the status by which the cluster is judged: that of the leader which most nodes follow,
+    or else that of the node with the highest epoch.
 
-    The majority decides because a partitioned node knows no leader, or an outdated one.
+    One node's opinion is not enough, because a partitioned node knows no leader, or an outdated
+    one.
     """
     inside = [status for status in found.values() if status.outside is None]
     following = Counter((status.epoch, status.leader) for status in inside if status.leader)
@@ -136,9 +138,9 @@ def _reference_node(found: Mapping[int, NodeStatus]) -> NodeStatus:
 
 
 def _byzantine_evidence(id: int, found: Mapping[int, NodeStatus], members: int) -> str | None:
-    """Return the misbehaviour of which f + 1 members accuse member `id`, if there is any.
+    """Return the misbehaviour of which at least f + 1 members accuse member `id`, or None.
 
-    At least one of that many accusers is correct.
+    At most f members are Byzantine, so at least one of these accusers tells the truth.
     """
     accusations = Counter(status.troubles.get(f"n{id}") for status in found.values())
     lies = (reason for reason in accusations if reason and reason.startswith(f"n{id} lies: "))
@@ -151,7 +153,7 @@ def _troubles(
     found: Mapping[int, NodeStatus],
     failed: Mapping[int, str],
 ) -> dict[int, str]:
-    """Return the reason for each of `members` that cannot be counted on for a quorum."""
+    """Return the `members` that cannot be counted on for a quorum, as a map from id to reason."""
     troubles: dict[int, str] = {}
     for id in members:
         status = found.get(id)

@@ -54,9 +54,10 @@ def node_names(ids: Iterable[int]) -> str:
 
 
 def poll_nodes(nodes: Iterable[str], patience_s: float = STATUS_TIMEOUT_S) -> ClusterStatus:
-    """Discover the cluster's nodes through the first admitted one in `nodes`, and poll them all.
+    """Return the status of every node of the cluster, given the HTTP addresses `nodes` of some.
 
-    `nodes` holds HTTP addresses.  Raises ConnectionError if none of them answers.
+    The first node that answers and participates in the cluster supplies the addresses of the
+    others.  Raises ConnectionError if none of `nodes` answers.
     """
     found: dict[int, NodeStatus] = {}
     failed: dict[int, str] = {}

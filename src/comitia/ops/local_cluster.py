@@ -297,7 +297,8 @@ def _spawn(
 
 @functools.cache
 def _starter(process: int) -> ThreadPoolExecutor:
-    """Return the thread that starts all nodes; a forked `process` gets its own.
+    """Return the long-lived thread that spawns all node processes; it is cached by the process id
+    `process`, so that a fork gets its own.
 
     Linux sends the parent-death signal when the *thread* that started a node ends, so the caller's
     own thread cannot be used.

@@ -198,12 +198,16 @@ def _request_from_all(status: NodeStatus, at: str, body: object, leaving: int) -
 
 
 def tolerated_faults(status: NodeStatus, voters: int) -> int:
-    """Return how many of `voters` voters may be faulty under the protocol that `status` reports."""
+    """Return how many faulty members a cluster with this number of `voters` tolerates, under the
+    protocol that `status` reports.
+    """
     return (voters - 1) // (3 if status.quorum else 2)
 
 
 def check_changeable(nodes: tuple[str, ...], leaving: int = 0) -> None:
-    """Raise OperationError if the cluster cannot change its members, by trying an empty change."""
+    """Raise OperationError if the cluster cannot change its members; the test is a membership
+    change that keeps the current members.
+    """
     status, _ = find_coordinator(nodes, leaving)
     change_members(nodes, status.voters, status.learners, leaving=leaving)
 

@@ -90,7 +90,8 @@ def check_empty(data: Path) -> None:
 
 
 def origins_of(backup: Backup, lost: bool) -> tuple[SourceCluster, ...]:
-    """Return the cluster that `backup` was taken from; nothing if the backup lacks its ID.
+    """Return a tuple with the cluster that `backup` was taken from; () if the backup does not
+    record that cluster's ID.
 
     If that cluster is declared `lost`, its nodes stop serving when they reach the new one.
     """

@@ -1,3 +1,3 @@
-"""Helpers for the process and the operating system: logging, memory, signals, ports,
-forks,fsync.
+"""Helpers for the process and the operating system: logging, memory, signals, ports, forks,
+fsync.
 """

@@ -31,7 +31,7 @@ class Address(Record, order=True):
 
     @classmethod
     def parse(cls, text: str, host: str = "127.0.0.1") -> Address:
-        """Return the address in `text`: host:port, or a port of `host`.  Raises ValueError."""
+        """Parse `host:port`, or a bare port, which gets the default `host`.  Raises ValueError."""
         name, _, port = text.rpartition(":")
         if not port.isdecimal() or not 0 <= int(port) < 65536 or "/" in name:
             raise ValueError(f"{text!r} is no address: want host:port")

@@ -27,8 +27,8 @@ async def compute_in_fork(work: Callable[[], bytes]) -> bytes:
 def forked(work: Callable[[int], None]) -> tuple[int, int]:
     """Fork, and call `work` in the child with the write end of a pipe.
 
-    Return the child's process id and the read end; the caller must reap the one and close the
-    other.  Raises OSError if the fork fails.
+    Return the child's process id and the pipe's read end; the caller must reap the child and close
+    the read end.  Raises OSError if the fork fails.
     """
     here, there = os.pipe()
     try:

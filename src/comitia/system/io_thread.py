@@ -65,7 +65,7 @@ class IOJob(Generic[T]):
         """Run `call` in the I/O thread when the job finishes, or at once if it has finished
         already.
 
-        `call` may be called twice.
+        If the job finishes during this call, `call` may run twice, so it must be idempotent.
         """
         self._then = call
         if self.wait(0):

@@ -38,8 +38,8 @@ def memory_limit() -> int:
 
 
 def capacity(memory: int) -> int:
-    """Return how many bytes of data a member with this much memory can hold; the log may take as
-    many again.
+    """Return how many bytes of data a member with `memory` bytes can hold; its log may use the same
+    amount in addition.
     """
     return max((memory - RESERVE) // DATA_PART, memory // LEAST_PART)
 
@@ -47,7 +47,7 @@ def capacity(memory: int) -> int:
 def memory_left(limit: int) -> int:
     """Return how many more bytes this process may allocate, with at most `limit` bytes resident.
 
-    Its limits on data and address space also count memory that it has never touched.
+    RLIMIT_DATA and RLIMIT_AS are respected too; they also count mapped memory that is not resident.
     """
     pages = _text(Path("/proc/self/statm")).split()
     if not pages:
@@ -95,7 +95,7 @@ def _limit_files(process: Path) -> list[Path]:
 
 
 def _text(path: Path) -> str:
-    """Return the content of one of the kernel's files, or nothing if this system lacks it."""
+    """Return the content of a file in /proc or /sys; "" if it cannot be read."""
     try:
         return path.read_text(errors="surrogateescape")
     except OSError:
@@ -105,8 +105,9 @@ def _text(path: Path) -> str:
 def share_heap() -> None:
     """Give threads small stacks and one shared malloc arena; call this before any thread starts.
 
-    The C library would give each a stack of 8 MB and a heap of its own.  A state is restored in a
-    thread, and the event loop could never use the memory that becomes free in that thread's heap.
+    The C library would give each thread a stack of 8 MB and a heap of its own.  A state is restored
+    in a thread, and the event loop could never use the memory that becomes free in that thread's
+    heap.
     """
     threading.stack_size(STACK_BYTES)
     if sys.platform == "linux" and (configure := getattr(ctypes.CDLL(None), "mallopt", None)):

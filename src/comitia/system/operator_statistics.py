@@ -1,7 +1,7 @@
 """The figures, alarms and sample data that a service reports to operators.
 
 Status, top, the dashboard, the metrics and the alerts know no service by name: they show whatever a
-`Reporter` returns.  The member calls it between two turns, however often operators ask, so it must
+`Reporter` returns.  It is called in the member's event loop, as often as operators ask, so it must
 answer in a time that does not grow with the stored data.
 """
 
@@ -112,14 +112,14 @@ class Reporter:
 
 
 def string_key(name: bytes, value: bytes, ttl_ms: int = -1) -> KeyExcerpt:
-    """Return a key whose value is a string."""
+    """Return the `KeyExcerpt` with which the dashboard shows a key that holds a string."""
     return KeyExcerpt(
         name=text_of(name), type="string", size=len(value), ttl_ms=ttl_ms, text=beginning(value)
     )
 
 
 def beginning(data: bytes) -> str:
-    """Return the first `LENGTH` bytes as a text, without an incomplete character at its end."""
+    """Decode the first `LENGTH` bytes of `data` as text, dropping an incomplete last character."""
     if len(data) < LENGTH:
         return text_of(data)
     return getincrementaldecoder("utf-8")("backslashreplace").decode(data[:LENGTH])

@@ -1,6 +1,7 @@
-"""Periodic timers that are aligned, so that all checks of a process share their wake-ups.
+"""Periodic timers that fire at common multiples of their periods, so that the process wakes up less
+often.
 
-For an idle process, waking up costs more than a check.
+For an idle process, waking up costs more than the callback itself.
 """
 
 from __future__ import annotations
@@ -15,9 +16,10 @@ PHASE_S: Final = random.random()
 
 
 def aligned_delay(every_s: float) -> float:
-    """Return the delay until the next aligned run of a check with the period `every_s`.
+    """Return the seconds until a timer with the period `every_s` should fire next, so that all
+    timers with that period fire together.
 
-    It is at least half a period, so a timer that fires slightly early does not cause two checks.
+    The delay is at least half a period, so a timer that fires slightly early does not fire twice.
     """
     now_s = asyncio.get_running_loop().time() - PHASE_S
     return (round(now_s / every_s) + 1) * every_s - now_s
@@ -27,7 +29,7 @@ class PeriodicTimer:
     """Calls `callback` periodically, from `start` until `stop`."""
 
     def __init__(self, every_s: Callable[[], float], callback: Callable[[], None]) -> None:
-        """`every_s` returns the period in seconds; it is called anew for each one."""
+        """`every_s` returns the period in seconds; it is called again before each wait."""
         self._every_s, self._callback = every_s, callback
         self._timer: asyncio.TimerHandle | None = None
 

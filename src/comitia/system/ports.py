@@ -26,7 +26,7 @@ _held: deque[socket.socket] = deque()
 
 
 def free_ports(count: int) -> list[int]:
-    """Return ports of 127.0.0.1 on which no program listens.  Raises OSError for too few."""
+    """Return `count` unused ports of 127.0.0.1.  Raises OSError if there are not enough."""
     found: list[int] = []
     for port in _candidates():
         if len(found) == count:
@@ -66,8 +66,8 @@ def _candidates() -> Iterator[int]:
 
 
 def _hold(port: int) -> socket.socket | None:
-    """Reserve `port` (0 for any) by binding a UDP socket, and return that; None if the port is in
-    use.
+    """Reserve `port` (0 for any) by binding a UDP socket to it; return the socket, or None if the
+    port is in use.
     """
     holder = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
     try:

@@ -63,19 +63,19 @@ def _groups(controller: str, root: Path) -> Iterator[Path]:
 
 
 def _numbers(group: Path, name: str) -> tuple[int, ...]:
-    """Return the numbers in a file of a group; none where it is missing or sets no limit."""
+    """Return the numbers in the cgroup file `name`; () if the file is missing or says "max"."""
     words = [word for line in _lines(group / name) for word in line.split()]
     return () if "max" in words else tuple(map(int, words))
 
 
 def _cached(group: Path) -> int:
-    """Return how much of a group's memory holds cached files, which make room when needed."""
+    """Return the bytes of a cgroup's inactive page cache, which the kernel can reclaim."""
     stat = dict(line.split() for line in _lines(group / "memory.stat"))
     return int(stat.get("total_inactive_file", stat.get("inactive_file", 0)))
 
 
 def _lines(path: Path) -> list[str]:
-    """Return the lines of a file; none where the system has no such file."""
+    """Return the lines of a file; an empty list if it cannot be read."""
     try:
         return path.read_text().splitlines()
     except OSError:

@@ -41,7 +41,9 @@ def print_loads_as_json(runs: Sequence[LoadRun]) -> None:
 
 
 def print_loads(runs: Sequence[LoadRun], with_ratios: bool) -> None:
-    """Print a table with a row for each run.  Ratios compare with the first run of each load."""
+    """Print a table with a row for each benchmark run; `with_ratios` adds a column that compares
+    its throughput with that of the first run of the same workload.
+    """
     table = Table(box=None, pad_edge=False)
     table.add_column("LOAD", no_wrap=True)
     table.add_column("TARGET", no_wrap=True)

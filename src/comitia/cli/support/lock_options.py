@@ -23,7 +23,9 @@ NOT_EXECUTABLE, NO_COMMAND = 126, 127
 
 
 class WrapperCommand(click.Command):
-    """A subcommand that runs another program; it requires `--` if any option is given."""
+    """A subcommand that runs another program; if any argument looks like an option, `--` must
+    precede that program.
+    """
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         options = [arg for arg in args if arg.startswith("-") and arg not in ("-h", "--help")]

@@ -84,7 +84,9 @@ class LimitReached(click.ClickException):
 
 
 def refusal(error: SpecError) -> click.ClickException:
-    """Return the error with the exit status of a limit, or with that of a mistake."""
+    """Convert `error` to a click exception: LimitReached (exit code 3) for a limit of the checker,
+    otherwise UsageError (exit code 2).
+    """
     from comitia.tla.errors import CheckerLimitError
 
     return (LimitReached if isinstance(error, CheckerLimitError) else click.UsageError)(str(error))

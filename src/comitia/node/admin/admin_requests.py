@@ -35,7 +35,8 @@ class OperationRefused(Exception):
 class AdminOperations:
     """Sends the node the requests of operators, and waits for the answers.
 
-    Their tokens are negative, which distinguishes them from the application's requests.
+    Each request has a token, by which its answer is matched to it.  These tokens are negative,
+    which distinguishes them from those of the application's requests.
     """
 
     def __init__(self, host: NodeState) -> None:
@@ -101,9 +102,10 @@ class AdminOperations:
     async def _reach(
         self, newcomers: Mapping[NodeId, Address | None], before: Mapping[NodeId, AddressEntry]
     ) -> None:
-        """Connect to future members, at their new addresses if these are given.
+        """Connect to the future members `newcomers`, at their new addresses if these are given.
 
-        A member that nobody reaches would count as failed.  Raises OperationRefused.
+        Raises OperationRefused if one cannot be reached: it would count as failed as soon as it
+        joined.
         """
         links, book = self._host.links, self._host.links.book
         for id, address in newcomers.items():

@@ -49,7 +49,7 @@ _decode = msgspec.json.Decoder(NodeEvent).decode
 
 
 class EventLog:
-    """Polls a host for changes, and appends them to a file as events."""
+    """Polls the state of a running node, and appends each change to a file as an event."""
 
     def __init__(self, host: Host, path: Path) -> None:
         self._host, self._path = host, path
@@ -85,8 +85,10 @@ class EventLog:
         self.compare(dict(self._facts()))
 
     def compare(self, facts: dict[str, str]) -> None:
-        """Log an event for each of `facts` that has changed; an empty text means the
-        normal state.
+        """Log an event for each entry of `facts` that has changed since the last call.
+
+        `facts` maps a topic, such as the disk, to a description of its state; "" is the normal
+        state.
         """
         for about, text in facts.items():
             before = self._known.get(about, "")

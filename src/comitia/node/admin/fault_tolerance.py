@@ -47,7 +47,10 @@ def health(host: Host) -> MemberHealth:
 
 
 def spare(voters: Collection[NodeId], failed: Collection[NodeId], quorum: int = 0) -> int:
-    """Return how many more `voters` may fail before the rest is below `quorum` (0: a majority)."""
+    """Return how many more voters may fail before fewer than `quorum` of them are left.
+
+    A `quorum` of 0 means a majority.  The result is negative if too many have `failed` already.
+    """
     return len(set(voters).difference(failed)) - (quorum or len(voters) // 2 + 1)
 
 
@@ -74,7 +77,9 @@ def troubles_of(host: Host) -> Iterator[str]:
 
 
 def full_disk(host: Host) -> NodeId | None:
-    """Return the member whose full disk blocks writes here: this one, its leader, or None."""
+    """Return the id of this member or of its leader if a full disk there blocks writes;
+    else None.
+    """
     if host.no_writes is not None:
         return host.id
     leader = host.view.leader
@@ -83,7 +88,10 @@ def full_disk(host: Host) -> NodeId | None:
 
 
 def outside(host: Host) -> str | None:
-    """Return why the node takes no part in its cluster, or not yet; None if it does."""
+    """Return why the node does not participate in its cluster, or None if it does.
+
+    It may have been removed, be refused by its peers, or still be waiting for admission.
+    """
     links = host.links
     if any(place.id == host.id and place.gone for place in links.book.places):
         return (

@@ -68,7 +68,7 @@ class LeaderChange(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
 
 
 class NodeIdChange(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
-    """The body of `POST /number`: the new number of a node whose disk was lost."""
+    """The body of `POST /number`: the new id of a node whose disk was lost."""
 
     number: int
 
@@ -232,7 +232,7 @@ class AdminApi:
         return {"applied": applied, "digest": digest.hex()}
 
     async def members(self, request: Request) -> Response:
-        """Change the membership, on the leader."""
+        """Change the cluster's membership; the request must be sent to the leader."""
 
         async def act(body: bytes) -> None:
             change = msgspec.json.decode(body, type=MembersChange)
@@ -248,7 +248,7 @@ class AdminApi:
         return await self._operation(request, act)
 
     async def leader(self, request: Request) -> Response:
-        """Hand leadership over, on the leader."""
+        """Transfer leadership to another member; the request must be sent to the leader."""
 
         async def act(body: bytes) -> None:
             await self._host.operations.transfer(msgspec.json.decode(body, type=LeaderChange).to)
@@ -256,7 +256,9 @@ class AdminApi:
         return await self._operation(request, act)
 
     async def number(self, request: Request) -> Response:
-        """Give the node another number: for a node that waits because its disk was lost."""
+        """Assign a new node id to this node, which its peers refuse because it has lost
+        its disk.
+        """
 
         async def act(body: bytes) -> None:
             assign_node_id(self._host, msgspec.json.decode(body, type=NodeIdChange).number)
@@ -348,7 +350,9 @@ def _credentials(header: str) -> tuple[str, str]:
 
 
 class _HttpConnection(H11Protocol):
-    """An HTTP connection that evicts an idle one at the limit, so that operators always get in."""
+    """An HTTP connection that closes an idle one if the connection limit is reached, so that
+    operators can always connect.
+    """
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
         known = cast(set[H11Protocol], self.connections)
@@ -373,7 +377,7 @@ class _Server(uvicorn.Server):
         self._stopping = asyncio.Event()
 
     async def startup(self, sockets: list[socket.socket] | None = None) -> None:
-        """Begin to listen, with an `TlsListener` if there is TLS."""
+        """Start listening on `sockets`, through a `TlsListener` if TLS is configured."""
         await super().startup([])
         loop = asyncio.get_running_loop()
         for each in sockets or ():
@@ -389,8 +393,10 @@ class _Server(uvicorn.Server):
         return _HttpConnection(self.config, self.server_state, self.lifespan.state)
 
     async def main_loop(self) -> None:
-        """Wait for `stop`, without uvicorn's ticks: `_HttpConnection` keeps the date of the
-        answers."""
+        """Wait until `stop` is called, without uvicorn's periodic wake-ups.
+
+        Those would refresh the Date header of responses; `_HttpConnection` does that instead.
+        """
         await self._stopping.wait()
 
     def stop(self) -> None:

@@ -28,7 +28,7 @@ CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 
 
 class Metrics:
-    """The metrics of one host."""
+    """The Prometheus collector for one running node."""
 
     def __init__(self, host: Host) -> None:
         self._host = host
@@ -41,7 +41,7 @@ class Metrics:
         return generate_latest(self._registry)
 
     def collect(self) -> Iterator[Metric]:
-        """Yield the present metrics."""
+        """Yield all metrics with their current values."""
         host = self._host
         view, storage, links, snapshots = host.view, host.storage, host.links, host.compaction
         intake = host.application.intake

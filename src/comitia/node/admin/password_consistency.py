@@ -1,4 +1,4 @@
-"""Lets members find out whether they ask clients for the same passwords."""
+"""Lets members check whether they all require the same passwords from clients."""
 
 from __future__ import annotations
 
@@ -16,7 +16,11 @@ def fingerprints(passwords: Iterable[str]) -> tuple[bytes, ...]:
 def difference(
     one: NodeId, ones: Collection[bytes], other: NodeId, others: Collection[bytes]
 ) -> str | None:
-    """Return advice if clients of one node would be refused at the other; otherwise None."""
+    """Return a warning if the nodes `one` and `other` accept no password in common; else None.
+
+    `ones` and `others` are the fingerprints of their passwords.  If neither node requires a
+    password, there is no warning.
+    """
     if {*ones} & {*others} or not (ones or others):
         return None
     same = "give all nodes the same password_file; they read it again without a restart"

@@ -24,9 +24,10 @@ class ServiceSummary(msgspec.Struct, kw_only=True):
 
 
 def services(found: Mapping[int, NodeStatus], lookout: NodeStatus) -> list[ServiceSummary]:
-    """Return the services that have a listener or an alarm.
+    """Return a cluster-wide summary of each service that has a listener or an alarm.
 
-    The statistics of the replicated data come from the member `lookout`.
+    `found` has the status of each node.  The statistics of the replicated data are taken from a
+    single status, `lookout`.
     """
     members = [status for _, status in sorted(found.items()) if status.outside is None]
     result = []
@@ -56,7 +57,7 @@ def services(found: Mapping[int, NodeStatus], lookout: NodeStatus) -> list[Servi
 
 
 def described(figures: Mapping[str, float], unit: str = "") -> list[str]:
-    """Return figures for a terminal, as `keys 1,204` and `size 3.1 MiB`."""
+    """Format each of `figures` for a terminal, as in `keys 1,204` or `size 3.1 MiB`."""
     return [
         f"{name.removesuffix('_bytes').replace('_', ' ')} "
         + (size(value) if name.endswith("_bytes") else f"{value:,.0f}")

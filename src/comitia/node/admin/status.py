@@ -185,7 +185,7 @@ def _passwords(host: Host, peer: int) -> str | None:
 
 
 def _numbers(host: Host) -> set[int]:
-    """Return every present or former member number."""
+    """Return the ids of all current and former members."""
     gate = host.links.gate
     disks = () if gate is None else gate.admission.identity.known
     places = host.links.book.places
@@ -193,7 +193,7 @@ def _numbers(host: Host) -> set[int]:
 
 
 def unready(host: Host) -> list[str]:
-    """Return why clients should not be sent here at present; empty if they may."""
+    """Return the reasons why this node is not ready for clients; an empty list if it is ready."""
     reasons = []
     if host.failure.done():
         reasons.append("the node has stopped")

@@ -3,9 +3,9 @@
     magic and format, header, chunk ..., empty frame, seal
 
 The frames are those of a snapshot (`comitia.node.storage.snapshots`): every checksum continues the
-one before.  A node streams everything but the seal.  The program that takes the backup adds the
-seal once it has read everything back and knows the digest of the state: a file without a seal is
-not complete.
+one before.  The *seal* is the final record, with the digest of the state.  A node streams
+everything but the seal.  The program that takes the backup adds the seal once it has read
+everything back and knows the digest of the state: a file without a seal is not complete.
 """
 
 from __future__ import annotations
@@ -75,9 +75,10 @@ _seal = msgspec.msgpack.Decoder(Seal).decode
 
 
 async def stream(host: Host) -> AsyncGenerator[bytes]:
-    """Yield a backup of the state of `host`, without the seal; the first piece is the header.
+    """Yield the bytes of a backup of the state of `host`: the header first, and without the final
+    `Seal` record.
 
-    Raises SnapshotBusy, possibly after some pieces.
+    Raises SnapshotBusy, possibly after some bytes have been yielded.
     """
     head = MAGIC + bytes([FORMAT])
     crc = google_crc32c.value(head)
@@ -105,7 +106,7 @@ async def stream(host: Host) -> AsyncGenerator[bytes]:
 
 
 def write(path: Path, header: BackupHeader, chunks: Iterable[bytes]) -> None:
-    """Write a backup to `path`, without the seal.  Raises OSError."""
+    """Write a backup to `path`, without the final `Seal` record.  Raises OSError."""
     head = MAGIC + bytes([FORMAT])
     crc = google_crc32c.value(head)
     with path.open("wb") as file:
@@ -141,12 +142,14 @@ class _IndependentReader(io.RawIOBase):
 class Backup:
     """An open backup file, which can be read repeatedly; every read verifies the checksums.
 
-    The file is opened once: a replacement between check and use is never read, and overwritten data
-    are refused.
+    The file is opened once: if another file replaces it between verification and use, that file is
+    never read.  Data that are overwritten in place are refused.
     """
 
     def __init__(self, path: Path, sealed: bool = True) -> None:
-        """Read the header; a file that is not `sealed` must end where the seal will be.
+        """Open the backup at `path`, and read its header.
+
+        Pass `sealed=False` for a file that does not have its final `Seal` record yet.
 
         Raises BackupError, OSError.
         """
@@ -169,7 +172,7 @@ class Backup:
 
     @contextmanager
     def _frames(self) -> Iterator[tuple[BackupHeader, FrameFileReader]]:
-        """Read the header again, and return the frames behind it."""
+        """Read the file from its start; yield its header and a reader for the frames after it."""
         file = io.BufferedReader(_IndependentReader(self._file.fileno()))
         try:
             head = file.read(len(MAGIC) + 1)
@@ -189,7 +192,7 @@ class Backup:
 
     def chunks(self) -> Iterator[bytes]:
         """Yield the chunks of the state machine's snapshot.  Raises BackupError, possibly after
-        some.
+        some chunks.
         """
         with self._frames() as (header, frames):
             count = size = 0

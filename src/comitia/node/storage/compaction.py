@@ -3,12 +3,13 @@
 The application yields its state one chunk at a time, with pauses that are at least as long as the
 work.  A thread syncs the file, so that no turn waits for it.
 
-Memory holds the log as well as the state.  So the snapshot of a large state comes early if it costs
-little time, and is then *brisk*: it gets its share of the time however long the clients' turns are.
-Under a load that leaves no time for this, clients come first, and the log grows longer.
+Memory holds the log as well as the state.  To save memory, a large state is snapshotted early if
+that costs little time.  Such a snapshot is *brisk*: it gets a fixed share of the event loop's time,
+however busy the clients keep the loop.  Under a load that leaves no time for this, clients come
+first, and the log grows longer.
 
 But the log must fit into memory.  A snapshot begins at the latest when the log has taken half of
-its `room`, and makes no more pauses when it has taken three quarters.
+its memory budget (`room`), and stops pausing when the log has taken three quarters.
 """
 
 from __future__ import annotations
@@ -80,11 +81,12 @@ async def paced(
     longest_s: float = SLICE_S,
     urgent: Callable[[], bool] = lambda: False,
 ) -> AsyncIterator[list[bytes]]:
-    """Yield `chunks` in slices, with pauses that leave the event loop to clients.
+    """Yield `chunks` in batches of one time slice each, with pauses in which the event loop serves
+    clients.
 
-    A pause is `share` times the duration of the slice, as measured by `clock`.  If long turns
-    prolong a pause, the next slice grows in proportion, up to `longest_s`.  While `urgent()` is
-    true, slices are long and there are no pauses.
+    A pause is `share` times the duration of the slice, as measured by `clock`.  If other work on
+    the loop prolongs a pause, the next slice grows in proportion, up to `longest_s`.  While
+    `urgent()` is true, slices are long and there are no pauses.
     """
     slice_s = SLICE_S
     while True:
@@ -147,7 +149,7 @@ class StateCopy:
 
 
 class Compaction:
-    """Takes snapshots of a host's application, one after the other."""
+    """Compacts a node's log by taking snapshots of its application, one at a time."""
 
     def __init__(self, host: NodeState, directory: Path) -> None:
         self._host, self._directory = host, directory
@@ -188,7 +190,9 @@ class Compaction:
         return self._task is not None
 
     def consider(self) -> None:
-        """Begin a snapshot if the log has grown enough; called every turn."""
+        """Begin a snapshot if the log has grown enough; the host calls this after each batch of
+        input.
+        """
         host = self._host
         if self._taken is not None:
             if not self._is_needed():
@@ -211,7 +215,9 @@ class Compaction:
             self.begin(brisk=early or (self.early and not self.taken))
 
     def _fills(self, part: float) -> bool:
-        """Return whether the applied entries take more than this part of the log's room."""
+        """Return whether the applied entries use more than the fraction `part` of the log's memory
+        budget.
+        """
         return self.applied_bytes + self._uncut_bytes > part * self.room
 
     def _is_needed(self) -> bool:
@@ -233,7 +239,9 @@ class Compaction:
         return False
 
     def start(self) -> None:
-        """Schedule the next check for a quiet period, in which the log is compacted early."""
+        """Schedule the next check for whether the node is idle; an idle node compacts its log
+        early.
+        """
         # Not all members should do it at the same moment.
         pause_s = QUIET_S * random.uniform(1, 2)
         self._timer = asyncio.get_running_loop().call_later(pause_s, self._check)
@@ -254,8 +262,10 @@ class Compaction:
             self.begin()
 
     def keep(self, slot: Slot) -> None:
-        """Begin the snapshot of `slot` that the protocol has asked for, unless now is a
-        bad time.
+        """Begin the snapshot of `slot` that the protocol has asked for.
+
+        It is skipped if the log already starts at `slot` or later, another snapshot or copy is
+        running, a lagging member still needs the log, or the node is stopping.
         """
         if self._closed:
             return  # the write could outlast this process's lock on the directory
@@ -263,7 +273,11 @@ class Compaction:
             self.begin((slot, self._host.application.snapshot()))
 
     def begin(self, kept: tuple[Slot, Iterator[bytes]] | None = None, brisk: bool = False) -> None:
-        """Begin a snapshot of the current state, or write the (slot, chunks) given as `kept`."""
+        """Begin a snapshot in the background: of the current state, or of `kept`, a (slot, chunks)
+        pair that was captured earlier.
+
+        A `brisk` snapshot gets a fixed share of the event loop's time, even under load.
+        """
         assert self._task is None
         self._copying = None
         self._task = asyncio.create_task(self._take(kept, brisk))
@@ -301,8 +315,10 @@ class Compaction:
             host.wake()
 
     def _plan(self, mark: int, began_s: float, cost_s: float) -> None:
-        """Decide when the next snapshot is due; the last began when `mark` bytes of log were
-        written.
+        """Set the log size and the time at which the next snapshot is due.
+
+        The last snapshot began at `began_s`, when `mark` bytes of log had been written, and cost
+        `cost_s`.
         """
         later = random.random()  # not all members should do it at the same moment
         self._begun_bytes = mark

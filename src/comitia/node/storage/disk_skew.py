@@ -3,11 +3,11 @@ cluster.
 
 A value that a majority has stored is decided, and a later copy may show this, while the earlier
 copies of that majority lack the value.  If started from such copies, those members would decide
-another value, and the replicas would differ for ever.  The marks that members remember of each
-other do not reveal copies that are only seconds apart, because they are only written now and then.
-So every member reports where its log ended when its process started.  If the logs of a majority
-ended before a slot that this member's disk shows as decided, then this member's disk is the later
-copy.  After a crash there is no such majority: its disks hold every decided value.
+another value, and the replicas would differ for ever.  Members do remember the lengths of each
+other's logs, but save them too rarely to reveal copies that are only seconds apart.  So every
+member reports where its log ended when its process started.  If the logs of a majority ended before
+a slot that this member's disk shows as decided, then this member's disk is the later copy.  After a
+crash there is no such majority: its disks hold every decided value.
 """
 
 from __future__ import annotations
@@ -20,7 +20,9 @@ from comitia.node.transport.peer_status import PeerReport
 
 
 class DiskSkewDetector:
-    """Finds the peers that started with a shorter log than this member's disk shows as decided."""
+    """Finds the peers whose logs, when they started, ended before the last slot that this member's
+    disk shows as decided.
+    """
 
     def __init__(
         self, id: NodeId, decided: Slot, voters: Collection[NodeId], known: Mapping[NodeId, Disk]
@@ -33,8 +35,8 @@ class DiskSkewDetector:
         self._lost: set[NodeId] = set()
 
     def heard(self, peer: NodeId, report: PeerReport) -> tuple[NodeId, ...]:
-        """Record the report of `peer`; return a majority that lacks decided values, or () if there
-        is none.
+        """Record the report of `peer`.  Return the ids of the voters that lack decided values if
+        the others form no majority; otherwise ().
         """
         said, known = report.introduction, self._known.get(peer)
         if (
@@ -52,7 +54,9 @@ class DiskSkewDetector:
 
 
 def skew_advice(id: NodeId, lost: Collection[NodeId]) -> str:
-    """Return the advice for the case that n`id` knows decisions that the majority `lost` lacks."""
+    """Return the error message for member `id`, whose disk holds decided values that the members
+    `lost` lack.
+    """
     names = ", ".join(f"n{other}" for other in lost)
     return (
         f"n{id} knows to be decided what {names} lack: their disks are copies of different "

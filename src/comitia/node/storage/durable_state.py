@@ -155,7 +155,7 @@ class Storage:
 
     @property
     def busy(self) -> bool:
-        """Whether no further turn may be committed: the disk is stuck, or `WINDOW` turns are in
+        """Whether `commit` must not be called now: the disk is stuck, or `WINDOW` commits are in
         flight.
         """
         return self.stuck is not None or len(self._queue) >= WINDOW
@@ -172,13 +172,16 @@ class Storage:
 
     @property
     def rewriting(self) -> bool:
-        """Return whether the full state is being written again: then call `commit` regularly."""
+        """Return whether the full state is being rewritten to the log; the rewrite only advances
+        while `commit` is called regularly.
+        """
         return self._state is not None
 
     def commit(self, values: Values, done: Done) -> None:
-        """Make `values` durable, then call `done`: before this returns, or later in the loop.
+        """Make the stable attributes `values` durable, then call `done`.
 
-        `done` may not commit.
+        `done` runs either before this method returns or later in the event loop.  It must not call
+        `commit`.
         """
         change = self._codec.difference(self.values, values)
         self.values = values
@@ -205,7 +208,9 @@ class Storage:
         return self.values
 
     def _takes_part(self) -> bool:
-        """Return whether the next part of the full state is due, and few wait for the disk."""
+        """Return whether the next commit should carry another part of the full-state rewrite: one
+        is due, and the earlier parts in the queue are small enough.
+        """
         waiting = (len(data) for items, _ in self._queue for kind, data in items if kind != CHANGE)
         return time.monotonic() >= self._part_due_s and sum(waiting) < WAITING_BYTES
 
@@ -240,7 +245,9 @@ class Storage:
             self._busy_timer = asyncio.get_running_loop().call_later(LATE_S, self._report_busy)
 
     def _check_progress(self, steps: int) -> None:
-        """Declare the disk hanging unless the log's progress counter has moved on from `steps`."""
+        """Mark the disk as stuck if the write-ahead log's progress counter still equals `steps`;
+        otherwise check again later.
+        """
         if self.wal.steps == steps:
             self._hangs()
         else:
@@ -274,7 +281,9 @@ class Storage:
             self._sync()
 
     def _write(self, count: int) -> float:
-        """Make the first `count` of the queue durable as one frame; return the time it took."""
+        """Write the first `count` queued commits as one frame, and sync it; return the seconds that
+        this took.
+        """
         items = [item for i in range(count) for item in self._queue[i][0]]
         before = time.perf_counter()
         self.written_bytes += self.wal.append(items)
@@ -394,7 +403,8 @@ class Storage:
         later(self.mark, 0)
 
     def close(self, *others: IOThread) -> None:
-        """Stop cleanly; writes that are not durable yet were not acknowledged either.
+        """Close the log and unlock the directory.  Queued writes may be lost; none of them was
+        acknowledged.
 
         The directory stays locked until the I/O threads `others` have finished their work.
         """

@@ -89,7 +89,9 @@ def read_or_create(directory: Path) -> DiskIdentity:
 
 
 class AdmissionGate:
-    """Admits or refuses peers by their introductions, and stores what it learns from them."""
+    """Admits or refuses peers by the disk and cluster identities that they send, and stores what it
+    learns from them.
+    """
 
     def __init__(
         self,
@@ -99,11 +101,11 @@ class AdmissionGate:
         proved: bool = False,
         liars: int = 0,
     ) -> None:
-        """`proved` means that peers authenticate by keys, and that up to `liars` of them may be
-        Byzantine.  The keys then define the cluster: no member waits for all initial members, and
-        reports about third members are ignored.
+        """Load the disk identity in `directory`, or create one.  Raises SnapshotError, OSError.
 
-        Raises SnapshotError, OSError.
+        `founders` are the initial members.  `proved` means that peers authenticate by keys, and
+        that up to `liars` of them may be Byzantine.  The keys then define the cluster: no member
+        waits for all initial members, and a peer's reports about other members are ignored.
         """
         self._directory, self._proved = directory, proved
         self._liars, self._asked = liars, len(founders) - 1 - liars
@@ -153,8 +155,10 @@ class AdmissionGate:
         return bool(self.admission.identity.after)
 
     def start(self, mark: int, new: bool = False) -> None:
-        """Record this process's start, with a log that ends at `mark` or is `new`.  Raises
-        OutdatedDisk.
+        """Record the start of this process in the disk identity.
+
+        `mark` is the end position of the write-ahead log, and `new` says that the log was just
+        created.  Raises OutdatedDisk if this disk is known to be an older copy.
         """
         if not new or self.rejoins or not self._asked:
             self.admission.asks = False
@@ -230,7 +234,9 @@ class AdmissionGate:
         return None
 
     def _note_life(self, peer: NodeId, disk: Disk) -> None:
-        """Remember the process id of `peer`, even before it has written anything."""
+        """Record the id of the current run (`Incarnation`) of `peer`, even if its log has not
+        grown.
+        """
         disk_identity = self.admission.identity
         known = dict(disk_identity.known)
         if (old := known.get(peer)) and (old.id, old.mark) == (disk.id, disk.mark) and old != disk:
@@ -238,10 +244,10 @@ class AdmissionGate:
             self.admission.identity = replace(disk_identity, known=tuple(sorted(known.items())))
 
     def forget_lives(self) -> None:
-        """Restore the stored records of the peers' disks to those at this process's start, and
-        freeze them.
+        """Discard what this process has learned about the peers' disks, and stop saving the
+        identity.
 
-        The next process can then detect the same disk skew again.
+        The next process then starts with the same knowledge, and detects the same disk skew again.
         """
         self.admission.identity = replace(self.admission.identity, known=self.known_before)
         self.save()
@@ -251,8 +257,8 @@ class AdmissionGate:
         """Record that a node at the address of `peer` says that the cluster `name` has replaced
         this one.
 
-        Once more nodes have said so than may be Byzantine, this node stops serving.  It stores the
-        name, so that no later start serves beside the other cluster.
+        This node stops serving when f + 1 nodes have said so, where f may be Byzantine.  It stores
+        the name, so that no later start serves beside the other cluster.
         """
         self._successors.add(peer)
         if self.successor or len(self._successors) <= self._liars:
@@ -276,7 +282,8 @@ class AdmissionGate:
     def _learn(self, peer: NodeId, introduction: Introduction) -> None:
         """Find out from `introduction` whether this member had another disk before.
 
-        It believes that only once more peers have said so than may be Byzantine.
+        A single peer may lie, so this takes f + 1 peers that say so, where f peers may be
+        Byzantine.
         """
         admission = self.admission
         known = dict(introduction.known).get(admission.id)
@@ -374,7 +381,7 @@ def _other_disk(id: NodeId) -> str:
 
 
 def _lasting(said: Introduction) -> tuple[object, ...]:
-    """Return the fields whose change peers must learn at once; the others change with
-    every write.
+    """Return the fields of the introduction `said` whose changes peers must learn at once; its
+    other fields change with every write.
     """
     return said.cluster, said.settled, said.founding, said.founders, said.ready

@@ -1,5 +1,5 @@
-"""A hash tree over the pieces of a file: its root is enough to verify each piece alone (Merkle,
-1987).
+"""A Merkle tree over the fixed-size pieces of a file: the root hash suffices to verify each piece
+on its own (Merkle, 1987).
 
 PBFT sends states in this way: TOCS 2002, section 5.3.  **Differs**: all pieces are sent, also those
 that have not changed since the receiver's last state.
@@ -48,8 +48,8 @@ class MerkleTree:
         return _root(size, level[0])
 
     def path(self, offset: int) -> tuple[bytes, ...]:
-        """Return the proof for the piece at `offset`: its sibling's hash at each level that has
-        one.
+        """Return the Merkle proof for the piece at `offset`: the sibling hashes on the path from
+        its leaf to the root.
         """
         index, found = offset // PIECE_BYTES, []
         for level in self._levels:

@@ -1,7 +1,7 @@
-"""Gives a node whose disk was lost a new number.
+"""Gives a node whose disk was lost a new node id.
 
-The node has forgotten its votes and promises, so its old number must never vote again.  Its peers
-refuse it until an operator assigns an unused number.  The disk identity stores that number, which
+The node has forgotten its votes and promises, so it must never vote under its old id again.  Its
+peers refuse it until an operator assigns an unused id.  The disk identity stores that id, which
 overrides the configured one; so the configuration may stay as it is.
 """
 
@@ -22,7 +22,7 @@ from comitia.node.storage.wal import identity_in
 
 
 def renumbered(config: Config) -> Config:
-    """Return `config` with the number that was assigned to its node after a lost disk, if any.
+    """Return `config` with the id that was assigned to its node after a lost disk, if any.
 
     Raises SnapshotError, OSError.
     """
@@ -34,7 +34,7 @@ def renumbered(config: Config) -> Config:
 
 
 def assign_node_id(host: Host, number: NodeId) -> None:
-    """Give the node of `host` the new `number`, and make it restart.
+    """Give the node of `host` the new id `number`, and make it restart.
 
     Raises OperationRefused if the node is part of a cluster or may have voted; raises OSError.
     """

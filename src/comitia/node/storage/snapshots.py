@@ -3,8 +3,8 @@ atomically.
 
     magic, then for each chunk: length, CRC32C, bytes; at the end: 0, CRC32C
 
-Every checksum continues the one before, so the last vouches for the order and number of all, and
-(slot, size, last checksum) identifies a snapshot when a transfer is resumed.
+Every checksum continues the one before, so the last checksum covers the order and number of all
+chunks, and (slot, size, last checksum) identifies a snapshot when a transfer is resumed.
 """
 
 from __future__ import annotations
@@ -52,10 +52,10 @@ class SnapshotWriter:
     """Writes one snapshot to a temporary file, which `finish` turns into a valid snapshot."""
 
     def __init__(self, directory: Path, slot: Slot, compared: bool = True) -> None:
-        """A digest is computed only if members compare the snapshot (`compared`); it doubles the
-        cost.
+        """Create the temporary file for the snapshot of `slot`.  Raises OSError.
 
-        Raises OSError.
+        Set `compared` if members compare their snapshots.  Only then is a digest computed, because
+        that doubles the cost.
         """
         self._directory, self.slot = directory, slot
         self._path = directory / f"{slot:016x}{datadir.WRITING_SUFFIX}"
@@ -114,10 +114,11 @@ class SnapshotWriter:
             os.close(fd)
 
     def abandon(self) -> None:
-        """Remove the unfinished file.
+        """Close and remove the temporary file.
 
-        A finished snapshot stays until a later one replaces it: its name may be that of an equal
-        snapshot, taken or received before, with which the log on disk starts.
+        If `finish` has renamed the file already, it stays until a later snapshot replaces it.  It
+        may have overwritten an identical snapshot of the same slot, on which the log on disk
+        depends.
         """
         self._close()
         self._path.unlink(missing_ok=True)
@@ -147,7 +148,9 @@ def snapshot_path(directory: Path, slot: Slot) -> Path:
 
 
 def framed(chunk: bytes, crc: int) -> tuple[bytes, int]:
-    """Return `chunk` as a frame after the data covered by `crc`, and the new checksum."""
+    """Return the frame for `chunk` and the new running checksum; `crc` is the checksum of all
+    earlier data.
+    """
     crc = google_crc32c.extend(crc, chunk)
     return _HEAD.pack(len(chunk), crc) + chunk, crc
 

@@ -271,7 +271,9 @@ class Wal:
 
 
 def identity_in(directory: Path) -> Identity | None:
-    """Return the owner of the log in `directory`, None without one.  Raises CorruptLog, OSError."""
+    """Return the cluster, node and protocol to which the log in `directory` belongs; None if there
+    is no log.  Raises CorruptLog, OSError.
+    """
     for path in _segments(directory):
         with path.open("rb") as file:
             return read_header(path, file.read(FIRST), path.stat().st_size).identity
@@ -309,8 +311,8 @@ def _zeroed(path: Path, size: int, written: bool) -> Iterator[None]:
 
 
 def _reserve(fd: int, size: int) -> bool:
-    """Reserve room for `size` bytes, so that a full disk reports this before a byte is written;
-    return whether the file system can.
+    """Preallocate `size` bytes for the file, so that a full disk raises OSError before any write.
+    Return False if the file system cannot preallocate.
     """
     if not hasattr(os, "posix_fallocate"):
         return False
@@ -324,8 +326,9 @@ def _reserve(fd: int, size: int) -> bool:
 
 
 def _settings(held: Identity, given: Identity) -> str:
-    """Return advice on the flags that match the log's owner `held`, where they differ
-    from `given`.
+    """Return advice that names the flags with which the node would match the log on disk.
+
+    `held` is the identity in the log, and `given` the configured one.
     """
     flags = [
         f"--{name} {getattr(held, name)}"

@@ -1,11 +1,12 @@
-"""Rewrites a node's full state into the write-ahead log in parts, between later changes, and
-replays it.
+"""Rewrites a node's full state into the write-ahead log, so that older segments can be removed, and
+replays the log.  The state is written in parts, interleaved with new changes:
 
     STATE_BEGIN part   CHANGE   STATE_PART part   CHANGE   ...   STATE_END
 
 The parts make up the state at the beginning of the rewriting; after the end, the changes in between
-are applied on top.  A key of a `Table` may already be written in a later state: the changes on top
-repeat it.  So no older version of a table is needed, which would cost its size to read.
+are applied on top.  A part may hold a newer value for a key of a `Table`; that is harmless, because
+those changes set the key again.  So no older version of a table is needed, which would cost its
+size to read.
 
 After that, all segments before the beginning may be removed.  So the oldest remaining segment may
 begin anywhere, even within an earlier rewriting: parts and an end count only after their own
@@ -33,7 +34,8 @@ PART_ITEMS = 1000
 
 
 def parts(codec: StableCodec, now: Callable[[], Values]) -> Iterator[bytes]:
-    """Yield the full state as a series of differences of about `PART_BYTES` each.
+    """Yield the full stable state as encoded parts of about `PART_BYTES` each, which rebuild it
+    when they are applied in order.
 
     `now` returns the current state.  The caller must also log all changes made after the first
     part.

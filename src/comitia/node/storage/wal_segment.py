@@ -93,9 +93,7 @@ class Framing:
         return google_crc32c.extend(crc, payload)  # type: ignore[no-any-return]
 
     def read(self, data: bytes, offset: int) -> tuple[tuple[Item, ...], int] | None:
-        """Return the items and the end of the frame at `offset`; None if there is no
-        valid frame.
-        """
+        """Return (items, end offset) for the frame at `offset`; None if there is no valid frame."""
         if offset + HEAD > len(data):
             return None
         tag, length, crc = _FRAME.unpack_from(data, offset)
@@ -161,7 +159,7 @@ def read_header(path: Path, data: bytes, size: int) -> SegmentHeader:
 def read_frames(
     path: Path, data: bytes, framing: Framing, end: int | None
 ) -> Iterator[tuple[tuple[Item, ...], int]]:
-    """Yield the items and the end of every frame, up to `end`.
+    """Yield (items, end offset) for each frame of the segment `data`, up to the offset `end`.
 
     With `end` None, for the newest segment, the last valid frame is the end.  Raises CorruptLog if
     a frame before `end`, or with a valid one behind it, is broken.

@@ -60,12 +60,12 @@ class Certificates:
         optional: bool = False,
         data: Path | None = None,
     ) -> None:
-        """Load the files in `folder`; the certificate must name one of `ids`.
+        """Load the files in `folder`; the certificate must name one of the nodes `ids`.
 
         With `optional`, others may also connect without TLS. A certificate that only some clients
         accept is refused at a first start.  A node that already has data in the directory `data`
-        continues with it, as earlier versions did, and `warning` reports it.  Raises
-        CertificateError.
+        keeps using such a certificate, as earlier versions did, and `warning` reports the problem.
+        Raises CertificateError.
         """
         self._folder, self._ids, self.optional = folder, ids, optional
         self._peers = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
@@ -84,7 +84,9 @@ class Certificates:
         self._take()
 
     def context(self, serving: bool) -> ssl.SSLContext:
-        """Return the TLS context for the `serving` or the dialling end of a connection."""
+        """Return the TLS context for peer connections: the server side if `serving`, else the
+        client side.
+        """
         return self._peers if serving else self._dialled
 
     @property
@@ -104,7 +106,7 @@ class Certificates:
         return context
 
     def peer_id(self, tls: ssl.SSLObject) -> NodeId | None:
-        """Return the node at the other end of a connection, by its certificate."""
+        """Return the id of the node at the other end of a TLS connection, from its certificate."""
         from cryptography import x509
 
         try:

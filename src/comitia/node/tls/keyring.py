@@ -55,7 +55,9 @@ def name_of(id: NodeId) -> str:
 
 
 def number_of(name: str) -> NodeId:
-    """Return the number for `name`.  Raises KeysError."""
+    """Return the id for a name: 1 for the member n1, and -1 for the client c1.  Raises
+    KeysError.
+    """
     kind, digits = name[:1], name[1:]
     if kind not in ("n", "c") or not digits.isdecimal() or int(digits) < 1:
         raise KeysError(f"{name!r} names no key: want n1, n2, ... for members, c1, ... for clients")
@@ -76,7 +78,9 @@ class PeerCredentials(Protocol):
         """Whether connections without TLS, and so without authentication, are accepted as well."""
 
     def context(self, serving: bool) -> ssl.SSLContext:
-        """Return the TLS context for the `serving` or the dialling end of a connection."""
+        """Return the TLS context for peer connections: the server side if `serving`, else the
+        client side.
+        """
 
     def peer_id(self, tls: ssl.SSLObject) -> NodeId | None:
         """Return the identity of the other end of a connection."""
@@ -98,7 +102,7 @@ class Keyring:
     optional = False
 
     def __init__(self, directory: Path, id: NodeId) -> None:
-        """Raises KeysError."""
+        """Load the private key of `id` and all certificates from `directory`.  Raises KeysError."""
         self.id, self._directory = id, directory
         self.own = directory / f"{name_of(id)}.pem"
         """The path of the file with this node's private key."""
@@ -119,7 +123,9 @@ class Keyring:
         return {id: public_in(der) for id, der in self.certificates.items()}
 
     def context(self, serving: bool) -> ssl.SSLContext:
-        """Return the TLS context for the `serving` or the dialling end of a connection."""
+        """Return the TLS context for peer connections: the server side if `serving`, else the
+        client side.
+        """
         kind = ssl.PROTOCOL_TLS_SERVER if serving else ssl.PROTOCOL_TLS_CLIENT
         context = ssl.SSLContext(kind)
         context.minimum_version = ssl.TLSVersion.TLSv1_3
@@ -282,7 +288,7 @@ def public_in(certificate: bytes) -> bytes:
 
 
 def _signing_key(seed: bytes) -> SigningKey:
-    """Return the key of `seed`.  Raises KeysError."""
+    """Return the Ed25519 signing key for `seed`.  Raises KeysError if PyNaCl is not installed."""
     try:
         from nacl.signing import SigningKey
     except ModuleNotFoundError as error:

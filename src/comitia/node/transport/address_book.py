@@ -77,10 +77,11 @@ class AddressBook:
         return id in self._configured
 
     def addresses(self, id: NodeId) -> tuple[Address, ...]:
-        """Return the possible addresses of `id`: the configured one, and its last one.
+        """Return the addresses to try for node `id`: the configured one, then the last one learned.
 
-        The result is empty if it is no longer a member.  After all nodes have moved, only the
-        configuration is right; after one has moved, the others' configurations are out of date.
+        The result is empty if the node is no longer a member.  Either address may be the right one:
+        the configured one after all nodes have moved, and the learned one after only this node has
+        moved.
         """
         place = self.place(id)
         if place is None:
@@ -102,8 +103,9 @@ class AddressBook:
     def learn(self, places: Iterable[AddressEntry]) -> None:
         """Adopt those of `places` that are newer than the known entries, and try to save the book.
 
-        An operator who adds a node only gives its peer address; the node itself announces the rest,
-        at once or when it hears of its entry.
+        An entry without an HTTP address keeps the known one.  An operator who adds a node gives
+        only its peer address; the node announces the rest itself, at once or when it hears of its
+        entry.
         """
         changed = False
         for place in places:

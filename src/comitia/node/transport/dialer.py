@@ -1,7 +1,8 @@
 """Opens TCP connections to hosts by name, without letting a slow name server block the process.
 
-Any of these may be unreachable: the former address of a machine, or an IPv6 address that no packet
-reaches.  So they are tried one after another, a moment apart, and the first that answers is used.
+A name may resolve to several addresses, and any of them may be unreachable, such as the former
+address of a machine or an IPv6 address without a route.  So the addresses are tried one after
+another, a moment apart, and the first that answers is used.
 """
 
 from __future__ import annotations
@@ -117,7 +118,9 @@ def connect_blocking(host: str, port: int, patience_s: float | None) -> socket.s
 
 
 def _ask(host: str, port: int) -> Future[list[AddressInfo]]:
-    """Look up `host`, in a thread if it is a name."""
+    """Return a future for the addresses of `host`; a name is resolved in a thread, an IP address at
+    once.
+    """
     asked: Future[list[AddressInfo]] = Future()
     asked.set_running_or_notify_cancel()
     try:

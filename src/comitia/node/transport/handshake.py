@@ -1,5 +1,5 @@
-"""The handshake with which two nodes identify themselves, and the mismatches that end
-aconnection.
+"""The handshake with which two nodes identify themselves, and the mismatches that end a
+connection.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Links between nodes: TCP, one connection each way, so that each direction can fail alone.
 
-A node dials every other node and sends on the connection that it dialled; from that one it only
-reads the peer's handshake and the answers to its pings.  By contract, messages may be lost: if a
-message cannot be sent, or would overfill a queue, it is dropped and counted.
+A node dials every other node and sends on the connection that it dialled; from that connection it
+reads only the peer's handshake and the answers to its pings.  By contract, messages may be lost: if
+a message cannot be sent, or would overfill a queue, it is dropped and counted.
 """
 
 from __future__ import annotations
@@ -312,14 +312,16 @@ class PeerLinks:
             outbound.ping(report)
 
     def _has_new_key(self, peer: NodeId, keys: object) -> bool:
-        """Return whether a key of `peer` is known that was not among `keys` when it was dialled."""
+        """Reload the keyring, and return whether the key of `peer` differs from `keys`, which were
+        known when it was dialled.
+        """
         assert self.keyring is not None
         self.keyring.renew()
         return self.keyring.keys_of((peer,)) != keys
 
     def _may_be_plain(self, peer: NodeId, tls: ssl.SSLContext | None) -> bool:
-        """After a failed attempt with `tls`, arrange to dial `peer` without TLS next, if that is
-        allowed; return whether it is.
+        """Make the next attempt to dial `peer` use no TLS, if TLS has just failed and is optional;
+        return whether it will.
         """
         if tls is None or self.keyring is None or not self.keyring.optional:
             return False
@@ -368,8 +370,8 @@ class PeerLinks:
         return f"{name_of(peer)} has the key of {whose}"
 
     def _renumbered(self, proved: NodeId, said: Handshake) -> bool:
-        """Return whether the sender of `said` has a new number, and a certificate for its old one,
-        `proved`.
+        """Return whether the sender of the handshake `said` has got a new node id, while its
+        certificate still names its old id, `proved`.
         """
         peer = said.identity.node
         return (
@@ -388,7 +390,7 @@ class PeerLinks:
         return self._heard(src, hello.report)
 
     def _heard(self, src: NodeId, report: PeerReport | None, dialled: bool = False) -> str | None:
-        """Record the report of `src`; return why it is refused, None if it is not."""
+        """Record the status report of the peer `src`; return why that peer is refused, or None."""
         reason = None
         if src < 0:  # a client, which stores nothing
             report = None

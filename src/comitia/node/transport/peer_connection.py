@@ -1,5 +1,5 @@
-"""One TCP connection with a peer: a handshake, then frames.  Invalid input closes
-theconnection.
+"""One TCP connection with a peer: a handshake, then frames.  Invalid input closes the
+connection.
 """
 
 from __future__ import annotations
@@ -43,9 +43,11 @@ class ConnectionOwner(Protocol):
         """Return why `src`, which dialled in, is refused; None if it is not."""
 
     def objection_to_origin(self, hello: Handshake, address: object) -> tuple[str, str] | None:
-        """Refuse a node of the cluster from which this one was restored; return None for others.
+        """Check whether the sender of `hello` belongs to the cluster from which ours was restored.
 
-        The result is the reason, and this cluster's name if the other one was declared lost.
+        Return None if it does not.  Otherwise return (the reason to refuse it, the successor's
+        name).  That name is our cluster's if the old cluster was declared lost, and otherwise
+        empty.
         """
 
     def on_successor(self, peer: NodeId, name: str) -> None:
@@ -84,7 +86,7 @@ class ConnectionOwner(Protocol):
 
 
 class PeerConnection(asyncio.Protocol):
-    """A connection that buffers outgoing frames, and writes them once per turn."""
+    """A connection to a peer that buffers outgoing frames until `flush` writes them together."""
 
     def __init__(self) -> None:
         self.transport: asyncio.Transport | None = None
@@ -100,7 +102,7 @@ class PeerConnection(asyncio.Protocol):
         return 0 if self.transport is None else self.transport.get_write_buffer_size()
 
     def flush(self) -> None:
-        """Write the waiting frames: one write per turn."""
+        """Write all buffered frames with a single call."""
         assert self.transport is not None
         data = self.waiting[0] if len(self.waiting) == 1 else b"".join(self.waiting)
         self.waiting.clear()
@@ -323,7 +325,7 @@ class OutboundConnection(PeerConnection):
             self.transport.write(ping + told)  # together they wake the peer once
 
     def send_report(self) -> None:
-        """Send the peer this node's report, if it understands that."""
+        """Send this node's status report to the peer, if the peer's version supports reports."""
         if self.ready and self.reports and self.transport is not None:
             self.transport.write(frames.frame(frames.REPORT, self._links.report()))
 

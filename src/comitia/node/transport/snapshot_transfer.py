@@ -281,7 +281,9 @@ class SnapshotTransfers:
             self._needless(src, offer.message)
 
     def _is_busy(self, src: NodeId) -> bool:
-        """Return whether another member than `src` is sending a useful snapshot."""
+        """Return whether a snapshot that this node needs is arriving from a member other than
+        `src`.
+        """
         now_s = asyncio.get_running_loop().time()
         return any(
             peer != src
@@ -343,8 +345,8 @@ class SnapshotTransfers:
     def _resume_from(
         self, src: NodeId, offer: Offer, peer: NodeId, begun: IncomingSnapshot
     ) -> None:
-        """Let `src` send the rest of the snapshot that `peer` began to send, unless it
-        is complete.
+        """Continue the download `begun`, which `peer` started, from `src` instead; do nothing if
+        all its bytes have arrived.
         """
         if begun.checking:
             return
@@ -423,7 +425,9 @@ class SnapshotTransfers:
         return self._directory / f"{slot:016x}-from-{src}{datadir.RECEIVED_SUFFIX}"
 
     def holds(self, src: NodeId, slot: Slot) -> bool:
-        """Return whether the snapshot of `slot` from `src` is still here; new offers evict it."""
+        """Return whether the snapshot of `slot` that `src` has sent is still waiting to be
+        installed; a new offer evicts it.
+        """
         return src in self._done and self._done[src][0].slot == slot
 
     def accept(self, src: NodeId, slot: Slot) -> None:
@@ -475,7 +479,10 @@ def _tree_of(file: BinaryIO) -> MerkleTree:
 
 
 def _sync(receiving: IncomingSnapshot, fd: int) -> None:
-    """Sync the received bytes, and close `fd`: a duplicate, since the transfer may be aborted."""
+    """Sync the received bytes to disk, and close `fd`; store any error in `receiving`.
+
+    `fd` is a duplicate descriptor, because aborting the transfer closes the original.
+    """
     try:
         sync(fd)
     except OSError as error:

@@ -29,7 +29,8 @@ class Differences:
         """Return whether these differences mean that a copy has failed.
 
         Extra entries in the target are fine after a `first` copy, which may add to existing data.
-        After a repeated copy they may be entries that were deleted at the source in the meantime.
+        After a repeated copy they count as a failure, because they may have been deleted at the
+        source in the meantime.
         """
         return bool(self.missing or self.different or (self.extra and not first))
 

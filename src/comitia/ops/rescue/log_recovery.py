@@ -40,7 +40,9 @@ class SurvivorApplication(BootstrapApplication):
         self._service = service
 
     def apply(self, slot: Slot, value: bytes) -> None:
-        """Apply `value` to the service, unless the marker has been reached."""
+        """Apply `value` to the service, unless it is or follows the marker entry that ends the
+        recovery.
+        """
         super().apply(slot, value)
         if not self.marked:
             self._service.apply(slot, value)
@@ -59,7 +61,9 @@ class SurvivorApplication(BootstrapApplication):
 
 
 class LogRecovery(Bootstrap):
-    """Runs a surviving node and its stand-ins until the survivor has applied its whole log."""
+    """Runs a surviving node with *stand-ins*, copies of it that replace the lost voters, until the
+    survivor has applied its whole log.
+    """
 
     def __init__(
         self,

@@ -39,7 +39,9 @@ def log_rank(protocol: Protocol, node: Node) -> Any:
 
 
 def merge_logs(protocol: Protocol, nodes: Mapping[NodeId, Node]) -> Node:
-    """Return the node with the best log; for MultiPaxos and PBFT, add what the others know."""
+    """Return the node whose log a new leader would adopt; for MultiPaxos and PBFT, return a copy of
+    it with the other nodes' entries merged in.
+    """
     node = nodes[max(sorted(nodes), key=lambda id: log_rank(protocol, nodes[id]))]
     if isinstance(node, MultiPaxos):
         return _merge_acceptors(node, [n for n in nodes.values() if isinstance(n, MultiPaxos)])
@@ -49,7 +51,8 @@ def merge_logs(protocol: Protocol, nodes: Mapping[NodeId, Node]) -> Node:
 
 
 def count_overwritten(protocol: Protocol, newest: Node, node: Node) -> int:
-    """Return how many values in the log of `node` are not in the kept log, that of `newest`.
+    """Return how many values in the log of `node` are missing from the log of `newest`, which the
+    rescue keeps.
 
     A later leader has overwritten them.  Entries that either log has compacted are not compared.
     """

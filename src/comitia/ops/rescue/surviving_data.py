@@ -342,7 +342,9 @@ def _read_identity(directory: Path) -> DiskIdentity | None:
 
 
 def _nodes_that_saw_newer(id: NodeId, admissions: Mapping[NodeId, Admission]) -> list[NodeId]:
-    """Return the nodes that have seen a later state of the disk of `id` than this copy has."""
+    """Return the nodes whose records show that the surviving copy of node `id`'s disk is
+    outdated.
+    """
     return [
         other
         for other, each in sorted(admissions.items())

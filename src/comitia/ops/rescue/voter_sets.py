@@ -73,7 +73,9 @@ def electorates(protocol: Protocol, node: Any) -> tuple[tuple[NodeId, ...], ...]
 def missing_voters(
     electorates: Iterable[tuple[NodeId, ...]], left: Collection[NodeId]
 ) -> tuple[NodeId, ...]:
-    """Return just enough voters to add to `left` so that every set of voters has a majority."""
+    """Return the lost voters that must be added to the surviving nodes `left`, so that each set of
+    voters in `electorates` has a majority.
+    """
     present = set(left)
     for voters in electorates:
         lost = [id for id in voters if id not in present]

@@ -336,7 +336,9 @@ def _search_on_disk(
 
 
 def _space(protocol: str, words: list[str], refines: str | None) -> Space:
-    """Build the state space from command-line arguments, in the driver or in a worker."""
+    """Build the state space from command-line arguments; the main process and each worker call
+    this.
+    """
     from comitia.campaigns.code_bundle import specification_path
     from comitia.check import space_of
 
@@ -409,7 +411,9 @@ def _target(protocol: str, arguments: list[str], refines: str | None = None) -> 
 
 
 def _three_nodes(protocol: Protocol, nodes: int = 3, crashes: int = 1) -> Model:
-    """Return the default model for a protocol that declares none; its events are unbounded."""
+    """Return the default model, for a protocol that declares no models; its state space may be
+    infinite.
+    """
     from comitia.kernel import Model
 
     voters = tuple(range(1, nodes + 1))

@@ -322,7 +322,9 @@ class _CampaignRunner:
         return sum(map(len, self.results.done.gaps(self._span)))
 
     def _record(self, results: Results, line: ResultBatch) -> None:
-        """Take over the `results` so far, and print the failures among the newest seeds."""
+        """Store the cumulative `results`, and print the failures in `line`, the newest batch of
+        seeds.
+        """
         self.results = results
         if self._new.failed < MAX_PRINTED_FAILURES:
             for failure in line.tally.first.values():

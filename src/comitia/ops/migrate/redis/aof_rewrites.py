@@ -31,7 +31,9 @@ def _without_effect(db: Keyspace, args: Args) -> Sequence[Args]:
 
 
 def _foreign(what: str) -> Rewrite:
-    """Return a rewrite for a command that always leaves a value that Comitia cannot represent."""
+    """Return a rewrite function that always raises UnsupportedValue, for a command whose result
+    Comitia cannot represent.
+    """
 
     def rewrite(db: Keyspace, args: Args) -> Sequence[Args]:
         raise UnsupportedValue(what)
@@ -78,7 +80,9 @@ def _msetex(db: Keyspace, args: Args) -> Sequence[Args]:
 
 
 def _expire(db: Keyspace, args: Args) -> Sequence[Args]:
-    """Rewrite a time to live of zero or less to DEL; only handwritten files contain one."""
+    """Rewrite an expiry command to DEL if its time to live is zero or less; only handwritten files
+    contain such commands.
+    """
     over = len(args) == 3 and is_integer(args[2]) and int(args[2]) <= 0
     return [[b"DEL", args[1]] if over else args]
 

@@ -306,7 +306,9 @@ def _is_large(item: Item) -> bool:
 
 
 def check_reply(reply: Any) -> None:
-    """Raise RetryableError or MigrationError if `reply` is an error that affects other keys too."""
+    """Raise if `reply` is an error that is not specific to one key: RetryableError if it is
+    temporary, MigrationError if it is fatal.
+    """
     if isinstance(reply, hiredis.ReplyError):
         if str(reply).startswith(RETRYABLE):
             raise RetryableError(str(reply))

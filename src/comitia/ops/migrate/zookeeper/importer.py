@@ -67,7 +67,11 @@ class SourceTree:
         knows_kinds: bool,
         unread: Container[bytes] = (),
     ) -> None:
-        """`knows_kinds` says whether `nodes` mark containers and TTL nodes, as only files do."""
+        """Select the subtree at `root` from `nodes`.
+
+        `knows_kinds` says whether `nodes` show which znodes are containers or have a TTL.
+        ZooKeeper's files show that, but a running ensemble does not.
+        """
         inside = root.rstrip(b"/") + b"/"
         self.root, self.knows_kinds = root, knows_kinds
         self.nodes = {
@@ -150,7 +154,9 @@ class TreeImporter:
         self._report.warnings |= {name_of(node.path): why for node in missing}
 
     def _plan(self, replace: bool) -> tuple[list[Znode], list[Znode]]:
-        """Return the nodes to store first, and those to store again in their final form."""
+        """Return two lists of znodes: those to store in the first pass, and those that a second
+        pass must store in their final form, once their children exist.
+        """
         storing, finishing, other = [], [], []
         root = STAT.unpack(self._client.ask(wire_records.EXISTS, string(b"/") + b"\0"))
         unused_root = not (root[wire_records.VERSION] or root[wire_records.AVERSION])
@@ -189,7 +195,9 @@ class TreeImporter:
         )
 
     def _provisional(self, node: Znode) -> Znode:
-        """Return the provisional form of `node`, or `node` itself if it needs none."""
+        """Return `node` as it is stored until its children exist: with an ACL that lets the import
+        create them, and unable to expire.  Return `node` itself if it needs no change.
+        """
         if not (node.acl or node.life) or not self._source.children.get(node.path):
             return node
         acl = node.acl

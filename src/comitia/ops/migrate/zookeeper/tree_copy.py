@@ -220,7 +220,9 @@ class TreeCopier(TreeReader):
         replace: bool,
         catch_up: int,
     ) -> None:
-        """Versions and counters that would have to rise by more than `catch_up` are left out."""
+        """`catch_up` limits how far the copy increments a znode's version or sequence counter; one
+        that would need more stays as it is, and is reported.
+        """
         super().__init__(source, report, on_progress)
         self._target, self._replace, self._catch_up = target, replace, catch_up
         self._extra_grant = (
@@ -279,7 +281,11 @@ class TreeCopier(TreeReader):
         return children
 
     def _fits(self, node: SourceNode) -> bool:
-        """Return whether the target accepts a node of this size; if not, it disconnects."""
+        """Return whether the target accepts a znode of this size; if not, report it as left out.
+
+        ZooKeeper disconnects on an oversized request, so a large znode is tested with a transaction
+        of the same size that cannot commit.
+        """
         if (size := len(node.data or b"")) <= REQUEST_BYTES:
             return True
         for _ in range(ATTEMPTS):
@@ -304,7 +310,9 @@ class TreeCopier(TreeReader):
                         self._report.differences.extra[path] = ""
 
     def _may_exist(self, result: Any, node: SourceNode) -> bool:
-        """Return whether the creation of `node` failed while the target has that node."""
+        """Return whether the target already has `node`, whose creation has failed with `result`; if
+        not, report it as left out.
+        """
         if isinstance(result.exception, errors.NodeExistsError):
             return True
         if _answer(self._target.exists_async(node.path)) is not None:
@@ -337,7 +345,9 @@ class TreeCopier(TreeReader):
                 self._report.leave_out(node.path, "the target has it, closed to this client")
 
     def _provisional(self, node: SourceNode) -> list[Any]:
-        """Return the ACL that `node` has until it is complete: its own, plus the extra entry."""
+        """Return the ACL that `node` has during the copy: its own, plus an entry that lets the copy
+        change it.
+        """
         return (
             node.acl
             if OPEN in node.acl or self._extra_grant in node.acl
@@ -397,7 +407,9 @@ class TreeCopier(TreeReader):
         return transaction
 
     def _gap(self, node: SourceNode, name: str, wanted: int, reached: int) -> int:
-        """Return how far a version or counter must rise; 0 if that would exceed `catch_up`."""
+        """Return by how much a version or counter must be incremented to go from `reached` to
+        `wanted`; if that exceeds `catch_up`, report it and return 0.
+        """
         if wanted - reached > self._catch_up:
             why = f"it is {wanted:,} at the source; --catch-up {wanted} raises it so far"
             self._report.leave_out(f"the {name} of {node.path}", why)
