@@ -1,4 +1,4 @@
-"""Distributed transactions as a library: the parts in several processes all commit, or none does.
+"""Distributed transactions as a library: several processes all commit their parts, or none does.
 
     class Shop:                                # the resource manager of this process
         async def prepare(self, name, part):   # vote: True means that `part` can commit
@@ -94,9 +94,9 @@ class NotBegun(NotCommitted):
 
 
 def _checked(name: str, value: Any) -> Any:
-    """Validate an option; a number n of milliseconds becomes the range from n to 2n.
+    """Return the validated `value` of the option `name`.  Raises ValueError.
 
-    Raises ValueError.
+    An option ending in `_ms` is a range (least, most); a single number n stands for (n, 2n).
     """
     if not name.endswith("_ms"):
         return value
@@ -333,7 +333,11 @@ class Participant(TransactionProcess):
             self.host.fail(error)
 
     def refused(self, request: Request, reason: str) -> None:
-        """Fail a refused start; postpone any other request, which only a full disk refuses."""
+        """Handle a `request` that the node has refused.
+
+        If it would start a transaction, its caller gets NotBegun.  Other requests are refused only
+        because the disk is full, and are submitted again later.
+        """
         if isinstance(request, Start):
             self._on_begin.pop(request.token, None)
             super().refused(request, reason)

@@ -177,7 +177,7 @@ class Gateway:
             asyncio.get_running_loop().call_soon(self._turn)
 
     def _turn(self) -> None:
-        """Send the waiting commands, once the clients just answered had time to send more."""
+        """Send the waiting commands, after a short wait for more from the clients just answered."""
         self._scheduled = False
         if not self._due:
             return
@@ -219,7 +219,7 @@ class Gateway:
             self._begin_incarnation(max(self.now_ms(), self._incarnation + 1))
 
     def _begin_incarnation(self, incarnation: int) -> None:
-        """Register `incarnation` with the replicas by sending an empty request.
+        """Register a new `incarnation` (session number) with the replicas, by an empty request.
 
         If they know a later incarnation, the gateway tries again with a higher number, so that no
         command is executed twice.
@@ -251,7 +251,10 @@ class Gateway:
         return timestamp(self._incarnation, self._sequence)
 
     def _repeat_later(self, weight: int) -> None:
-        """Schedule a retry, later for a large `weight` in bytes: a copy would only add delay."""
+        """Set the retry timer, extended by the time needed to transfer `weight` bytes.
+
+        Sending a second copy during a long transfer would only add delay.
+        """
         if self._retry_timer is not None:
             self._retry_timer.cancel()
         pause_s = self._pause_s + weight / BYTES_A_MS / 1000
@@ -272,7 +275,7 @@ class Gateway:
         self._repeat_later(self._request_bytes)
 
     def _fetch(self) -> None:
-        """Ask another replica for the full replies, whose digest is already agreed."""
+        """Ask another replica for the full replies, after their digest has been agreed."""
         self._replicas.ask(encode(ReplicaQuery(self._timestamp)), self._votes.next_replier())
         self._repeat_later(self._votes.size)
 
@@ -335,7 +338,7 @@ class Gateway:
     def _remove_lapsed(self) -> None:
         """Send an empty request if f + 1 replicas report expired keys and the gateway is idle.
 
-        Each request removes some expired keys, and no replica can order one by itself.
+        Executing any request removes some expired keys, and only a client can make a request.
         """
         if len(self._lapsed) >= self.needed and self._in_flight is None and not self._waiting:
             self._waiting.append(PendingBatch(_now_ms()))
@@ -377,7 +380,11 @@ class Gateway:
         return _now_ms() + ahead[(len(ahead) - 1) // 2]
 
     def _fail_in_flight(self) -> None:
-        """Fail the commands in flight; replicas may still execute them until the next request."""
+        """Fail the commands in flight.
+
+        Their outcome is unknown if they were sent: the replicas may still execute them, until they
+        execute this gateway's next request.
+        """
         self.given_up += 1
         refusal = self._refusal
         if self._registered:

@@ -110,7 +110,10 @@ class ReplicaLinks:
 
     @property
     def _refusal(self) -> str:
-        """Return the reason for refusing that f + 1 replicas share, so a correct one gave it."""
+        """Return the reason why the replicas refuse this client; empty if there is none.
+
+        A reason counts only if f + 1 replicas give it, so that at least one of them is correct.
+        """
         refusals = self.links.refusals
         reasons = {id: refusals[id] for id in self._members if id in refusals}
         alike = {id: reason.replace(name_of(id), "") for id, reason in reasons.items()}

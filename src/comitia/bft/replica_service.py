@@ -208,7 +208,11 @@ class ReplicaService(ReplicatedService):
             self._send(client, MEMBERSHIP_QUERY, packed, True, 0)
 
     def _send_result(self, client: NodeId, timestamp: int, fully: bool) -> None:
-        """Send `client` the stored replies to its request, or say that its incarnation ended."""
+        """Send `client` the stored replies to its request with this `timestamp`, if there are any.
+
+        If a later incarnation (session) of the client has replaced the request's, report that
+        instead.
+        """
         incarnation, sequence = batch_of(timestamp)
         newest = self.sessions.incarnation(client)
         replies = self.sessions.replies(client, incarnation, sequence)

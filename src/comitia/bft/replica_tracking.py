@@ -54,7 +54,7 @@ class ReplicaSet:
         return quorum_size(len(self.members), self.needed - 1)
 
     def suspect(self, number: int) -> None:
-        """Suspect the designated replier of request `number`, which did not send the replies.
+        """Mark the replica that failed to send the full replies to request `number` as suspected.
 
         At most f replicas are suspected at a time: if more fail, the network or the load is the
         cause.

@@ -44,7 +44,10 @@ class ReplyQuorum:
         return bool(self._right)
 
     def next_replier(self) -> NodeId:
-        """Return a replica that has the agreed replies and was not yet asked; 0 means ask all."""
+        """Choose a replica to ask for the full replies; return 0 if all should be asked.
+
+        The chosen replica has sent the agreed digest, and has not been asked before.
+        """
         for src, reply in self._answers.items():
             has = reply.digest[:DIGEST_BYTES] == self._right and reply.replies is None
             if has and src not in self._asked:
@@ -69,7 +72,10 @@ class ReplyQuorum:
 
     @property
     def ended(self) -> int | None:
-        """Return the client's latest incarnation if the replicas say that this one has ended."""
+        """Return the client's latest incarnation if the request came from an outdated one.
+
+        Return None until `needed` replicas have reported that.
+        """
         later = sorted(reply.newest for reply in self._answers.values() if not reply.digest)
         # At least one correct replica has seen this incarnation or a later one.
         return later[-self._needed] if len(later) >= self._needed else None

@@ -136,7 +136,7 @@ def frontends_of(protocol: Protocol) -> tuple[str, ...]:
 
 
 def secondary_frontends(protocol: Protocol) -> tuple[str, ...]:
-    """Return the front ends of `protocol` that have a secondary state machine."""
+    """Return the names of the front ends of `protocol`, except the primary one (Redis)."""
     return tuple(name for name in frontends_of(protocol) if name != PRIMARY)
 
 
@@ -155,6 +155,9 @@ def keeps_log(protocol: Protocol) -> bool:
 
 
 def servable_protocols() -> tuple[str, ...]:
-    """Return the names of the protocols that can serve clients: Raft, other logs, registers."""
+    """Return the names of the protocols that can serve clients.
+
+    Raft comes first, then the other protocols that replicate a log, then the register protocols.
+    """
     logs = [name for name in protocols.names() if keeps_log(protocols.load(name))]
     return (*sorted(logs, key=lambda name: (name != "raft", name)), *REGISTERS[::-1])

@@ -108,7 +108,7 @@ class Authenticator:
 
     @property
     def protected(self) -> bool:
-        """Whether a client without a password may do less than everything."""
+        """Whether the cluster has a password, so that clients without it are restricted."""
         return self._source.protected
 
     def right(self, service: str, user: str) -> AccessLevel:

@@ -50,7 +50,10 @@ class Backend(Protocol):
         """Like `write`, for commands that only read."""
 
     def sync(self, done: ReplyCallback) -> None:
-        """Call `done`, without replies, once reads see everything decided before this call."""
+        """Call `done` once this member's reads reflect every command decided before this call.
+
+        This is a read barrier; `done` gets no replies.
+        """
 
     @property
     def level(self) -> int:
@@ -126,7 +129,7 @@ class BaseService(Application):
         return self.level
 
     def sync(self, done: ReplyCallback) -> None:
-        """Call `done` soon: without a log, every read asks a quorum anyway."""
+        """Call `done` soon: without a log every read asks a quorum, and needs no read barrier."""
         asyncio.get_running_loop().call_soon(done, ())
 
     def stored(self) -> Mapping[str, str]:

@@ -81,10 +81,10 @@ class ClusterInfo:
         return self._host.applied
 
     async def transfer_leadership(self, target: NodeId) -> None:
-        """Ask `target` to take over from this member, and wait until it leads.
+        """Transfer the leadership from this member to `target`, and wait until `target` leads.
 
-        The request is repeated each time this member wins an election instead.  The caller must
-        set a timeout.
+        If this member is elected again instead, it repeats the transfer.  The caller must set a
+        timeout.
         """
         asked_in = None
         while (view := self.view).leader != target:
@@ -114,7 +114,10 @@ class ClusterInfo:
 
     @property
     def full_disk(self) -> NodeId | None:
-        """The member whose full disk stops writes through this one: itself, its leader, or None."""
+        """The ID of the member whose full disk blocks this member's writes, or None.
+
+        That is either this member or its leader.
+        """
         return fault_tolerance.full_disk(self._host)
 
     def metrics(self) -> tuple[bytes, str]:

@@ -53,7 +53,10 @@ class CommandNaming:
         return command
 
     def carried(self, command: Command) -> Sequence[Command]:
-        """Return the commands that `command`, a `bundle`, wraps, without their prefixes."""
+        """Return the commands inside `command`, which is a `bundle` such as a transaction.
+
+        The commands are returned without their prefixes.
+        """
         return ()
 
     def name(self, command: Command) -> str:
@@ -118,7 +121,10 @@ class SlowLogEntry(NamedTuple):
 
 
 class TimedBatch:
-    """Times the pieces of a batch: the state machine calls `on_replies` after each piece."""
+    """Times the execution of a batch in pieces, each of which is a few consecutive commands.
+
+    The state machine calls `on_replies` after each piece.
+    """
 
     __slots__ = ("on_replies", "pending", "sizes", "times")
 
@@ -139,7 +145,7 @@ class TimedBatch:
         self.on_replies = timed_replies
 
     def pieces(self) -> Iterator[tuple[int, int, float]]:
-        """Yield the start index, the end index and the duration of each piece."""
+        """Yield (start index, end index, seconds) for each group of commands timed together."""
         first, begins, ends = 0, self.times[::2], self.times[1::2]
         for begin_s, end_s, size in zip(begins, ends, self.sizes, strict=False):
             yield first, first + size, end_s - begin_s
@@ -195,7 +201,10 @@ class CommandStats:
     def answered(
         self, commands: Sequence[Command], replies: Sequence[Reply], took_s: float, reads: bool
     ) -> None:
-        """Count `commands`, at least one, which took `took_s` together, and their errors."""
+        """Count executed `commands`, and the errors and key misses among their `replies`.
+
+        `commands` must not be empty, and `took_s` is their total duration.
+        """
         each_s = took_s / len(commands)
         if type(commands) is not Packed:
             self._count_each(commands, each_s)
@@ -280,7 +289,11 @@ class CommandStats:
         return iter(sorted(found.items()))
 
     def _log_slow(self, sent: Sequence[tuple[Command, object]], took_s: float) -> None:
-        """Record the commands of a piece that took `took_s` in the slow log and latency monitor."""
+        """Add commands that together took `took_s` to the slow log and the latency monitor.
+
+        `sent` pairs each command with its sender.  The time is divided equally among the commands
+        that can take long, and they are recorded only if their share reaches the threshold.
+        """
         naming = self.naming
         sent = [each for each in sent if naming.name(each[0]) not in naming.hidden]
         if not sent:

@@ -103,7 +103,7 @@ class ClientConnection(asyncio.Protocol):
 
     @property
     def lacks(self) -> bool:
-        """Whether some input that was taken stays unanswered, because the connection is closing."""
+        """Whether the connection is closing with requests that it has read but will not answer."""
         return False
 
     @property
@@ -208,7 +208,10 @@ class ClientConnection(asyncio.Protocol):
         self.port.budget.scheduler.write(self._write_again, at_once=True)
 
     def defer(self) -> None:
-        """Stop writing until a later pass of the loop, so that a fast reader starves nobody."""
+        """Pause writing until a later pass of the event loop, to give other clients a turn.
+
+        Otherwise a client that reads a long reply quickly could starve them.
+        """
         if not self._choked:
             self._choked = self._deferred = True
             self.port.budget.scheduler.write(self._write_again)

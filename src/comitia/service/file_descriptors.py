@@ -47,7 +47,10 @@ class DescriptorBudget:
         return sum(port.open_files for port in self.ports)
 
     def request(self, port: DescriptorUser, clients: int) -> int:
-        """Raise the process's limit so that `port` can have `clients`; return how many it can."""
+        """Try to raise the limit of open files so that the listener `port` can have `clients`.
+
+        Return the number of clients that the resulting limit allows, at most `clients`.
+        """
         if port not in self.ports:
             self.ports.append(port)
         others = sum(each.max_clients for each in self.ports if each is not port)

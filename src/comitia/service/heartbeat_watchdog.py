@@ -65,7 +65,10 @@ class HeartbeatWatchdog:
 
 
 def _in_application(frame: FrameType) -> bool:
-    """Return whether `frame` is in a state machine or a front end, outside a protocol's step."""
+    """Return whether `frame` runs a state machine or a front end, and no consensus protocol.
+
+    Protocol code anywhere on the stack makes the answer False.
+    """
     modules = [each.f_globals.get("__name__", "") for each, _ in walk_stack(frame)]
     own = [name for name in modules if name.startswith(("comitia.", "asyncio."))]
     in_step = any(name.startswith("comitia.protocols.") for name in own)

@@ -80,13 +80,16 @@ class InputScheduler:
             self.wake()
 
     def spent(self, since_s: float) -> None:
-        """Charge the time since `since_s`, a value of `perf_counter`, to the slice for input."""
+        """Count the time since `since_s` (`perf_counter`) against the time slice for input."""
         self._spent_s += perf_counter() - since_s
         if self._spent_s >= SLICE_S:
             self.wake()
 
     def write(self, writer: Callable[[], None], at_once: bool = False) -> None:
-        """Call `writer` when its turn comes; with `at_once`, immediately if the slice allows it."""
+        """Queue the callback `writer`, which writes a connection's output, for its turn.
+
+        With `at_once`, call it now if no other writer waits and the time slice is not used up.
+        """
         if at_once and not self._writers and self._written_s < SLICE_S:
             self._timed(writer)
         else:

@@ -33,7 +33,11 @@ class KeyExpiry:
         self._advanced_ms = time_ms
 
     def watch(self) -> None:
-        """After a change: go on if the last empty batch left expired keys, and set the timer."""
+        """Continue the removal of expired keys; call this after the state machine has changed.
+
+        If this member's last empty batch left expired keys behind, propose another.  If any key has
+        a deadline, make sure that the timer runs.
+        """
         if self._advanced_ms is not None:
             advanced_ms, self._advanced_ms = self._advanced_ms, None
             if self._machine.due(advanced_ms):

@@ -238,7 +238,7 @@ class LeaderlessBackend(BaseService):
             self._refuse_rest(call, refusal)
 
     def _take(self, request: Request) -> tuple[PendingCall, int, int] | None:
-        """Remove and return the entry of `request` in flight; None if it has timed out."""
+        """Stop tracking `request` as in flight, and return its entry; None if it has timed out."""
         token = getattr(request, "token", 0)
         self._answer_ms = self.host.now_ms()
         self._timed_out.pop(token, None)

@@ -39,8 +39,8 @@ KnownLeases = dict[bytes, tuple[int, int, int]]
 def spare_ms(ttl_ms: int) -> int:
     """Return the safety margin by which a lease outlives its time to live.
 
-    The owner counts from before it sent the renewal.  With the margin, it knows that the lease has
-    expired before any other client can take over.
+    The owner measures the time to live from just before it sent the renewal.  So with the margin,
+    the owner regards its lease as expired before any other client can take over.
     """
     return min(ttl_ms // SPARE, MOST_SPARE_MS)
 
@@ -63,7 +63,9 @@ class LeaseDeadlines:
     def renew(
         self, leases: Iterable[tuple[bytes, int, int]], now_ms: int, served: bool = True
     ) -> None:
-        """Advance the clock to `now_ms`, and restart `leases`: (name, renewal, time to live).
+        """Advance the clock to `now_ms`, and restart the timers of the renewed `leases`.
+
+        Each lease is a tuple of its name, its renewal number and its time to live.
 
         `served` is true if clients could renew their leases all the time since the last call.
         """
@@ -105,10 +107,10 @@ class LeaseDeadlines:
         return max(end_ms, min(self._grace_ms, whole_ms, end_ms + ttl_ms))
 
     def over(self, most: float = inf) -> list[tuple[bytes, int]]:
-        """Return name and renewal of up to `most` expired leases, the earliest first.
+        """Return (name, renewal number) for up to `most` expired leases, the earliest first.
 
-        Until `forget` is called for a lease, it is returned again soon, in case its expiry was
-        lost.
+        Until `forget` is called for a lease, it is returned again soon, in case the command that
+        expires it was lost.
         """
         found: list[tuple[bytes, int]] = []
         while self._order and self._order[0][0] < self._running_ms and len(found) < most:
@@ -150,18 +152,24 @@ class LeaseDeadlines:
             heapify(self._order)
 
     def in_turn(self, count: int) -> list[tuple[bytes, int]]:
-        """Return name and renewal of the next `count` leases, in round-robin order."""
+        """Return (name, renewal number) for the next `count` leases, in round-robin order."""
         found = [*islice(self._leases.items(), count)]
         for name, _ in found:
             self._leases[name] = self._leases.pop(name)
         return [(name, renewal) for name, (renewal, _, _) in found]
 
     def known(self) -> KnownLeases:
-        """Return a copy of the table for `shorten`; a renewal replaces an entry's object."""
+        """Return a copy of the table of leases, to be passed to `shorten` later.
+
+        A renewal replaces the lease's entry, so `shorten` can tell which leases were renewed since.
+        """
         return dict(self._leases)
 
     def left(self, most: int) -> list[RemainingTime]:
-        """Return the remaining times of up to `most` leases and of the grace, for a peer."""
+        """Return the remaining times of up to `most` leases, to report to a restarted member.
+
+        If a grace period is running, one more entry, named `GRACE`, has its remaining time.
+        """
         names = dict.fromkeys(name for _, name in self._order[:most] if name in self._leases)
         found = ((name, self._leases[name]) for name in names)
         left = [(name, renewal, end_ms - self._running_ms) for name, (renewal, _, end_ms) in found]
@@ -169,7 +177,10 @@ class LeaseDeadlines:
         return [*left, (GRACE, 0, grace_ms)] if grace_ms > 0 else left
 
     def shorten(self, reported: Iterable[RemainingTime], known: KnownLeases) -> None:
-        """Adopt earlier deadlines that peers `reported`, for leases not renewed since `known`."""
+        """Move deadlines earlier where other members have `reported` less remaining time.
+
+        Leases are skipped if they were renewed after the copy `known` was taken.
+        """
         for name, renewal, left_ms in reported:
             lease, end_ms = self._leases.get(name), self._running_ms + left_ms
             if name == GRACE:

@@ -85,7 +85,10 @@ class Listener(Reporter, Generic[C]):
         self.tls, self.tls_optional = tls, optional
 
     async def wait(self, listen: socket.socket) -> None:
-        """Called while the member starts; by default, clients queue on `listen` until `open`."""
+        """Handle clients that connect to `listen` while the member is still starting.
+
+        By default this does nothing, so they wait in the socket's backlog until `open`.
+        """
 
     @property
     def cluster(self) -> ClusterInfo:
@@ -105,7 +108,7 @@ class Listener(Reporter, Generic[C]):
         """
 
     async def open(self, host: Host, listen: socket.socket) -> None:
-        """Serve the clients of `listen` at the member that `host` runs."""
+        """Start serving clients on the socket `listen`; `host` is the member's running `Host`."""
         if self._cluster is None:
             self.join(ClusterInfo(host))
         await self.serve(listen)
@@ -150,7 +153,7 @@ class Listener(Reporter, Generic[C]):
         return min(self.max_clients - self.open_files, self.budget.files.room(self))
 
     def possible(self, clients: int) -> int:
-        """Try to get descriptors for this many `clients`; return for how many there are enough."""
+        """Try to get file descriptors for this many `clients`; return how many can be served."""
         return self.budget.files.request(self, clients)
 
     async def close(self) -> None:
@@ -195,7 +198,10 @@ class Listener(Reporter, Generic[C]):
         self.connections[connection.id] = connection
 
     def _makes_room(self) -> bool:
-        """Return whether another client fits; to make it fit, drop an unauthenticated one."""
+        """Return whether another client can be accepted.
+
+        At the connection limit, this makes room by closing an unauthenticated connection, if any.
+        """
         own = len(self.connections) >= self.max_clients
         # A TLS client got its descriptor before the handshake: do not count handshakes again.
         if not own and self.budget.files.room(self) + self._handshakes > 0:

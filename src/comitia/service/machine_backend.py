@@ -97,8 +97,8 @@ class MachineBackend:
     def report(self, summary: operator_statistics.Summary, listens: bool) -> None:
         """Add the size of the data and the quota to `summary`.
 
-        If the front end `listens`, also add an alarm while it waits for an upgrade of other
-        members.
+        If the front end has a port (`listens`), also add an alarm while its clients are refused
+        because some member is too old.
         """
         summary.stored["size_bytes"] = self.quota.size
         if self.quota.limit:
@@ -133,7 +133,10 @@ class MachineBackend:
         return self.service.leads
 
     def sync(self, done: ReplyCallback) -> None:
-        """Call `done`, without replies, once reads see everything decided before this call."""
+        """Call `done` once this member's reads reflect every command decided before this call.
+
+        This is a read barrier; `done` gets no replies.
+        """
         self.service.sync(done)
 
     @property

@@ -86,7 +86,10 @@ class ProposalQueue:
         return bool(self.batches) and self.coalescing.answers_soon(self.batches[-1].sent_s)
 
     def follow(self, leader: NodeId | None) -> None:
-        """Send batches to `leader` from now on; resend them if it is new, or on `resend_all`."""
+        """Send batches to `leader` from now on.
+
+        All unanswered batches are sent again if the leader has changed or `resend_all` is set.
+        """
         if leader != self.leader or self.resend_all:
             if leader != self.leader:
                 self._proposed = 0
@@ -224,7 +227,10 @@ class ProposalQueue:
                 self.batches[index].refused = True
 
     def take(self, batch: Batch) -> PendingBatch | None:
-        """If `batch` is this member's oldest one in flight, remove it and return its commands."""
+        """Remove and return the `PendingBatch` whose clients wait for the decided `batch`.
+
+        Return None unless `batch` is this member's oldest batch in flight.
+        """
         if batch.origin != self.member or batch.incarnation != self._incarnation:
             return None  # from another member, or from an earlier process of this one
         # In order: earlier batches were executed too, or have timed out.
@@ -241,7 +247,10 @@ class ProposalQueue:
         return first
 
     def settle(self, batch: Batch, status: BatchStatus) -> None:
-        """Arrange to resend a batch of this member that was decided, but not executed."""
+        """Arrange to resend this member's `batch`, which was decided but not executed.
+
+        `status` says why: an earlier batch is missing, or the batch's incarnation is outdated.
+        """
         if batch.incarnation != self._incarnation:
             return
         if status is BatchStatus.EARLY and self._host.now_ms() >= self._resend_after_ms:
@@ -252,10 +261,11 @@ class ProposalQueue:
             self._renumber()
 
     def _renumber(self) -> None:
-        """Move the unanswered batches to a new incarnation, because the log has a later one.
+        """Renumber the unanswered batches under a new incarnation, and send them again.
 
-        That happens if the clock was set back before this process started.  No batch can ever be
-        executed under the old incarnation, so renumbering executes none twice.
+        An incarnation identifies one run of a member's process.  The log can have a later one than
+        this process if the clock was set back before the process started.  No batch can ever be
+        executed under the outdated incarnation, so renumbering executes no batch twice.
         """
         self._incarnation = self.sessions.incarnation(self.member) + 1
         for sequence, outgoing in enumerate(self.batches, 1):
@@ -265,7 +275,10 @@ class ProposalQueue:
         self.resend_all = True
 
     def restored(self) -> Iterator[tuple[PendingBatch, Sequence[Reply]]]:
-        """Remove and yield the batches that a new snapshot shows as executed, with replies."""
+        """After a snapshot is installed: remove the in-flight batches that it shows as executed.
+
+        Yield each of them together with its replies.
+        """
         if self._incarnation and self.sessions.incarnation(self.member) > self._incarnation:
             self._renumber()
         while self.batches:

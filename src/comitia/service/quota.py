@@ -66,7 +66,11 @@ class Quota:
         return 0 < self.limit < self.size
 
     def use_default(self, share: int, held: int) -> None:
-        """Set the default limit: `share`, or more if the service `held` much when quotas came."""
+        """Set the limit to its default: the larger of `share` and `GROWTH` times `held`.
+
+        `share` is the service's share of the memory, and `held` is the size of its data at the
+        upgrade that introduced quotas.
+        """
         self.limit = max(share, GROWTH * held)
         if self.limit > share and not self.safe:
             log.warning(
@@ -161,8 +165,8 @@ class QuotaManager:
     def spare(self) -> int:
         """Return the bytes by which data without a quota may still grow; negative if too large.
 
-        All members hold the same data, so this member's use of memory stands for that of the
-        smallest.
+        All members hold the same data, so this member's memory use serves as an estimate for the
+        member with the least memory.
         """
         used = [quota for name, quota in self._quotas.items() if name in self._used]
         reserved = sum(max(quota.limit - quota.size, 0) for quota in used)
@@ -180,7 +184,11 @@ class QuotaManager:
                     self._begin_record(quota)
 
     def _begin_record(self, quota: Quota) -> None:
-        """As the leader, record a service's baseline in the log, once all members support that."""
+        """If this member leads, start to append the service's baseline to the replicated log.
+
+        The baseline is the size of its data when quotas were introduced.  It is written only once
+        all members support that command.
+        """
         service = self._service
         if service.leads and service.level >= quota_baseline.NEEDS and not self._recording:
             self._recording = True

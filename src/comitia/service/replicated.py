@@ -147,14 +147,20 @@ class ReplicatedService(BaseService):
         self.intake.came(len(commands), size)
 
     def sync(self, done: ReplyCallback) -> None:
-        """Call `done`, without replies, once reads see everything decided before this call."""
+        """Call `done` once this member's reads reflect every command decided before this call.
+
+        This is a read barrier; `done` gets no replies.
+        """
         if not self._reads.awaited:
             self._reads.since_ms = self._begin()
         self._reads.add_sync(done)
         self.intake.came(1, 0)
 
     def withdraw(self, command: Command, instead: Command) -> bool:
-        """Replace `command` by `instead` if no copy of it is in flight; return whether it was."""
+        """Replace the queued `command` with `instead`; return whether it was replaced.
+
+        That is possible only while no copy of its batch is in flight.
+        """
         unsent = [each.pending for each in self._proposals.batches if not each.copies]
         for pending in (*self._writes, *unsent):
             if any(each is command for each in pending.commands):
@@ -205,7 +211,7 @@ class ReplicatedService(BaseService):
         return bool(self.member) and self._node.leader is not None and self.no_writes is None
 
     def _begin(self) -> int:
-        """Schedule a turn for a new batch, and return cluster time."""
+        """Wake the host so that it will send a new batch, and return the current cluster time."""
         self.host.wake()
         if not self.intake.ticking:
             self._outside = self._is_outside()
@@ -217,7 +223,10 @@ class ReplicatedService(BaseService):
 
     @property
     def _proposer(self) -> NodeId | None:
-        """The member to which batches are sent: the leader, or this one if the protocol relays."""
+        """The member to which batches are sent, which is the leader; None if there is none.
+
+        If the protocol forwards proposals by itself (`relays`), it is always this member.
+        """
         return self.member if self._node.relays else self._node.leader
 
     def facts(self) -> Mapping[str, str | int]:
@@ -235,9 +244,10 @@ class ReplicatedService(BaseService):
 
     @property
     def askers(self) -> Sequence[object]:
-        """The senders of the current batch's unanswered commands; empty for another member's.
+        """The sender of each command that has no reply yet in the batch being executed.
 
-        The list begins with the first command without a reply, as each state machine's run does.
+        The list is empty if the batch came from another member.  It begins at the first command
+        without a reply, and so lines up with the commands that the current state machine is given.
         """
         if (timed := self._timed) is None:
             return ()
@@ -281,7 +291,10 @@ class ReplicatedService(BaseService):
         return asked + self._proposals.proposals() if self._proposals.held else asked
 
     def _hold_back(self) -> None:
-        """Send only the renewals; the other writes wait for room, or fail if the disk is full."""
+        """Send only the queued renewals of leases and sessions, while other writes cannot be sent.
+
+        The other writes stay queued under backpressure, or fail if the disk is full.
+        """
         refusal = self.no_writes
         allowed = refusal is None or (refusal.reason is Reason.DISK_FULL and self.host.has_reserve)
         if allowed and self._renews is not None:
@@ -295,13 +308,16 @@ class ReplicatedService(BaseService):
             self._fail(self._writes.popleft(), self.no_writes)
 
     def may_use_reserve(self, value: bytes) -> bool:
-        """Return whether `value`, a batch of any member, contains nothing but renewals."""
+        """Return whether the encoded batch `value` may use the reserved space of a full disk.
+
+        Only a batch that contains nothing but renewals of leases or sessions may, from any member.
+        """
         if self._renews is None or len(value) > MAX_BATCH or not (batch := decode_batch(value)):
             return False
         return bool(batch.commands) and all(map(self._renews, batch.commands))
 
     def _count(self) -> None:
-        """Update the intake's count of the commands that wait for the next turn."""
+        """Update `intake.waiting`, the number of commands that are queued but not sent yet."""
         self.intake.waiting = len(self._reads.commands) + self._reads.syncs
         for pending in self._writes:
             self.intake.waiting += len(pending.commands)
@@ -386,7 +402,10 @@ class ReplicatedService(BaseService):
             self._proposals.settle(batch, status)
 
     def _take_waiting(self, batch: Batch) -> TimedBatch | None:
-        """If clients of this member wait for `batch`, return the timed callback for its replies."""
+        """Return a `TimedBatch` that passes the replies to `batch` on to this member's clients.
+
+        Return None if no client of this member waits for the batch.
+        """
         pending = self._proposals.take(batch)
         if pending is None:
             return None

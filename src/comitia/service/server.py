@@ -40,7 +40,10 @@ ListenSockets: TypeAlias = socket.socket | Mapping[str, socket.socket]
 
 
 class Server:
-    """Give `application` to a host; once the host runs, call `open` to serve clients."""
+    """A member's replicated service, together with the listeners of its front ends.
+
+    Give `application` to a `Host`; once that host runs, call `open` to serve clients.
+    """
 
     def __init__(
         self, application: BaseService, doors: Mapping[str, Listener[Any]] | None = None
@@ -72,7 +75,7 @@ class Server:
 
     @property
     def protected(self) -> bool:
-        """Whether a client without a password may do less than everything."""
+        """Whether the cluster has a password, so that clients without it are restricted."""
         return self.auth.protected
 
     def admits(self, user: str, password: str, source: str = "") -> bool:
@@ -80,7 +83,10 @@ class Server:
         return self.auth.admits_operator(user, password, source)
 
     def _bound(self, listen: ListenSockets) -> list[tuple[Listener[Any], socket.socket]]:
-        """Return the listeners that have a socket, each with it; give all the member's budget."""
+        """Return a (listener, socket) pair for each socket in `listen`.
+
+        This also gives every listener the member's shared `ClientBudget`.
+        """
         for listener in self.listeners.values():
             listener.budget = self.budget
         if isinstance(listen, socket.socket):
@@ -117,7 +123,10 @@ class Server:
         self.application.budget_usage = self._budget_usage
 
     def reporters(self) -> dict[str, Reporter]:
-        """Return the services that operators see; one whose port is off may still have data."""
+        """Return the `Reporter` of each service by name, for status and metrics.
+
+        Services whose port is off are included, because they may still have data.
+        """
         found: dict[str, Reporter] = {**self.listeners}
         for listener in self.listeners.values():
             found |= listener.other_services()

@@ -181,7 +181,10 @@ class CounterClient(WorkloadClient[CounterAPI]):
         return b"counter:%d" % self.number
 
     def check(self, value: int, least: int) -> None:
-        """Record a violation if `value` is below `least`, or impossible after the increments."""
+        """Record a violation if the counter's `value` is below `least`, or otherwise impossible.
+
+        It must count every acknowledged increment, and may count those with an unknown outcome.
+        """
         most = self.acknowledged + self.unknown
         if not max(least, self.acknowledged) <= value <= most:
             self.results.violations.append(

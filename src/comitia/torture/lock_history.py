@@ -13,7 +13,7 @@ import msgspec
 
 
 class HoldInterval(msgspec.Struct):
-    """What one client knows about when an owner held a lock; it may be the owner itself."""
+    """An interval in which `owner` held a lock, as recorded by the owner or by an observer."""
 
     name: str
     owner: str

@@ -55,9 +55,10 @@ class AuthService:
         return await self._etcd.execute(b"AUTHENABLE", call.credentials, request, True)
 
     async def _grant(self, call: RpcCall, request: Values) -> Any:
-        """Serve RoleGrantPermission, and refuse an empty range of keys.
+        """Serve RoleGrantPermission, and refuse a permission whose key range is empty.
 
-        The state machine cannot refuse one itself, because old logs may contain it.
+        The state machine cannot do this check itself, because old logs may contain such
+        permissions.
         """
         if (permission := request.get("perm")) is not None:
             key, end = permission.get("key", b""), permission.get("range_end", b"")

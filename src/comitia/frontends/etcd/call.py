@@ -141,7 +141,8 @@ class RpcCall:
     def _may_decode(self, size: int) -> bool:
         """Return whether a request of `size` bytes may be decoded now.
 
-        A large request with credentials that look invalid waits until this member has caught up.
+        If the request is large and this member rejects its credentials, decoding waits until the
+        member has caught up with the log: it may not know the user yet.
         """
         if size > MAX_UNCHECKED_BYTES and self.client.checker.refusal(self.credentials) is not None:
             self._checking = True  # this member may not know the user yet
@@ -198,7 +199,11 @@ class RpcCall:
             self.end()
 
     async def send_list(self, first: bytes, pages: list[list[Record]], last: bytes) -> None:
-        """Send a long Range response (`first`, the records in `pages`, `last`); end the call."""
+        """Send a long Range response in parts, and end the call.
+
+        The response consists of the encoded fields `first`, then the records in `pages`, then the
+        encoded fields `last`.
+        """
         size = len(first) + len(last)
         for page in pages:
             size += sum([1 + len(varint(len(each))) + len(each) for each in page])
@@ -206,7 +211,10 @@ class RpcCall:
         await self.send_parts(chain([first], map(partial(repeated_field, 2), pages), [last]), size)
 
     async def yield_turn(self) -> None:
-        """Yield to the event loop; only a few long responses continue in each of its turns."""
+        """Yield to the event loop while a long response is being produced.
+
+        A semaphore lets only a few long responses continue in each iteration of the loop.
+        """
         async with self.client.writer.turns:
             await asyncio.sleep(0)
 

@@ -51,7 +51,10 @@ class MachineClient:
         self.backend, self.machine = backend, machine
 
     async def execute(self, word: bytes, credentials: bytes, request: Values, writes: bool) -> Any:
-        """Execute the command `word` and return the state machine's reply.  Raises EtcdError."""
+        """Execute the command named `word`, and return the state machine's reply.
+
+        Raises EtcdError.
+        """
         command = [word, credentials, encode(request)]
         answers: asyncio.Queue[Sequence[Any]] = asyncio.Queue()
         act = self.backend.write if writes else self.backend.read

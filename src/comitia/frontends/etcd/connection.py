@@ -4,9 +4,9 @@ Calls are independent of each other, so the connection keeps reading while some 
 commands from one read of the socket go to the backend together, and their replies leave in one
 write.
 
-A call whose response will be large waits while the client has much unread output (backpressure).
-Only the member's budget disconnects a client that does not read: see
-`comitia.service.client_budget`.
+A call whose response will be large waits while the client has much unread output (backpressure).  A
+client that does not read is disconnected only when the member's memory budget for all clients is
+exceeded: see `comitia.service.client_budget`.
 """
 
 from __future__ import annotations
@@ -62,7 +62,7 @@ class Transport(Protocol):
 
     @property
     def unfinished(self) -> int:
-        """Return the bytes of input that belong to no call yet."""
+        """Return the number of input bytes that are buffered, but belong to no call yet."""
 
     @property
     def unread(self) -> int:
@@ -70,7 +70,10 @@ class Transport(Protocol):
 
     @property
     def backlog(self) -> int:
-        """Return the part of `unread` that is not stalled by the flow control of its stream."""
+        """Return the number of unwritten output bytes, without those of stalled streams.
+
+        A stream is stalled while its own HTTP/2 flow control keeps it from sending.
+        """
 
     def feed(self, data: bytes) -> bool:
         """Handle input from the client; return whether there may be output to `flush`."""
@@ -270,7 +273,10 @@ class EtcdConnection(ClientConnection):
         self.to_read = 2 * call.expected  # so the backlog shrinks, yet no call starves
 
     def release_estimate(self, call: RpcCall) -> None:
-        """Stop counting `call` for backpressure: its response is ready, or it has ended."""
+        """Stop counting the expected response of `call` towards backpressure.
+
+        Call this when the response is ready, or when the call has ended.
+        """
         if (held := self._held.pop(call, None)) is None:
             self._expected -= call.expected
         else:
@@ -278,7 +284,7 @@ class EtcdConnection(ClientConnection):
         call.expected = 0
 
     def _release(self) -> None:
-        """Serve held calls for as long as backpressure allows."""
+        """Serve the calls that backpressure has delayed, until the client falls behind again."""
         while self._held and not self._is_behind():
             call = next(iter(self._held))
             request, size = self._held.pop(call)
@@ -317,7 +323,7 @@ class EtcdConnection(ClientConnection):
                 backend.read(commands, self._sizes[False], done)
 
     def answer(self, calls: list[RpcCall], writes: bool, outcomes: Sequence[Any]) -> None:
-        """Send each of the `calls` of one batch the response or error for its outcome."""
+        """Answer the `calls` of one batch: each gets the response or error for its outcome."""
         handler, self.answering = self.handler, True
         for at, call in enumerate(calls):
             call.pending -= 1
@@ -351,7 +357,10 @@ class EtcdConnection(ClientConnection):
 
     @property
     def input_held(self) -> bool:
-        """Return whether this member is holding back input; request timeouts pause meanwhile."""
+        """Return whether input is waiting for this member to take it.
+
+        Request timeouts do not run meanwhile, because the delay is not the client's fault.
+        """
         return self._kept > 0
 
     def check_at(self, time_s: float) -> None:
@@ -383,7 +392,11 @@ class EtcdConnection(ClientConnection):
         self.abort()
 
     def left(self) -> None:
-        """End long-lived and held calls as the connection closes; the others get their replies."""
+        """Handle the closing of the connection: end the calls that would not finish soon.
+
+        These are long-lived calls, such as watches, and calls that backpressure has delayed.  Calls
+        whose commands are in flight still get their replies.
+        """
         if self._http is not None:
             self._http.leave()
         for call in list(self.long_calls):

@@ -153,7 +153,10 @@ class Dispatcher:
             call.client.submit_batches()
 
     def completed(self, call: RpcCall) -> None:
-        """Note that a stream has sent its last request; end it unless work on it remains."""
+        """Note that the client has sent the last request of a streaming call.
+
+        The call ends now, unless replies are outstanding or it is a Watch stream.
+        """
         call.complete = True
         if not call.pending and call.on_request is None:
             call.end()

@@ -42,7 +42,11 @@ def _undecodable(error: DecodeError) -> GrpcStatus:
 
 
 def congested(session: Http2Connection, stream: Http2Stream) -> bool:
-    """Return whether `stream` should pause; stalled streams do not count against the others."""
+    """Return whether so much output is queued that the sender on `stream` should pause.
+
+    Both the stream and its connection have a limit.  The output of streams that are stalled by
+    their own flow control does not count towards the connection's limit.
+    """
     return (
         stream.queued > CONGESTION_BYTES
         or session.queued - session.stalled > CONNECTION_CONGESTION_BYTES
@@ -86,7 +90,7 @@ class RejectedStream(Http2Stream):
         self._session.end(self, HEADERS + _trailers(self._status))
 
     def check(self, now_s: float) -> float:
-        """Send the error now, although the client has sent only the headers."""
+        """Send the error without waiting for the request's body; no later check is needed."""
         self.received(b"", False)
         return inf
 
@@ -124,7 +128,10 @@ class GrpcCall(Http2Stream, RpcCall):
             self.client.handler.completed(self)
 
     def _admits(self, compressed: int, size: int) -> bool:
-        """Check a message's prefix; return whether the message may be decoded once complete."""
+        """Check a gRPC message's length prefix; return whether to go on and decode the message.
+
+        A message that is too large or compressed ends the call with an error.
+        """
         if (refusal := self.client.limits.too_large(self.method, size)) is not None:
             self.end(refusal)
         elif compressed:

@@ -99,6 +99,9 @@ class HealthPages:
 
 
 def _checks_at(path: str) -> tuple[str, ...]:
-    """Return the checks of a probe, or the one check at a path like /readyz/linearizable_read."""
+    """Return the names of the health checks to run for `path`; empty for an unknown path.
+
+    A path like /readyz selects all checks of that probe, and /readyz/linearizable_read only one.
+    """
     probe, _, check = path.rpartition("/")
     return (check,) if check in CHECKS.get(probe, ()) else CHECKS.get(path, ())

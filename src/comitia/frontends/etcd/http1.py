@@ -126,7 +126,7 @@ class Http1Transport(HttpExchange):
         return inf if self.call is None else self.call.check(now_s)
 
     def leave(self) -> None:
-        """Do nothing: the connection reads no further request."""
+        """Do nothing: a closing HTTP/1.1 connection reads no further request anyway."""
 
     def close(self) -> None:
         if self.call is not None:

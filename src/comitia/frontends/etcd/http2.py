@@ -1,8 +1,9 @@
 """The HTTP/2 transport: each stream is a gRPC call, a JSON call or a request for a health page.
 
-With the C extension there is a fast path for a *lone call*: an anonymous Put or Range of one key
-that arrives by itself goes straight to the backend.  It gets a `GrpcCall` object only if more input
-arrives before its reply, or if the reply is unusual.
+A *lone call* is one whose request arrives by itself, with no other input.  With the C extension,
+such a call has a fast path if it is an anonymous Put or Range of one key: it goes straight to the
+backend.  It then gets a `GrpcCall` object only if more input arrives before its reply, or if the
+reply is unusual.
 """
 
 from __future__ import annotations
@@ -34,9 +35,10 @@ _ALSO_GRPC = (CONTENT_TYPE + b"+proto", CONTENT_TYPE + b";")
 
 
 def _plain(headers: dict[bytes, bytes]) -> tuple[bool | None, float | None]:
-    """Return whether the request is a Put (True) or a Range (False), and its timeout.
+    """Return (writes, timeout in seconds) for a request whose `headers` allow the fast path.
 
-    Return (None, None) if the headers rule out the fast path, for example by carrying a token.
+    `writes` is True for a Put, False for a Range, and None if the headers rule out the fast path,
+    for example by carrying a token.  The timeout is None if the client has set none.
     """
     if (
         headers.get(b"content-type") != CONTENT_TYPE
@@ -116,7 +118,10 @@ class Http2Transport:
         return unwritten
 
     def _take_lone_call(self, id: int, headers: dict[bytes, bytes], body: bytes) -> bool:
-        """Serve a lone call, by the fast path if possible; return whether there may be output."""
+        """Serve a request that has arrived by itself; return whether there may be output to flush.
+
+        An anonymous Put or Range of one key takes the fast path, straight to the backend.
+        """
         client = self.client
         if headers is not self._headers:  # the decoder returns the same object for the same block
             self._headers, self._plain = headers, _plain(headers)
@@ -144,7 +149,7 @@ class Http2Transport:
         return False
 
     def _lone_call(self) -> GrpcCall:
-        """Return the `GrpcCall` of the lone call in flight, creating it if necessary."""
+        """Return a `GrpcCall` for the fast-path request in flight; create it on first use."""
         if (call := self._call) is None:
             call = self._call = GrpcCall()
             call.session, call.client, call.request = self.session, self.client, {}

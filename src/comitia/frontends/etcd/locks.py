@@ -111,10 +111,10 @@ class LockService:
     async def _withdraw(
         self, call: RpcCall, key: bytes, queueing: Awaitable[tuple[int, int]]
     ) -> None:
-        """Delete the key of a contender whose call was cancelled or failed, if this call created
-        it.
+        """Delete a contender's key after its Lock or Campaign call was cancelled or has failed.
 
-        A retry, perhaps at another member, changes the key's mod_revision and so keeps the key.
+        The key is deleted only if this call created it and nobody has written it since.  So a
+        retry, perhaps at another member, keeps the key, because it changes the key's mod_revision.
         """
         with contextlib.suppress(EtcdError):  # then the key ends with its lease
             revision, created = await queueing
@@ -153,7 +153,10 @@ class LockService:
         return revision, records[0] if records else None
 
     async def _if(self, call: RpcCall, compare: Values, step: Values) -> tuple[int, bool]:
-        """Execute `step` if `compare` holds; return the revision and whether it held."""
+        """Execute the operation `step` in a Txn if `compare` holds.
+
+        Return the revision of the response, and whether the comparison held.
+        """
         txn = {"compare": [compare], "success": [step]}
         revision, response = await self._etcd.execute(b"TXN", call.credentials, txn, True)
         return revision, MESSAGES["TxnResponse"].decode(response).get("succeeded", False)
@@ -178,7 +181,10 @@ class LockService:
         return revision, delimited(2, first)
 
     async def _observe(self, call: RpcCall, request: Values) -> Any:
-        """Stream every value of every leader from the history; only a compaction skips any."""
+        """Serve Observe: stream the election's current leader, and each later leader or value.
+
+        The changes are read from the history, so none is skipped unless it has been compacted.
+        """
         prefix = request.get("name", b"") + b"/"
         revision, leader = await self._first(call, prefix)
         end = prefix_end(prefix)

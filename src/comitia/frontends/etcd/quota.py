@@ -72,9 +72,10 @@ class QuotaEnforcer:
     async def _serve(
         self, commands: Sequence[Command], needy: list[bool], size: int, done: ReplyCallback
     ) -> None:
-        """Execute the commands that need no space at once, and check the `needy` ones meanwhile.
+        """Execute `commands`, but check the quota first for those flagged in `needy`.
 
-        Calls are independent, so a lease renewal need not wait for an earlier put.
+        The other commands need no space, and do not wait for the check.  Calls are independent, so
+        a lease renewal may overtake an earlier put.
         """
         parts = await asyncio.gather(
             self._execute([*compress(commands, map(not_, needy))]),
@@ -103,7 +104,7 @@ class QuotaEnforcer:
         return await self._execute(commands)
 
     async def _is_full(self) -> bool:
-        """Return whether there is no space; if so, raise the alarm."""
+        """Return whether writes must be refused for lack of space; activate NOSPACE if so."""
         machine, quota = self._machine, self._backend.quota
         if machine.out_of_space:
             return True

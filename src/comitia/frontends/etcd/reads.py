@@ -81,7 +81,10 @@ class ReadService:
             self._respond(call, reply)
 
     async def select(self, credentials: bytes, request: Values) -> tuple[int, list[Record], bytes]:
-        """Run a Range in slices; return the revision, the records, and the fields after them."""
+        """Run a Range in slices; return the revision, the records, and the response's tail.
+
+        The tail is the encoded fields that follow the records, such as `more` and `count`.
+        """
         if not request.get("serializable"):
             await self._sync()
         wanted = msgspec.convert(request, requests.Range)
@@ -94,7 +97,11 @@ class ReadService:
     async def finish_range(
         self, call: RpcCall, revision: int, last: bytes, records: list[Record], missing: int
     ) -> None:
-        """Send the response for a `LongRangeReply`, whose records are not encoded yet."""
+        """Send the response for a `LongRangeReply`, whose `records` are not encoded yet.
+
+        `last` is the encoded fields that follow the records.  If some records are `missing` from
+        the reply, the Range is run again, in slices.
+        """
         if missing:  # the range has grown since `_is_long` judged it
             await self._long_range(call)
             return

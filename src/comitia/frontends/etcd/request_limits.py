@@ -66,7 +66,7 @@ class RequestLimits:
             raise EtcdError(refusal)
 
     def _counted(self, txn: Values) -> Values:
-        """Check the number of operations in `txn`, and return it.  Raises EtcdError.
+        """Check that `txn` has no more operations than allowed; return `txn`.  Raises EtcdError.
 
         A limit above the default is put into the request, so that all members apply the same one.
         """
@@ -81,7 +81,11 @@ class RequestLimits:
 
 
 def _operations(txn: Values) -> int:
-    """Return the operations of `txn` as etcd counts: longest list plus largest nested Txn."""
+    """Return the number of operations in `txn`, as etcd counts them for its limit.
+
+    That is the length of its longest list (compare, success or failure), plus the count of its
+    largest nested Txn.
+    """
     longest, nested = len(txn.get("compare", ())), 0
     for branch in (txn.get("success", ()), txn.get("failure", ())):
         if len(branch) > longest:
@@ -110,7 +114,7 @@ def estimate_response(store: MvccStore, name: str, request: Values) -> int:
 
 
 def _stored(store: MvccStore, request: Values) -> int:
-    """Return the stored bytes of the key in `request`; for a range, return an estimate."""
+    """Return the size in bytes of the record that `request` names; estimate it for a key range."""
     if not request.get("range_end"):
         return len(store.live.get(request.get("key", b""), b""))
     count = store.count(request.get("key", b""), request["range_end"])

@@ -34,7 +34,10 @@ def prefix_end(prefix: bytes) -> bytes:
 
 
 def _stem(key: bytes, end: bytes) -> bytes:
-    """Return the longest common prefix of all keys in a range, searching at most 256 bytes."""
+    """Return a common prefix of all keys from `key` to `end`; `WatchIndex` files ranges by it.
+
+    The prefix is as long as possible, except that at most 256 bytes are compared.
+    """
     if not end or end == prefix_end(key):
         return key
     size, most = 0, 0 if end == EVERYTHING else min(len(key), len(end), 256)
@@ -105,8 +108,9 @@ class EventBatch:
         self._events.append(event)
 
     def _page(self, first: int, end: int, most: int) -> list[bytes]:
-        """Encode events from index `first` up to `end`: at least one, at most a page or `most`
-        bytes.
+        """Return the encoded events of one page, from index `first` up to at most `end`.
+
+        A page has at most `PAGE` events and `most` bytes, but always at least one event.
         """
         parts: list[bytes] = []
         for _, record, before in self._events[first : end if end < first + PAGE else first + PAGE]:
@@ -119,17 +123,19 @@ class EventBatch:
     def pages(
         self, first: int, end: int, most: int = MAX_RESPONSE_BYTES
     ) -> Iterator[tuple[int, bytes]]:
-        """Encode the events from `first` up to `end` in pages; yield each page's end index and
-        bytes.
+        """Encode the events from index `first` up to `end`, in pages of about `most` bytes.
+
+        For each page, yield the index after its last event, and its bytes.
         """
         while first < end:
             first += len(parts := self._page(first, end, most))
             yield first, b"".join(parts)
 
     def response(self, first: int) -> tuple[int, bytes]:
-        """Encode as many whole revisions from index `first` on as fit a page; return end and bytes.
+        """Encode the events for one WatchResponse: whole revisions, from index `first` on.
 
-        The bytes are empty if the first revision alone is longer than a page.
+        Return the index after the last encoded event, and the bytes.  The bytes are empty if the
+        first revision alone is too long for one page (see `_page`).
         """
         if first != self._first:
             revisions = self.revisions
@@ -149,10 +155,12 @@ EventsByGroup = dict[WatchGroup, EventBatch]
 
 
 class WatchIndex:
-    """Finds the watches of a key, with one look-up for exact watches and one per length of stem.
+    """Finds the watches that match a key, without examining every watch.
 
-    The *stem* of a range is the common prefix of its keys.  Ranges with the same stem overlap
-    unless they differ in the byte after it, so `find` examines few ranges that do not match.
+    Watches of a single key take one look-up.  Watches of a range are indexed by the range's *stem*,
+    the common prefix of its keys, and take one look-up for each length of stem in use.  Ranges with
+    the same stem overlap unless they differ in the byte after it, so `find` examines few ranges
+    that do not match.
     """
 
     def __init__(self) -> None:
@@ -189,7 +197,7 @@ class WatchIndex:
                 del self._lengths[len(stem)]
 
     def find(self, key: bytes) -> list[WatchGroup]:
-        """Return the groups whose range has `key`."""
+        """Return the watch groups whose key or key range matches `key`."""
         found = [*self._exact[key].values()] if key in self._exact else []
         for length in self._lengths:
             if length <= len(key) and (groups := self._ranges.get(key[:length])):
@@ -199,8 +207,9 @@ class WatchIndex:
         return found
 
     def collect(self, revision: int, events: Iterable[Event], found: EventsByGroup) -> int:
-        """Add each of `events` to the batches in `found` of its groups; return the number of
-        matches.
+        """Append each of `events` to the `EventBatch` in `found` of every group that it matches.
+
+        Return the number of matches.
         """
         count = 0
         for event in events:

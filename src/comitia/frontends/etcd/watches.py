@@ -52,7 +52,11 @@ Steps = Iterator[int]
 
 
 def _advance(steps: Steps, for_s: float) -> Steps | None:
-    """Run `steps` for `for_s` seconds, and at least a page; return them, or None when done."""
+    """Advance the generator `steps` for about `for_s` seconds.
+
+    Return the generator if it has more work, and None if it has finished.  Each step yields its
+    cost, and the clock is checked only after each `PAGE` units of cost.
+    """
     until_s, cost = perf_counter() + for_s, 0
     for step in steps:
         if (cost := cost + step) >= PAGE:
@@ -157,8 +161,9 @@ class WatchStream:
     def send_events(self, watch: Watch, events: EventBatch, until: int) -> int:
         """Send `watch` its `events` up to the revision `until`; return the cost of that work.
 
-        If the stream is congested, the watch falls behind.  All events of a revision go into one
-        response, unless the watch has asked for fragments.
+        The cost is in units of about one event or one kilobyte.  If the stream is congested,
+        sending stops and the watch has to catch up from the history later.  All events of a
+        revision go into one response, unless the watch has asked for fragments.
         """
         revisions, cost = events.revisions, 1
         at = bisect_left(revisions, watch.next)
@@ -295,7 +300,10 @@ class WatchService:
             asyncio.get_running_loop().call_soon(self._work)
 
     def _work(self) -> None:
-        """Run one slice of delivery and one of catching up, and free some compacted records."""
+        """Do one time slice of background work for the watches, and free some compacted records.
+
+        The work is to deliver new events, and to replay the history to watches that are behind.
+        """
         self._working = False
         if self._delivery is not None:
             self._delivery = _advance(self._delivery, SLICE_S)
@@ -345,8 +353,9 @@ class WatchService:
         self.writer.flush()
 
     def _deliver_changes(self) -> Steps:
-        """Send all reported changes to the current watches; later ones are batched for the next
-        round.
+        """Send the state machine's new changes to the watches that are up to date, in steps.
+
+        Changes that are reported meanwhile are collected, and sent together afterwards.
         """
         while self._undelivered:
             changes, self._undelivered, until = self._undelivered, [], self._reported
@@ -366,7 +375,10 @@ class WatchService:
     # -- watches that are behind --
 
     def _catch_up(self) -> Steps:
-        """Pass over the history once; each watch that is behind joins at its `next` revision."""
+        """Replay the history to all watches that are behind, in one shared pass.
+
+        Each watch joins the pass when the pass reaches that watch's `next` revision.
+        """
         joining = sorted(self._behind, key=attrgetter("next"), reverse=True)
         index, revision = self._in_pass, 0  # the watches in the pass have all events up to here
         while joining or index.all:
@@ -390,7 +402,10 @@ class WatchService:
                 yield 2
 
     def _read(self, begin: int, until: int) -> Generator[int, None, int]:
-        """Send the events of a page of the history after `begin`; return its last revision."""
+        """Send the watches that are catching up the next page of events after revision `begin`.
+
+        Return the last revision that was covered, which is at most `until`.
+        """
         machine, index = self.machine, self._in_pass
         found: EventsByGroup = {}
         revision, cost = begin, 0

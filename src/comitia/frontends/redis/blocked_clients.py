@@ -130,7 +130,9 @@ class BlockedClients:
     def enter(
         self, command: Command, args: Args, number: int, ms: int, answered: UnblockCallback
     ) -> BlockedClient:
-        """Execute a command in database `number`, blocking for up to `ms`; 0 means for ever.
+        """Execute a blocking command in database `number`, and return the client's `BlockedClient`.
+
+        The command blocks for up to `ms` milliseconds; 0 means for ever.
 
         `answered` gets the result, but never before this method returns.
         """
@@ -152,7 +154,11 @@ class BlockedClients:
         return waiter
 
     def end(self, waiter: BlockedClient, reply: Replies) -> None:
-        """Unblock `waiter` with `reply`, unless there is an element for it after all."""
+        """End the wait of `waiter` with `reply`, for example because its timeout is over.
+
+        If its keys are not confirmed to be empty yet, the cluster is asked first, and the client
+        gets an element instead if there is one.
+        """
         waiter.end = reply
         if waiter.confirmed_empty and not waiter.busy:
             self._finish(waiter, reply)
@@ -195,7 +201,11 @@ class BlockedClients:
             self._mark(place for place in queues if place[0] in news.replaced)
 
     def _check(self) -> None:
-        """Periodically poll all keys if there are no events; otherwise probe the cluster."""
+        """Check on the blocked clients, and schedule the next check while there are any.
+
+        If the backend reports no key changes, this polls all keys that clients wait for.  Otherwise
+        it makes one linearizable read, to notice if this member is cut off from the cluster.
+        """
         self._checking = bool(self._waiters)
         if not self._checking:
             return
@@ -206,7 +216,10 @@ class BlockedClients:
         asyncio.get_running_loop().call_later(self._pause_s, self._check)
 
     def _mark(self, places: Iterable[DatabaseKey]) -> None:
-        """Schedule a check of the keys `places` and of new clients, outside the current batch."""
+        """Schedule a check of the clients that wait for the keys `places`, and of new clients.
+
+        The check runs in a later callback of the event loop, and so not in the middle of a batch.
+        """
         self._marked.update(dict.fromkeys(places))
         if not self._serve_scheduled and (self._marked or self._new):
             self._serve_scheduled = True
@@ -223,7 +236,7 @@ class BlockedClients:
             self._ask(waiter)
 
     def _serve(self, queue: dict[BlockedClient, None]) -> None:
-        """Retry the commands in `queue`, as many as there are elements."""
+        """Retry the commands of the clients in `queue`, one client per available element."""
         trying = 0
         refused: list[tuple[BlockedClient, Failure]] = []
         for waiter in queue:
@@ -246,7 +259,11 @@ class BlockedClients:
             self._finish(waiter, [failure])
 
     def _available(self, waiter: BlockedClient) -> int | Failure:
-        """Return how many clients like `waiter` could be served, judging by this member's state."""
+        """Return how many clients with the command of `waiter` could get an element now.
+
+        The count comes from this member's state, which may be stale.  The result is a `Failure` if
+        the command would fail.
+        """
         if self._db_events is None:
             return len(self._waiters)
         reply = self._db_events.read_local(_await_command(waiter))
@@ -271,8 +288,9 @@ class BlockedClients:
             self._mark(waiter.places)  # other clients may have queued behind this one
 
     def _ask(self, waiter: BlockedClient) -> None:
-        """Read linearizably whether there is an element for `waiter`, unless a command is in
-        flight.
+        """Start a linearizable read that checks whether there is an element for `waiter`.
+
+        Do nothing if `waiter` has a command in flight already, or if its wait has ended.
         """
         if not (waiter.busy or waiter.ended):
             waiter.busy = True
@@ -318,7 +336,11 @@ class BlockedClients:
         act([command], sum(map(len, command)), partial(done, waiter))
 
     def _ask_later(self, waiter: BlockedClient, replies: Replies) -> None:
-        """Handle a temporary failure such as a missing leader: retry, or end the wait."""
+        """Handle a temporary failure of the read for `waiter`, such as a missing leader.
+
+        The read is retried later, unless the client's wait is over.  If reads have failed for
+        `CUT_OFF_S`, all blocked clients are disconnected.
+        """
         if self._unanswered_s is None:
             self._unanswered_s = monotonic()
         if waiter.end is not None:

@@ -178,7 +178,10 @@ class TrackingTable:
     # -- readers of keys --
 
     def sent(self, connection: TrackingClient, args: Sequence[bytes], answer: Action) -> None:
-        """Note the keys that a tracking client's command reads; `answer` is its action."""
+        """Note the keys that a tracking client's command `args` is about to read.
+
+        `answer` is the action chosen for the command; only commands that go to the backend count.
+        """
         options, name = connection.tracking, args[0].upper()
         assert options is not None
         if (
@@ -203,7 +206,10 @@ class TrackingTable:
         return ()
 
     def answered(self, connection: TrackingClient) -> None:
-        """Track the keys that `connection` has just read, and invalidate those already changed."""
+        """Start tracking the keys that `connection` has read, now that it has its replies.
+
+        For a key that changed while the read was in flight, send the invalidation at once instead.
+        """
         options = self._reading.pop(connection.id, None)
         if options is None:
             return
@@ -263,7 +269,10 @@ class TrackingTable:
         senders = self.db_events.senders
 
         def others(client: int, options: TrackingOptions, key: bytes) -> bool:
-            """Return whether `client` wants this invalidation: NOLOOP omits its own writes."""
+            """Return whether to send `client` an invalidation for `key`.
+
+            With NOLOOP, it gets none if only its own commands changed the key.
+            """
             return not options.noloop or any(
                 not 0 <= by < len(senders) or getattr(senders[by], "id", 0) != client
                 for by in changes.keys[key]

@@ -34,7 +34,10 @@ class ClientPause:
         return len(self._held)
 
     def begin(self, ms: int, everything: bool) -> None:
-        """Pause all commands or only writes for `ms`; a longer or stricter running pause stays."""
+        """Pause all commands (if `everything`) or only writes, for `ms` milliseconds.
+
+        If a pause is in effect already, the later end and the stricter mode apply.
+        """
         now_s = time.monotonic()
         self._all = everything or (self.on and self._all)
         self._until_s = max(self._until_s if self.on else 0, now_s + min(ms / 1000, MAX_PAUSE_S))

@@ -6,10 +6,10 @@ answered, so a client that pipelines deeply only makes its batches larger.  This
 commands and replies in order, limits the commands that a client has in flight, and needs no task,
 future or object for each command.
 
-A batch of plain commands goes straight to the backend after one check of their names and lengths
-(`_submit_plain`); `comitia.extension` does the same for the commonest commands without parsing them
-into objects.  `pipeline.py` handles all other batches command by command: local commands,
-transactions and errors.
+Most data commands are *plain*: they need no check but that of their name and number of arguments.
+A batch of such commands goes straight to the backend (`_submit_plain`); `comitia.extension` does
+the same for the commonest commands without parsing them into objects.  `pipeline.py` handles all
+other batches command by command: local commands, transactions and errors.
 
 After a command has timed out or was refused, the client's later commands are refused too: see
 `pipeline_abort.py`.  Whichever side ends the connection, the batch in flight is answered first.
@@ -162,7 +162,11 @@ class RedisConnection(ClientState):
         return not special and self.tracking is None
 
     def _submit_plain(self, commands: list[list[bytes]], size: int) -> bool:
-        """Submit `commands` on the fast path if all are plain; return whether they were."""
+        """Submit `commands` on the fast path if possible; return whether they were submitted.
+
+        All of them must be in `self.plain`, the table of commands that need no check but that of
+        their name and number of arguments.
+        """
         if size > LARGE_PAYLOAD_BYTES and any(
             args[0] in LARGE_PAYLOAD_COMMANDS for args in commands
         ):
@@ -306,7 +310,11 @@ class RedisConnection(ClientState):
     # -- refusals: see `pipeline_abort.py` --
 
     def _refuse(self, replies: Sequence[Reply], behind: NotExecuted) -> None:
-        """Abort the pipeline: hold `replies`, and refuse all later commands with `behind`."""
+        """Abort the pipeline after a command has timed out or was refused.
+
+        `replies` are buffered until `_send_refusals` sends them.  Until then, every later command
+        of the client is refused with the outcome `behind`.
+        """
         self.server.failures += sum(isinstance(reply, Failure) for reply in replies)
         if self._refusing is None:
             self._refusing = RefusingBackend(behind)
@@ -318,7 +326,10 @@ class RedisConnection(ClientState):
         self._write(replies)
 
     def _send_refusals(self) -> None:
-        """Send the held replies once the client is silent; disconnect it if it never is."""
+        """Send the buffered replies of an aborted pipeline, once the client has stopped sending.
+
+        If the client is still sending after `ABORT_TIMEOUT_S`, answer it and close the connection.
+        """
         if self._refusing is None or self._transport is None:
             return
         now_s = time.monotonic()

@@ -35,7 +35,7 @@ class DatabaseEvents:
 
     @property
     def calls(self) -> ScriptCallStats:
-        """Return the statistics of the commands called by this member's clients' scripts."""
+        """Return statistics of the commands called by Lua scripts of this member's clients."""
         return self._databases.calls
 
     @property

@@ -24,7 +24,11 @@ ON_REQUEST: Final = ("Commandstats", "Latencystats")
 def sections(
     connection: ClientState, wanted: Collection[str] = ()
 ) -> Mapping[str, Mapping[str, object]]:
-    """Return the fields of all sections, in Redis' order; `wanted` are those the client named."""
+    """Return the fields of every INFO section, in Redis' order.
+
+    `wanted` has the sections that the client named.  It filters nothing, but affects the
+    Replication section: see `ReplicationView.replication`.
+    """
     server = connection.server
     return {
         "Server": _server(server),

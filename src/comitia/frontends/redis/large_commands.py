@@ -33,7 +33,7 @@ class MultipartWrite:
         callback: ResultCallback,
         check: tuple[Command, Reply] | None = None,
     ) -> None:
-        """Each of `parts` is executed as a transaction, and then `last`.
+        """Prepare to execute each of `parts` as a transaction, and then the command `last`.
 
         `callback` gets the reply to `last`, or the reason why it was not sent.  `check` is a
         command and the reply that it must have before `last` is sent.

@@ -31,7 +31,9 @@ from comitia.protocols.caspaxos.node import CasPaxos
 
 
 class Cell(msgspec.Struct, array_like=True, frozen=True, gc=False):
-    """The content of a key's register: its value, its expiry (0: none), and the latest time seen.
+    """The content of a key's register: its value, its expiry time (0: never), and a timestamp.
+
+    The timestamp is the latest time of any command on the key, if the key can expire.
 
     The members' clocks differ slightly.  Because the cell keeps the time, a key that one member saw
     as expired never reappears at another.
@@ -82,7 +84,11 @@ def _value_of(cell: Cell) -> Value:
 
 
 def redis_cell(value: bytes | None, command: bytes) -> tuple[bytes | None, object]:
-    """CASPaxos' change function: apply a `TimedCommand` to a `Cell`; return new cell and reply."""
+    """Apply a Redis command to one key's register; this is CASPaxos' change function.
+
+    `value` is an encoded `Cell`, or None if the key does not exist, and `command` is an encoded
+    `TimedCommand`.  Return the register's new value, and the reply to the command.
+    """
     call, db = _call(command), _database
     cell = Cell(b"") if value is None else _cell(value)
     (key,) = keys_of(call.args)
@@ -109,7 +115,7 @@ def redis_cell(value: bytes | None, command: bytes) -> tuple[bytes | None, objec
 
 
 def keys_of(args: Sequence[bytes]) -> set[bytes]:
-    """Return the keys that `args` name; none for commands that do not concern keys."""
+    """Return the keys that the command `args` accesses; the set is empty if it has no keys."""
     command = DATA.get(args[0])
     return set() if command is None else set(command.keys_of(args))
 
@@ -201,11 +207,15 @@ class AbdRegisters:
     level = 0
 
     def usable(self, known: int) -> int:
-        """Return the newest level, so that clients get ABD's refusal, not a version error."""
+        """Return the newest feature level, whichever level the members support.
+
+        An unsupported command then fails because ABD cannot execute it, and not with a misleading
+        error about old members.
+        """
         return LEVEL
 
     def expired(self, node: Node, now_ms: int, most: int) -> list[Command]:
-        """Return nothing: no key has a deadline here."""
+        """Return no commands to remove expired keys, because keys never expire with ABD."""
         return []
 
     def request(self, token: int, args: Command, now_ms: int) -> Request | Failure:

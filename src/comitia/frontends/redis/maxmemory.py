@@ -111,10 +111,12 @@ class MemoryLimiter:
         self._refuse_more(over > 0 and (late or not removes))
 
     def _check_free_memory(self, busy_s: float) -> None:
-        """Without `maxmemory`: refuse writes while memory is low and Redis' data are the cause.
+        """Refuse writes while the member is low on memory and Redis' data are the cause.
 
-        Deleting keys thus lifts the refusal, even if the process cannot return memory to the
-        system.
+        This check applies if `maxmemory` is not set, and measures for up to `busy_s` seconds.
+
+        Because the size of the data counts, deleting keys lifts the refusal, even if the process
+        cannot return memory to the system.
         """
         self._spare = self._quotas.spare()
         if self._spare < 0:
@@ -130,7 +132,10 @@ class MemoryLimiter:
         self._refuse_more(short)
 
     def _measure_some(self, busy_s: float) -> int:
-        """Measure some groups of shards and update the estimate `stored`; return the key count."""
+        """Update `stored`, the estimated size of the data, and return the number of keys.
+
+        Each call measures the next few groups of shards, for about `busy_s` seconds.
+        """
         until_s = perf_counter() + busy_s
         for _ in range(GROUPS):
             _, _, count, weight, keys = self._measure(self._next)

@@ -147,9 +147,10 @@ class AccessControl:
         return dict(sorted({DEFAULT: self._default, **self.users}.items()))
 
     def first_rules(self, name: bytes) -> list[bytes]:
-        """Return the rules to put before those of ACL SETUSER for the user `name`.
+        """Return the ACL rules to insert before the client's own in an ACL SETUSER for `name`.
 
-        The first change of `default` must carry its configured passwords, which are not in the log.
+        There are none, except in the first change of the user `default`.  That change must carry
+        the passwords from the member's configuration, because they are not in the log yet.
         """
         if name in self.users or name != DEFAULT:
             return []
@@ -221,7 +222,10 @@ class AccessControl:
         self.refresh()
 
     def _plain(self, user: AclUser | None) -> PlainCommands:
-        """Return the plain commands that `user` may run on every key and channel."""
+        """Return the commands that `user` may send on the fast path, without further ACL checks.
+
+        The table is empty unless the user has access to all keys and all channels.
+        """
         table = self._server.plain
         if user is None or user.keys != (b"*",) or user.channels != (b"*",):
             return {}

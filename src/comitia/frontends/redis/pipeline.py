@@ -39,7 +39,10 @@ class CommandBatch:
         """Whether the next command waits, because of CLIENT PAUSE."""
 
     def take(self, connection: ClientState, commands: deque[list[bytes]]) -> None:
-        """Move `commands` into this batch, until one must wait for earlier replies."""
+        """Move commands from the front of the queue `commands` into this batch.
+
+        Stop at the first command that has to wait for the replies to earlier ones.
+        """
         while commands and not connection.closing:
             answer = self._answer(connection, commands[0])
             if answer is None:
@@ -61,8 +64,8 @@ class CommandBatch:
     def _answer(self, connection: ClientState, args: list[bytes]) -> tuple[Action] | None:
         """Return the action for one command, or None if it must wait for the next batch.
 
-        The first check that applies decides.  The checks are written out, each behind a cheap
-        condition, so that a command to which none applies pays for no call.
+        The first check that applies decides.  For speed the checks are inlined, each behind a cheap
+        condition, so that an ordinary command causes no extra function calls.
         """
         server = connection.server
 
@@ -117,7 +120,10 @@ class CommandBatch:
         return (execute_locally(connection, command, args),)
 
     def replies(self, replies: Sequence[Reply]) -> list[Reply]:
-        """Return the client's replies that are now ready, given the backend's next `replies`."""
+        """Take the backend's next `replies`, and return all replies that can now go to the client.
+
+        These include the replies of locally answered commands, in the order of the commands.
+        """
         rest = deque(replies)
         visible: list[Reply] = []
         while self._slots:
@@ -157,7 +163,10 @@ def _reject_invalid(connection: ClientState, args: list[bytes], error: Failure) 
 
 
 def _is_oversized_restore(args: Sequence[bytes], in_parts: bool) -> bool:
-    """Return whether a RESTORE is too long; only a payload sent `in_parts` may exceed the limit."""
+    """Return whether the arguments of a RESTORE exceed `MAX_BULK` bytes.
+
+    The payload is exempt from the limit if it will be written in several log entries (`in_parts`).
+    """
     payload = len(args[3])
     return sum(map(len, args)) - payload > MAX_BULK or (payload > MAX_BULK and not in_parts)
 
@@ -172,7 +181,11 @@ def _timeout_ms(command: Command, args: Sequence[bytes]) -> int | None:
 
 
 def for_log(connection: ClientState, command: Command, args: Sequence[bytes]) -> list[bytes]:
-    """Return the command as it is logged: prefixed by its database and a script's permissions."""
+    """Return the command in the form in which it is written to the replicated log.
+
+    It is prefixed with the client's database.  A script is also prefixed with its user if ACL
+    restricts that user, and with TIGHT if it may write while memory is full.
+    """
     addressed = with_database(connection.database, args)
     if command.group != "scripting":
         return addressed
@@ -184,7 +197,11 @@ def for_log(connection: ClientState, command: Command, args: Sequence[bytes]) ->
 
 
 def publish_reply(connection: ClientState, args: Sequence[bytes], reply: Reply) -> Reply:
-    """Return the reply to PUBLISH: the number of receivers at this member, which no log knows."""
+    """Return the client's reply to PUBLISH: the number of receivers at this member.
+
+    The state machine's `reply` is used only if it is an error, because subscriptions are not
+    replicated.
+    """
     return (
         reply
         if isinstance(reply, Failure)

@@ -41,7 +41,7 @@ _RESEND_US = struct.Struct("8xI")  # tcpi_rto of Linux's tcp_info: the retransmi
 
 
 def silence_s(transport: asyncio.Transport) -> float:
-    """Return how long a client must be silent until none of its commands can still be in transit.
+    """Return the seconds of silence after which no command of a client can still be in transit.
 
     That is a little longer than TCP's retransmission timeout, which also exceeds the round trip
     between two bursts of a distant client.

@@ -84,7 +84,10 @@ class Transaction:
         return "QUEUED"
 
     def watch(self, keys: Sequence[bytes]) -> None:
-        """Count `keys` as watched; raise an error if too many, since every member stores them."""
+        """Add `keys` to the size of this client's watched keys; raise an error above the limit.
+
+        The size is limited because every member has to store the watched keys.
+        """
         if not self.watching:
             self._watched = 0
         size = self._watched + sum(map(len, keys)) + NAME_OVERHEAD * len(keys)
@@ -93,7 +96,7 @@ class Transaction:
         self.watching, self._watched = True, size
 
     def watched(self, reply: Reply) -> Reply:
-        """Return `reply`, the reply to WATCH; if it is an error, the next EXEC will fail."""
+        """Record whether WATCH has failed, so that the next EXEC fails too; return `reply`."""
         self.watch_failed = self.watch_failed or isinstance(reply, Failure)
         return reply
 

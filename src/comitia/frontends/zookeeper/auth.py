@@ -76,7 +76,7 @@ class ClientAuthenticator:
         client.credentials = acl.encode_identities(shown)
 
     def upgraded(self) -> None:
-        """Switch all clients to user identities, which all members now understand in ACLs."""
+        """Recompute all clients' ACL identities, now that every member supports user identities."""
         self._old.clear()
         for client in self._clients.values():
             self.add_identities(client)
@@ -92,7 +92,11 @@ class ClientAuthenticator:
         self.add_identities(client, *identities)
 
     def digest(self, client: ClientSession, secret: bytes) -> None:
-        """Handle the digest credential `user:password`: a login, or else a plain identity."""
+        """Handle an auth request of the `digest` scheme, whose `secret` is `user:password`.
+
+        If these are the name and password of a user that may use ZooKeeper, the client is logged
+        in.  Otherwise it only gains the digest as an identity for ACLs.
+        """
         name, _, password = secret.partition(b":")
         user = DEFAULT if name == b"super" else name
         right, digest = self._right(user), acl.digest_of(secret)

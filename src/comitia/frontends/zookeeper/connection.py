@@ -240,7 +240,7 @@ class ZooKeeperConnection(ClientSession):
         self.renewed(asked_s)
 
     def _wait_for(self, work: Coroutine[Any, Any, None]) -> None:
-        """Run `work` in a task, and take no other request until it has answered the current one."""
+        """Run `work`, which answers the current request, in a task; later requests wait for it."""
         self.busy, self._awaited, self._task = True, 1, self.server.start_task(work)
 
     def _send_and_close(self, data: bytes) -> None:
@@ -258,7 +258,10 @@ class ZooKeeperConnection(ClientSession):
         self._send_and_close(text)
 
     def _end_with(self, session: bytes, frame: bytes) -> None:
-        """Send `frame`, which ends `session`, once its ephemeral nodes are gone; then close."""
+        """Send the reply `frame`, which tells the client that `session` has ended, and then close.
+
+        The reply waits until the session's ephemeral nodes have been deleted.
+        """
         self._awaited = int(self.server.machine.has_orphans(session))
         if self._awaited:
             if self._transport is not None:
@@ -384,7 +387,7 @@ class ZooKeeperConnection(ClientSession):
             asyncio.get_running_loop().call_soon(self.proceed)  # let other clients run first
 
     def _answered(self, replies: Sequence[Reply] | FailedOutcomes) -> bool:
-        """Count a reply of the backend; return whether the connection is still open.
+        """Note that one backend call has completed; return whether the connection is still open.
 
         If the call failed, close the connection: ZooKeeper has no other way to report that.
         """
@@ -444,7 +447,10 @@ class ZooKeeperConnection(ClientSession):
                 return
 
     def _next_sender(self, prompt: bool) -> bytes:
-        """Return the `SENDER` header for the next write, and count that write as in flight."""
+        """Return the `SENDER` header for the next write, and count that write as in flight.
+
+        `prompt` asks the state machine to deliver the reply before it executes the following write.
+        """
         sender = SENDER.pack(self.session, self._attachment, self._serial, False, prompt)
         self._serial += 1
         self._awaited += 1
@@ -460,9 +466,10 @@ class ZooKeeperConnection(ClientSession):
         self.server.backend.write([[word, sender, request, self.credentials]], size, self._written)
 
     def _written(self, replies: Sequence[Reply] | FailedOutcomes) -> None:
-        """Send the reply to a write, and answer the reads that follow it.
+        """Send the reply to a write, and answer the reads that are queued right behind it.
 
-        If the write was prompt, the state machine has executed nothing after it yet.
+        If the write had the `prompt` flag (see the module's docstring), the state machine has
+        executed nothing after it yet, so these reads see the tree as the write left it.
         """
         if not self._answered(replies):
             return
@@ -486,7 +493,8 @@ class ZooKeeperConnection(ClientSession):
     def _answer(self, refusal: int = 0) -> bytes:
         """Remove the first queued request, and return its reply from this member's current tree.
 
-        For a long read, start a task instead and return no bytes.
+        A non-zero `refusal` is an error code to reply with instead.  For a long read, start a task
+        instead and return no bytes.
         """
         body: Answer
         xid, operation, request = self._requests.popleft()
@@ -534,7 +542,11 @@ class ZooKeeperConnection(ClientSession):
         self.proceed()
 
     def _framed(self, xid: int, steps: SlicedWork[bytes], events_first: bool) -> SlicedWork[bytes]:
-        """Run a long read and return its reply frame, which has the zxid of its first step."""
+        """Run the `steps` of a long read, and return its reply frame.
+
+        The reply carries the zxid at which the read began.  Unless `events_first`, watch events
+        that occur meanwhile are held back until after the reply.
+        """
         zxid, self._held_events = self.server.machine.tree.zxid, None if events_first else []
         try:
             error, body = 0, (yield from steps)

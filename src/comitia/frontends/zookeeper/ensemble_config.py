@@ -76,8 +76,9 @@ class EnsembleConfig:
         self._compared |= type(replies) is not FailedOutcomes
 
     def _servers(self, old: list[str]) -> list[str]:
-        """Return a config line for each member; one that is down keeps its client address from
-        `old`.
+        """Return the `server.N=...` line of each member, for `/zookeeper/config`.
+
+        A member that is not connected keeps the client address that it has in the `old` lines.
         """
         view, served = self._cluster.view, self._cluster.client_addresses("zookeeper")
         known = {line.partition(";")[0].rpartition(":")[0]: line.partition(";")[2] for line in old}

@@ -114,7 +114,10 @@ def mntr_values(info: ServerInfo) -> dict[str, object]:
 
 
 def _followers(cluster: ClusterInfo) -> dict[str, int]:
-    """Return the values that only a leader reports; alerts and Solr judge the ensemble by them."""
+    """Return the `mntr` values about followers and observers, which only the leader reports.
+
+    Monitoring alerts and Solr use them to judge the health of the ensemble.
+    """
     voters, learners = {*cluster.view.voters} - {cluster.id}, {*cluster.view.learners}
     synced = {id for id in voters | learners if cluster.is_healthy(id)}
     return {
@@ -236,7 +239,10 @@ _LONG: Final = (b"dump", b"wchs", b"wchc", b"wchp")
 
 
 def answer(info: ServerInfo, word: bytes) -> Answer | None:
-    """Return the answer to `word`, as bytes or sliced work; None if the word is unknown."""
+    """Return the answer to the four-letter `word`, or None if the word is unknown.
+
+    The answer is bytes or, if it may be long, a generator that produces the bytes in slices.
+    """
     if word == b"ruok":
         return b"imok"
     if (lines := _PUBLIC.get(word) or _PRIVATE.get(word)) is None:

@@ -84,7 +84,10 @@ class ZooKeeperListener(Listener["ZooKeeperConnection"]):
         self._warned_s = -WARNING_INTERVAL_S
 
     async def wait(self, listen: socket.socket) -> None:
-        """Record changes while the log is replayed: reconnecting clients may have missed them."""
+        """Start recording the tree's changes while the member starts and replays its log.
+
+        Clients that reconnect later may have missed the watch events of these changes.
+        """
         self._follow()
 
     def start_maintenance(self) -> None:
@@ -114,7 +117,10 @@ class ZooKeeperListener(Listener["ZooKeeperConnection"]):
         self.note_stranger(connection.id, True)
 
     def attach(self, client: ZooKeeperConnection, attachment: int) -> None:
-        """Register `client` as its session's connection, attached at the zxid `attachment`."""
+        """Register `client` as the connection that now serves its session.
+
+        `attachment` is the zxid at which the session was opened or moved to this connection.
+        """
         client.events_sent_until = (
             self._taken_over[1] if self._taken_over[0] == attachment else attachment
         )
@@ -152,7 +158,10 @@ class ZooKeeperListener(Listener["ZooKeeperConnection"]):
             task.result()  # the loop reports a failure
 
     def refused(self, why: NotExecuted) -> None:
-        """Count a refused request, and log a lasting reason, which the client never learns."""
+        """Count a refused request, and log the reason unless it is transient.
+
+        ZooKeeper's protocol has no way to tell the client the reason.
+        """
         self.failures += 1
         if not why.reason.passes:
             self.warn(why.text)

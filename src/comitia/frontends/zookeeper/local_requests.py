@@ -116,7 +116,11 @@ def _watched(vectors: int, request: bytes) -> Iterator[tuple[int, bytes]]:
 def _set_watches(
     vectors: int, member: RequestContext, client: ClientSession, request: bytes
 ) -> SlicedWork[bytes]:
-    """Serve setWatches, a page of watches per step, as if they came in several requests."""
+    """Serve setWatches: restore a reconnected client's watches, and send its missed events.
+
+    Each step handles `PAGE` watches, as if they had come in a request of their own.  `vectors` is
+    the number of lists of paths in the request.
+    """
     (seen,) = LONG.unpack_from(request)
     recovery = WatchRecovery(client, seen, member.machine.tree, member.history, member.watches)
     watched = _watched(vectors, request)

@@ -123,7 +123,10 @@ class WatchRecovery:
                 self._watches.add(self._client, DATA, path)
 
     def _missing_since(self, path: bytes) -> int:
-        """Return the latest zxid at which the missing node `path` can have been deleted."""
+        """Return an upper bound for the zxid at which the missing node `path` was deleted.
+
+        The bound is the pzxid of the node's nearest existing ancestor.
+        """
         stat, end = self._stat(b"/"), 0
         while (end := path.find(b"/", end + 1)) > 0 and (deeper := self._stat(path[:end])):
             stat = deeper

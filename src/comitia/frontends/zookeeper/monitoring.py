@@ -45,7 +45,10 @@ def add_to_summary(summary: Summary, info: ServerInfo, errors: int) -> None:
 
 
 def metrics(info: ServerInfo) -> Iterator[Metric]:
-    """Yield the numbers of `mntr`, which ZooKeeper exports to Prometheus without their prefix."""
+    """Yield the numeric values of `mntr` as Prometheus gauges.
+
+    As in ZooKeeper, their names lack the prefix `zk_`.
+    """
     for name, value in mntr_values(info).items():
         if isinstance(value, int | float):
             yield GaugeMetricFamily(name, f"As zk_{name} of mntr", value)

@@ -39,7 +39,7 @@ def write_when_full(
     size: int,
     done: ReplyCallback,
 ) -> None:
-    """Execute `commands` while the quota is full, but refuse a client's write that needs memory."""
+    """Execute `commands` while the quota is full; refuse a client's write if it grows the tree."""
     (word, *arguments), *_ = commands  # each write of a client comes alone
     if word in WRITES and (refusal := _refusal(machine.tree, word, arguments[1])):
         commands = [[WORDS[MULTI], arguments[0], NO_MORE_STEPS, b""]]

@@ -34,7 +34,7 @@ the member disconnects the client, which can still try another member.
 
 
 def renew_after_s(timeout_s: float) -> float:
-    """Return how old the last renewal must be before a client's message causes the next."""
+    """Return how long after a session's last renewal a client's message triggers a new one."""
     return spare_ms(round(1000 * timeout_s)) / 1000
 
 

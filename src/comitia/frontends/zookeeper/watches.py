@@ -42,8 +42,9 @@ class WatchTable(Generic[W]):
         return (mode, path) in self.held.get(watcher, ())
 
     def has_persistent(self, watcher: W) -> bool:
-        """Return whether `watcher` has a persistent or recursive watch, or too many watches to
-        check.
+        """Return whether `watcher` may have a persistent or recursive watch.
+
+        For a watcher with more than `PAGE` watches, the answer is True without a search.
         """
         held = self.held.get(watcher, ())
         return len(held) > PAGE or any(mode >= PERSISTENT for mode, _ in held)
@@ -83,8 +84,9 @@ class WatchTable(Generic[W]):
                 del self.held[watcher]
 
     def forget(self, watcher: W) -> SlicedWork[None]:
-        """Remove all watches of `watcher`, in slices; it gets no more events from the first step
-        on.
+        """Remove all watches of `watcher`, `PAGE` of them in each step of this generator.
+
+        The watcher gets no more events once the first step has run.
         """
         held = self.held.pop(watcher, set())
         while held:

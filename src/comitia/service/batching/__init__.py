@@ -1,4 +1,4 @@
-"""The five rules that decide when a batch of commands leaves, and the batch itself (`pending.py`).
+"""Five rules that decide when a batch of commands is sent; `pending.py` has the batch itself.
 
 A round of consensus costs almost the same for one command as for a thousand.  So each rule delays a
 batch for a moment if more commands are about to arrive, and never for long (docs/adr/0006).  No

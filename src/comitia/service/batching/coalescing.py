@@ -22,9 +22,13 @@ class Coalescing:
         """The moving average of the time from sending a batch to its decision."""
 
     def answered(self, sent_s: float) -> None:
-        """Record the decision of a batch that was sent at `sent_s`, on the monotonic clock."""
+        """Update the average latency: a batch sent at `sent_s` (monotonic clock) is decided."""
         self.latency_s += (time.monotonic() - sent_s - self.latency_s) / 8
 
     def answers_soon(self, sent_s: float) -> bool:
-        """Return whether to wait for the batch that was sent at `sent_s`."""
+        """Return whether the next batch should wait for the one in flight, sent at `sent_s`.
+
+        It should if recent batches were answered within `SOON_S`, and this one is younger than
+        that.
+        """
         return self._enabled and self.latency_s <= SOON_S and time.monotonic() < sent_s + SOON_S

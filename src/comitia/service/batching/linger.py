@@ -33,6 +33,10 @@ class GatewayLinger:
         self._took_s = self._answered_s - self._sent_s
 
     def waits(self) -> bool:
-        """Return whether answered clients are still missing, and there is time to wait for them."""
+        """Return whether the next request should wait for more commands.
+
+        It waits until the clients that were just answered have sent their next commands, but at
+        most for a fraction (`SHARE`) of the time that the last request took.
+        """
         since_s = time.monotonic() - self._answered_s
         return self._intake.waiting < self._intake.awaited and since_s < SHARE * self._took_s

@@ -84,7 +84,11 @@ class PendingBatch:
         self.awaited = True
 
     def move_to(self, other: PendingBatch, moves: Callable[[Command], bool]) -> None:
-        """Move the calls in which `moves` accepts every command to `other`, keeping their order."""
+        """Move some of this batch's commands to the batch `other`, keeping their order.
+
+        The commands of one call to `add` move together, and only if the predicate `moves` is true
+        for all of them.
+        """
         if self.sifted == len(self._waiting) or self.level:  # the level precedes its commands
             return
         commands, waiting, size = [*self.commands], self._waiting, self.size
@@ -121,7 +125,10 @@ class PendingBatch:
                 yield command, sender
 
     def fail(self, outcome: NotExecuted | Unknown, behind: NotExecuted) -> None:
-        """Answer all remaining commands with `outcome`; clients refuse later ones with `behind`."""
+        """Answer all unanswered commands of the batch with the failure `outcome`.
+
+        `behind` is the refusal that front ends give to the later commands of the same clients.
+        """
         for count, done in self._waiting[self._answered :]:
             done(FailedOutcomes([outcome] * count, behind))
 
@@ -157,7 +164,7 @@ class InFlightBatch:
         """When to send the next copy."""
 
     def sent(self, now_ms: int) -> None:
-        """Record that a copy is being sent, and set the time of the next one."""
+        """Record that the batch is being sent or resent, and set the time of the next retry."""
         self.sent_s = time.monotonic()
         self.copies += 1
         self.refused = False

@@ -24,7 +24,7 @@ It sleeps only after writes, and only if at least half of the clients came back 
 
 
 class ClientPolling:
-    """Decides whether a turn reads from clients once more before it proposes their commands."""
+    """Decides whether to poll the clients' sockets once more before proposing their commands."""
 
     def __init__(self, intake: FlowControl) -> None:
         self._intake = intake

@@ -12,9 +12,10 @@ class ProposalRule:
     """
 
     def wait_s(self, held: int, undecided: bool, now_s: float) -> float:
-        """Return how long the `held` batches wait: 0 for not at all, infinity for a decision.
+        """Return how many seconds the leader should wait before it proposes its `held` batches.
 
-        `undecided` is true while earlier proposals are in flight.
+        0 means that it proposes them now, and infinity that it waits until an earlier proposal is
+        decided.  `undecided` is true while earlier proposals are in flight.
         """
         return 0.0
 

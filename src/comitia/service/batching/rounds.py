@@ -29,10 +29,13 @@ LONGEST_S = 0.25
 
 
 class CallerRounds:
-    """Decides when a member takes the commands of its callers.  Only `due` is thread-safe."""
+    """Decides when a member submits the commands that its program's threads have queued.
+
+    Only `due` is thread-safe.
+    """
 
     def __init__(self, take: Callable[[], None], distant: Callable[[], bool]) -> None:
-        """`take` is called when a wait times out.
+        """`take` submits the queued commands; it is called when they have waited long enough.
 
         While `distant` returns true, commands do not wait for the round in flight.
         """
@@ -43,7 +46,10 @@ class CallerRounds:
         self._began_s = self._round_s = 0.0
 
     def due(self, waiting: int) -> bool:
-        """Return whether to take the `waiting` commands now; if not, `take` is called soon."""
+        """Return whether the `waiting` commands are enough to be submitted at once.
+
+        If they are not, the callback `take` submits them soon.
+        """
         return waiting >= self._expected
 
     def taken(self, commands: int) -> None:
@@ -79,7 +85,7 @@ class CallerRounds:
 
 
 class LeaderRounds(ProposalRule):
-    """Lets the leader propose the batches of all members together, once nothing is undecided.
+    """Lets the leader propose all members' batches together, once no proposal is in flight.
 
     Unlike `comitia.service.batching.leader`, it also waits for small batches and on slow disks.
     """

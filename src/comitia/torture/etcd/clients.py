@@ -142,7 +142,11 @@ class EtcdLockSession:
         self.valid_until_s = asked_s + TTL_S
 
     def _expired(self) -> IndeterminateOutcome:
-        """Return the error for an expired lease.  After a restore, early expiry is no violation."""
+        """Return the error to raise when this session's lease turns out to have expired.
+
+        An early expiry counts as a violation, unless the cluster was restored from a backup
+        meanwhile.
+        """
         restored = self._epoch != self._renewing.gate.epoch
         return expiry_error(f"lease {self._lease}", 0 if restored else self.valid_until_s)
 
@@ -180,7 +184,10 @@ class HistoryClient(WorkloadClient[EtcdClient]):
         self._histories = histories
 
     async def select_history(self) -> None:
-        """Switch to the history and the keys of the current epoch.  Each step calls this first."""
+        """Switch to the history and the keys of the current epoch.  Each step calls this first.
+
+        A new epoch begins whenever the cluster is restored from a backup.
+        """
         epoch = self.connection.gate.epoch
         if epoch not in self._histories:
             now = revision(await self.connection.call("kv/range", key=b"ledger"))
@@ -210,7 +217,10 @@ class HistoryClient(WorkloadClient[EtcdClient]):
 
 
 class TransactionClient(HistoryClient):
-    """Reads, then changes several keys if one of them is unchanged, as Kubernetes does."""
+    """A client that does compare-and-swap transactions, as Kubernetes does.
+
+    It reads the keys, and then writes several of them if one chosen key is still unchanged.
+    """
 
     async def step(self) -> None:
         await self.select_history()

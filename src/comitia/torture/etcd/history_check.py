@@ -129,7 +129,10 @@ class _HistoryChecker:
         yield from self._check_real_time()
 
     def _check_watch(self, watch: RecordedWatch) -> Iterator[str]:
-        """A watch must get each revision once, complete, in order, and before later progress."""
+        """Yield a violation for each revision that `watch` missed, or got twice or out of order.
+
+        Each revision must also be complete, and precede any progress notification that covers it.
+        """
         name, reached = f"a watch from revision {watch.start}", watch.start - 1
         for revision, events in watch.told:
             following = bisect_right(self._revisions, reached)
@@ -147,7 +150,11 @@ class _HistoryChecker:
             yield f"{name} was told that {reached + 1} is compacted, which nobody asked for"
 
     def _check_transactions(self) -> Iterator[str]:
-        """Each revision must be exactly one transaction whose guard held, and none may be lost."""
+        """Yield the violations found by matching the revisions with the recorded transactions.
+
+        Each revision must come from exactly one transaction whose guard held, and every successful
+        transaction must have its revision.
+        """
         waiting = {each.value: each for each in self._history.transactions}
         for revision, events in self._log.items():
             value = next((entry.value for entry in events.values() if entry), "")
@@ -184,7 +191,10 @@ class _HistoryChecker:
         return events
 
     def _check_read(self, read: RecordedRead) -> Iterator[str]:
-        """A read must return the state at its revision, unless that revision is compacted."""
+        """Yield a violation if `read` did not return the state at its revision.
+
+        A read of a compacted revision must fail instead.
+        """
         at = read.at or read.revision
         if read.found is None:
             if not (read.at and self._may_be_compacted(at, read.answered_s)):
@@ -199,7 +209,7 @@ class _HistoryChecker:
         return asked or now_s > self._history.restored_s
 
     def _check_real_time(self) -> Iterator[str]:
-        """No call may get a lower revision than a call that was answered before it began."""
+        """Yield a violation if a call got a lower revision than one answered before it began."""
         calls = [
             call for call in (*self._history.transactions, *self._history.reads) if call.revision
         ]

@@ -121,7 +121,10 @@ class ZooKeeperLockSession:
         return sorted(await self._session.children(parent), key=lambda name: name[-DIGITS:])
 
     async def _wait_for_deletion(self, path: bytes) -> None:
-        """Wait until a node is deleted; its watch must fire before any reply shows that."""
+        """Wait until the node at `path` is deleted.
+
+        Raises UnexpectedReply if a reply shows the deletion before the watch on the node has fired.
+        """
         session = self._session
         if await with_retries(lambda: session.get_data(path, watch=True)) is None:
             return

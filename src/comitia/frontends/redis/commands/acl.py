@@ -47,7 +47,11 @@ commands.help("ACL", since="6.0.0")
 
 
 def _submit_change(connection: ClientState, submit: BackendCommand) -> Action:
-    """Return `submit`, a change of users for the log, or the error if it cannot be sent now."""
+    """Return the action `submit`, which changes ACL users, or an error if that is impossible now.
+
+    Users cannot be changed inside MULTI, while the member is loading, without a replicated log, or
+    while some member is too old.
+    """
     if connection.transaction.open:
         connection.transaction.mark_dirty()
         return _IN_MULTI
@@ -95,7 +99,10 @@ def _with_hashed_password(rule: bytes) -> bytes:
 
 
 def _check(table: CommandTable, rule: bytes, said: bytes) -> None:
-    """Raise an error if `rule` names an unknown command or category; the message quotes `said`."""
+    """Raise an error if the ACL `rule` names an unknown command or category.
+
+    The error message quotes `said`, the rule as the client wrote it.
+    """
     if rule[:1] == b"$":  # see `AclUser.sasl`
         raise CommandError(
             Failure(f"ERR Error in ACL SETUSER modifier '{text_of(said)}': Syntax error")

@@ -38,7 +38,10 @@ ELEMENTS = b"value-max-elements"
 
 
 def _limit(name: bytes, value: bytes, before: tuple[int, str]) -> tuple[int, str]:
-    """Return the pair `before` (maxmemory, policy) with the setting `name` changed to `value`."""
+    """Return the new (maxmemory, eviction policy) after CONFIG SET `name` `value`.
+
+    `before` is the current pair.  Raises CommandError if `value` is invalid.
+    """
     head = f"ERR CONFIG SET failed (possibly related to argument '{text_of(name)}') - argument"
     if name == POLICY:
         if (policy := text_of(value.lower())) not in POLICIES:

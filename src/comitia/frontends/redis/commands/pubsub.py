@@ -113,7 +113,7 @@ commands.help("PUBSUB", since="6.2.0")
 def _count_subscribers(
     connection: ClientState, question: SubscriberQuery, reply_for: Callable[[Counter[bytes]], Reply]
 ) -> Action:
-    """Count the subscribers at all members, and reply with `reply_for` of these counts."""
+    """Return an action that counts subscribers at all members, and sends `reply_for(counts)`."""
     subscriptions = connection.server.subscriptions
 
     def begin(done: Callable[[Reply], None]) -> None:

@@ -77,7 +77,11 @@ def restore_in_parts(backend: Backend, database: int, args: Sequence[bytes]) -> 
 
 
 def _final_reply(reply: Reply, past: bool) -> Reply:
-    """Return the reply to RESTORE, given the `reply` to the transaction that renames the key."""
+    """Return the client's reply to a multipart RESTORE, given the `reply` to its last step.
+
+    That step is the transaction that renames the temporary key.  `past` is true if the key's expiry
+    time had already passed.
+    """
     failure = failure_in(reply)
     if failure is not None:  # a key whose deadline is `past` expires before it is renamed
         return OK if past else failure

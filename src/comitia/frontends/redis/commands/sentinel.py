@@ -87,7 +87,11 @@ commands.help("SENTINEL", since="6.2.0")
 def _after_election(
     connection: ClientState, reply_for: Callable[[ReplicationView], Reply]
 ) -> Action:
-    """Reply with `reply_for` of the members, once there is a leader or `ELECTION_S` is over."""
+    """Return an action that replies with `reply_for(view)` as soon as there is a leader.
+
+    `view` is the client's `ReplicationView`.  After `ELECTION_S`, the reply is sent even without a
+    leader.
+    """
     nodes = connection.nodes
     if nodes.leader is not None:
         return reply_for(nodes)
