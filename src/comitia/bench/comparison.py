@@ -32,7 +32,11 @@ CATCH_UP_TIMEOUT_S = 60.0
 
 
 class LoadCosts(msgspec.Struct, kw_only=True):
-    """The results of one load.  `messages`, `bytes` and `syncs` are per command, of all nodes."""
+    """The throughput, latency and costs that were measured under one load.
+
+    `messages`, `bytes` and `syncs` are summed over all nodes, and divided by the number of
+    commands.
+    """
 
     clients: int
     pipeline: int
@@ -75,7 +79,10 @@ class ComparisonSettings(msgspec.Struct, kw_only=True, frozen=True):
 
     @property
     def steps(self) -> int:
-        """The number of progress steps for one protocol; a leaderless one has fewer."""
+        """The number of steps in the progress display for measuring one protocol.
+
+        A leaderless protocol finishes in fewer steps.
+        """
         return 1 + len(LOADS) + 2 * self.kills
 
 
@@ -153,7 +160,10 @@ def _counters(cluster: LocalCluster) -> dict[str, float]:
 
 
 def _victims(led: bool, kills: int) -> Iterator[tuple[bool, str]]:
-    """Yield, for each kill, whether the victim is the leader, and a description of it."""
+    """Yield, for each planned kill, whether it hits the leader, and a description of the victim.
+
+    `led` says whether the protocol has a leader.
+    """
     if led:
         yield from [(True, "the leader")] * kills
         yield from [(False, "a follower")] * kills

@@ -94,7 +94,10 @@ def _latencies(axes: Any, results: Sequence[ProtocolResult]) -> None:
 
 
 def _outages(axes: Any, results: Sequence[ProtocolResult]) -> None:
-    """Draw a point per kill: the longest outage matters most, the others show the spread."""
+    """Plot the length of the outage after each killed node, in one column per protocol.
+
+    Every outage is a point: the longest matters most, and the others show the spread.
+    """
     for index, (name, label) in enumerate(
         (("leader_lost_ms", "the leader killed"), ("other_lost_ms", "another killed"))
     ):

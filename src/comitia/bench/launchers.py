@@ -76,7 +76,10 @@ class ServerLauncher(ABC):
         self.wait_until_listening()
 
     def wait_until_listening(self) -> None:
-        """Wait until every server listens, which is before it serves.  Raises LaunchError."""
+        """Wait until every server accepts TCP connections; it may not answer requests yet.
+
+        Raises LaunchError.
+        """
 
         def listening() -> bool:
             for port in self.ports:
@@ -86,7 +89,10 @@ class ServerLauncher(ABC):
         self._wait(listening, "does not listen")
 
     def leader(self) -> int:
-        """Wait until all servers serve and exactly one leads; return it.  Raises LaunchError."""
+        """Wait until all servers are ready and exactly one is the leader; return its index.
+
+        Raises LaunchError.
+        """
         roles: list[bool | None] = []
 
         def elected() -> bool:

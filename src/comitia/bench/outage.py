@@ -55,7 +55,7 @@ class OutageProbe:
                 await self._fail_over(type(error).__name__)
 
     async def _use(self, index: int) -> None:
-        """Send commands to the address at `index` for as long as it is the current one."""
+        """Send commands to the address at `index`, until the probe switches to another address."""
         connection = await RedisConnection.open(self._addresses[index], self._timeout_s)
         with contextlib.closing(connection):
             while self._index == index:

@@ -17,7 +17,7 @@ WARM_UP_S = 0.5
 
 @dataclass(frozen=True)
 class RedisLoad:
-    """The command that clients send, and how many of them send it."""
+    """One benchmark workload: the command, the number of clients, and the pipeline depth."""
 
     name: str
     command: str
@@ -32,7 +32,7 @@ class RedisLoad:
 
 
 def standard_loads(clients: int, pipeline: int) -> list[RedisLoad]:
-    """Return SET and GET with one command at a time, and then both pipelined."""
+    """Return the workloads SET and GET without pipelining, then both with depth `pipeline`."""
     return [
         RedisLoad(
             f"{command} {clients}" + (f" x {depth}" if depth > 1 else ""), command, clients, depth

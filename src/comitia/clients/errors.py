@@ -35,8 +35,8 @@ class SessionExpiredError(IndeterminateOutcome):
 def expiry_error(what: str, valid_until_s: float) -> IndeterminateOutcome:
     """Return the error to raise because the session or lease `what` has expired.
 
-    It is UnexpectedReply if the cluster had guaranteed it until later, and otherwise
-    SessionExpiredError.
+    The cluster had guaranteed it until the monotonic time `valid_until_s`.  Before that time the
+    error is UnexpectedReply, and afterwards SessionExpiredError.
     """
     if (early_s := valid_until_s - time.monotonic()) > 0:
         return UnexpectedReply(f"{what} ended {early_s:.3f} s before its time")

@@ -29,7 +29,7 @@ NOT_EXECUTED: Final = "there is no connection available"
 
 
 class EtcdErrorReply(UnexpectedReply):
-    """The server answered with an error that a healthy cluster would give as well."""
+    """The server rejected the request with a gRPC error that does not indicate an outage."""
 
 
 class UnknownEtcdMethod(UnexpectedReply):

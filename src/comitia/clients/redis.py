@@ -66,7 +66,10 @@ class RedisClient:
         self._connection: RedisConnection | None = None
 
     async def execute(self, *args: bytes) -> object:
-        """Return the reply, with bytes decoded.  Raises Refused or Unknown."""
+        """Send one command and return its reply, with bytes decoded as text.
+
+        Raises RequestRefused or IndeterminateOutcome.
+        """
         if self._connection is None:
             at = self._rng.choice(self._targets())
             try:

@@ -71,7 +71,11 @@ OPEN_ACL: Final = integer(1) + integer(31) + buffer(b"world") + buffer(b"anyone"
 
 
 class ZooKeeperClient:
-    """A session.  Requests raise RequestError; after an expiry, the next opens a new session."""
+    """A ZooKeeper client with one session, which sends one request at a time.
+
+    A failed request raises RequestError.  After the session has expired, the next request opens a
+    new session.
+    """
 
     def __init__(
         self,

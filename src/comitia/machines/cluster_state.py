@@ -20,7 +20,10 @@ versions rely on it.
 
 
 class ClusterState:
-    """Both numbers only grow, except when a snapshot replaces the whole state."""
+    """Holds cluster time and the feature level, which all state machines of a log share.
+
+    Both numbers only grow, except when a snapshot replaces the whole state.
+    """
 
     __slots__ = ("level", "time_ms")
 
@@ -58,10 +61,11 @@ class UnsupportedLevel(Exception):
 
 @runtime_checkable
 class ClusterStateStore(Protocol):
-    """What the primary state machine of a multiplexer does besides being a `StateMachine`."""
+    """Interface of a multiplexer's primary state machine, which also saves the `ClusterState`."""
 
     def store_cluster_state(self, state: ClusterState) -> None:
-        """Use `state` instead of an own time and level, and save it in snapshots and digests.
+        """Keep time and feature level in `state` from now on; save them in snapshots and digests.
 
-        `state` begins with this machine's current values; the command `LEVEL` raises its level.
+        The machine copies its current values into `state`.  The command `LEVEL` raises the level
+        there.
         """

@@ -59,7 +59,10 @@ _decode = msgspec.msgpack.Decoder(Batch).decode
 
 
 def encode_batch(batch: Batch | RawBatch) -> bytes:
-    """Return `batch` as a log entry; copied, because msgspec over-allocates by up to half."""
+    """Encode `batch` as a log entry.
+
+    The bytes are copied, because msgspec over-allocates its result by up to half.
+    """
     return bytes(memoryview(_encode(batch)))
 
 
@@ -140,7 +143,10 @@ class MemberSession:
         """The replies to the executed batches from `first` on; the next batch comes after them."""
 
     def finish(self, first: int) -> None:
-        """Drop the batches below `first`; any of them that was not executed never will be."""
+        """Drop the replies to the batches numbered below `first`.
+
+        Those of these batches that have not been executed yet never will be.
+        """
         if first > self.first:
             del self.replies[: first - self.first]
             self.first = first
@@ -153,7 +159,7 @@ NOT_KEPT = Failure("UNKNOWN reply: the command was executed, but what it returne
 
 
 def _kept(replies: Sequence[Reply]) -> Sequence[Reply]:
-    """Return the replies to a batch as a snapshot contains them."""
+    """Return a batch's replies as a snapshot stores them: placeholders if they are too large."""
     return replies if _weight(replies) <= MAX_KEPT else [NOT_KEPT] * len(replies)
 
 
@@ -182,10 +188,11 @@ class SessionTable:
         self._proposed: tuple[bytes, Batch | None] = (b"", None)  # the newest value and its batch
 
     def encode(self, batch: Batch) -> bytes:
-        """Return `batch`, which this member proposes, as a log entry.
+        """Encode `batch`, which this member proposes, as a log entry.
 
-        A leader gets the same object back and does not decode it again.  So the batch must be valid
-        for the others, who ignore a batch that contains an empty command.
+        If `judge` later gets the same bytes object, as on a leader, it reuses `batch` without
+        decoding or validating it.  So the batch must not contain an empty command: the other
+        members would ignore such a batch.
         """
         assert type(batch.commands) is Packed or all(batch.commands), "an empty command"
         value = encode_batch(batch)
@@ -193,14 +200,20 @@ class SessionTable:
         return value
 
     def apply(self, value: bytes) -> tuple[Batch | None, BatchStatus, Sequence[Reply]]:
-        """Like `judge`, but also execute the batch in `value` if it is its member's next one."""
+        """Classify the log entry `value` like `judge`, and execute its batch if that is `NEXT`.
+
+        Return the batch, its status and its replies.
+        """
         batch, status, replies = self.judge(value)
         if batch is not None and status is BatchStatus.NEXT:
             return batch, BatchStatus.EXECUTED, self.execute(batch)
         return batch, status, replies
 
     def judge(self, value: bytes) -> tuple[Batch | None, BatchStatus, Sequence[Reply]]:
-        """Return the batch in `value`, its status, and its replies if it was executed before.
+        """Decode the log entry `value`, and classify its batch: next in order, duplicate, etc.
+
+        Return the batch (None if there is none), its `BatchStatus`, and for a duplicate the stored
+        replies.
 
         If the status is `NEXT`, call `execute` before you judge another batch.
         """
@@ -245,12 +258,15 @@ class SessionTable:
         return time_ms
 
     def incarnation(self, origin: int) -> int:
-        """Return the newest known incarnation of `origin`, or 0."""
+        """Return the newest known incarnation (restart number) of the member `origin`, or 0."""
         session = self._sessions.get(origin)
         return session.incarnation if session is not None else 0
 
     def replies(self, origin: int, incarnation: int, sequence: int) -> Sequence[Reply] | None:
-        """Return the replies to a batch if it was executed and not yet finished."""
+        """Return the stored replies to a batch of the member `origin`.
+
+        Return None if the batch was not executed, or its replies have been dropped since.
+        """
         session = self._sessions.get(origin)
         if session is None or session.incarnation != incarnation:
             return None

@@ -2,9 +2,8 @@
 
 A command whose first word is the name of a secondary state machine goes to that machine, without
 the word.  All other commands go to the primary one, which also stores the shared state
-(`comitia.machines.cluster_state`).  A state machine that was never used leaves no trace: digest and
-snapshot are then those of the primary one alone, and so stay compatible with versions that had no
-other.
+(`comitia.machines.cluster_state`).  A secondary machine that was never used is left out of digests
+and snapshots, so these stay compatible with versions that had only the primary machine.
 """
 
 from __future__ import annotations
@@ -47,7 +46,7 @@ class Multiplexer:
     def __init__(
         self, first: StateMachine, others: Mapping[bytes, Callable[[], StateMachine]]
     ) -> None:
-        """`first` is the primary machine; `others` make the secondary ones, by name.
+        """`first` is the primary machine; `others` has a factory for each secondary one, by name.
 
         A name must not be empty, nor contain a zero byte.
         """
@@ -100,9 +99,10 @@ class Multiplexer:
         return self._names.isdisjoint(names)
 
     def _runs(self, commands: Sequence[Command]) -> Sequence[tuple[bytes, Sequence[Command]]]:
-        """Split `commands` into runs for one state machine each: (name, unprefixed commands).
+        """Group consecutive `commands` by state machine; return (name, commands without the name).
 
-        The primary machine has the empty name.  At least one command must be for another machine.
+        The primary machine has the empty name.  At least one command must be for a secondary
+        machine.
         """
         if type(commands) is Packed and len(commands.names()) == 1:
             return [(commands.last, commands.inner())]
@@ -254,7 +254,7 @@ class _SnapshotSections:
         """The name of the machine whose chunks come next; empty when there are no more."""
 
     def next(self) -> Iterator[bytes]:
-        """Yield the chunks of one machine."""
+        """Yield the chunks of the current machine, and then set `name` to the next machine's."""
         self.name = b""
         for chunk in self._chunks:
             if not chunk.startswith(MARK):

@@ -1,7 +1,8 @@
-"""Records the size of each service when quotas were introduced: see `comitia.service.quota`.
+"""Records how many bytes each service held when the cluster first got memory quotas.
 
-The only command is `HELD service bytes`.  Only the first one for a service has an effect, so that
-no restart, new member or backup makes a default quota grow.
+Default quotas take this baseline into account: see `comitia.service.quota`.  The only command is
+`HELD service bytes`.  Only the first such command for a service has an effect, so that no restart,
+new member or backup makes a default quota grow.
 """
 
 from __future__ import annotations
@@ -54,7 +55,7 @@ class QuotaBaseline:
     def read(
         self, commands: Sequence[Command], now_ms: Millis = 0, told: OnReplies | None = None
     ) -> list[Reply]:
-        """Refuse `commands`: members read `held` directly."""
+        """Answer every command with an error: members read the attribute `held` directly."""
         replies: list[Reply] = [_MALFORMED] * len(commands)
         if told is not None:
             told(replies)

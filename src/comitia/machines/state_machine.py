@@ -76,7 +76,7 @@ class StateMachine(Protocol):
         """Return the current state in chunks, which may be read while `apply` continues.
 
         Only one snapshot is read at a time.  An empty chunk is not part of the state: it means that
-        the next one is not ready yet.
+        the next chunk is not ready yet.
         """
 
     def restore(self, chunks: Iterable[bytes]) -> None:
@@ -101,7 +101,7 @@ class MemoryReporter(Protocol):
 
     @property
     def footprint(self) -> int:
-        """The approximate bytes of memory that the state takes; it is read after each turn.
+        """The approximate bytes of memory that the state takes; the node reads this frequently.
 
         The value may differ between members, so no command may depend on it.
         """
@@ -133,7 +133,7 @@ class LeaseOwner(Protocol):
     def expire(self, name: bytes, renewal: int) -> Command | None:
         """Return the command that expires a lease unless it has a later renewal than `renewal`.
 
-        Returns None if the lease already has one, or has ended.
+        Returns None if the lease already has a later renewal, or has ended.
         """
 
 

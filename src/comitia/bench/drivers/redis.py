@@ -12,7 +12,10 @@ from comitia.system.addresses import Address
 
 
 class RedisDriver(Driver):
-    """Sends one batch of commands per round trip, with this process's TLS and password."""
+    """A Redis connection of the load generator, which sends one batch of commands per round trip.
+
+    It connects with the TLS settings and the password in the global `credentials`.
+    """
 
     def __init__(self, at: Address, batches: Iterator[bytes], pipeline: int = 1) -> None:
         """Each of the `batches` consists of `pipeline` encoded commands.  Raises OSError."""

@@ -34,11 +34,17 @@ class Retention(msgspec.Struct, array_like=True):
     policy: RetentionPolicy | None = None
 
     def stored(self) -> Any:
-        """Return the snapshot form of this object; without a policy, it is that of old members."""
+        """Return this object as a snapshot stores it.
+
+        Without a policy, it has the format that older versions read.
+        """
         return (self.marks,) if self.policy is None else self
 
     def note(self, time_ms: int, revision: int, written: int) -> int:
-        """Record the store's progress; return the revision to compact at, or 0 for none."""
+        """Record the store's progress; return the revision to compact at now, or 0 if none is due.
+
+        `written` is the number of bytes that were ever written to the store.
+        """
         marks, policy, cut = self.marks, self.policy, 0
         if not marks:
             marks.append((time_ms, revision, written))

@@ -1,4 +1,8 @@
-"""etcd leases.  Renewals are only numbered here; `comitia.service.lease_expiry` runs the timers."""
+"""The table of etcd leases.
+
+It has no clock: it only gives each renewal a number.  `comitia.service.lease_expiry` runs the
+timers that expire leases.
+"""
 
 from __future__ import annotations
 
@@ -63,10 +67,10 @@ class LeaseTable:
         return b"%d %d" % (id, self.held[id].grant)
 
     def renewed(self) -> list[tuple[bytes, int, int]]:
-        """Return name, renewal and time to live of each lease renewed since the last call."""
+        """Return the leases renewed since the last call: (timer name, renewal number, TTL ms)."""
         ids, self._renewed = sorted(self._renewed), set()
         return [(self.name(id), self.held[id].renewal, 1000 * self.held[id].ttl_s) for id in ids]
 
     def unrenewed(self, id: int, renewal: int) -> bool:
-        """Return whether the lease exists and has not been renewed since `renewal`."""
+        """Return whether the lease exists and its latest renewal has the number `renewal`."""
         return id in self.held and self.held[id].renewal == renewal

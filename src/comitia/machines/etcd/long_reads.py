@@ -1,7 +1,8 @@
-"""Reads whose cost grows with the data; they run in slices, so that other requests can interleave.
+"""Expensive etcd reads, as generators that pause often so that other requests can run between.
 
-Each sees the store as it was at its first slice, whatever is written or compacted meanwhile, and
-returns the same reply as the state machine would.
+The work between two pauses is called a slice.  Each read sees the store as it was at its first
+slice, whatever is written or compacted meanwhile, and returns the same reply as the state machine
+would.
 """
 
 from __future__ import annotations
@@ -51,7 +52,10 @@ def transaction(machine: Etcd, credentials: bytes, request: Txn) -> SlicedWork[t
 
 
 def _branch(copy: StoreView, request: Txn, room: int) -> SlicedWork[list[bytes]]:
-    """Run a read-only Txn; return its response as byte strings, with records limited to `room`."""
+    """Run a read-only Txn on the view `copy`; return its encoded response as byte strings to join.
+
+    Raises EtcdError if the records in the response take more than `room` bytes.
+    """
     holds = True
     for compare in request.compare:
         holds = holds and (yield from transactions.holds(copy.store, compare, copy.revision))
@@ -75,7 +79,10 @@ def _delimited(field: int, pieces: list[bytes]) -> list[bytes]:
 
 
 def _listed(field: int, items: Iterable[bytes], room: int) -> SlicedWork[list[bytes]]:
-    """Encode a repeated field as several byte strings.  Raises EtcdError beyond `room` bytes."""
+    """Encode `items` as the repeated protobuf field `field`; return byte strings to join.
+
+    Raises EtcdError if the items take more than `room` bytes.
+    """
     pages = []
     for page in bounded_pages_of(items):
         pages.append(page)
@@ -99,8 +106,10 @@ def _drained(pages: list[T]) -> Iterator[T]:
 def time_to_live(
     machine: Etcd, credentials: bytes, request: LeaseRequest
 ) -> SlicedWork[tuple[int, bytes] | tuple[int, bytes, bytes, int]]:
-    """Answer LeaseTimeToLive, except for the remaining time, which the caller adds.  For that, a
-    live lease's timer name and granted TTL follow the revision and the response.
+    """Execute LeaseTimeToLive; return the revision and the response without the remaining time.
+
+    If the lease exists, also return the name of its expiry timer and its granted TTL, from which
+    the caller computes the remaining time.
     """
     rights, lease = machine.rights(credentials), machine.leases.held.get(request.ID)
     revision, response = machine.store.revision, number(2, request.ID)
@@ -141,9 +150,11 @@ def checksum(machine: Etcd, revision: int) -> SlicedWork[tuple[int, int, int]]:
 def next_leader(
     machine: Etcd, begin: bytes, end: bytes, revision: int
 ) -> SlicedWork[tuple[int, Record | None]]:
-    """Find an election's next leader: the first revision from `revision` on at which the range has
-    a key, and its oldest key then.  Without one, return the newest revision and None.  Compacted
-    revisions are skipped.
+    """Find the next leader of an election whose candidates are the keys from `begin` to `end`.
+
+    Return the first revision, from `revision` on, at which that range has a key, and the record of
+    the oldest key at that revision.  If there is no such revision, return the newest revision and
+    None.  Compacted revisions are skipped.
     """
     with machine.store.copy() as copy:
         revision, first = max(revision, copy.floor), None
@@ -157,7 +168,7 @@ def next_leader(
 
 
 def _from(store: MvccStore, key: bytes, revision: int) -> Record | None:
-    """Return the first record that `key` has at `revision` or later."""
+    """Return the record of `key` at `revision`, or else its next record; None if it has neither."""
     found = store.at(key, revision) or store.after(key, revision)
     return None if found is None or is_deletion(found) else found
 

@@ -2,8 +2,8 @@
 
 A command has three words: its name, the client's credentials (`users.py`), and the request as a
 MessagePack map (`requests.py`).  A reply is a `Failure`, or the revision and the response without
-its header.  The reply to a long RANGE also has its first records and the number of missing ones;
-the front end serves such reads in slices (`long_reads.py`).
+its header.  If a RANGE matches too many records, its reply has only the first records and the
+number of those left out; the front end serves such reads a page at a time (`long_reads.py`).
 """
 
 from __future__ import annotations
@@ -268,7 +268,7 @@ class Etcd:
         return b""
 
     def _trim(self, credentials: bytes, request: requests.EtcdRequest) -> bytes:
-        """Also discard the events of the compacted revision, which a compaction keeps."""
+        """Execute TRIM: discard the events of the compacted revision, which COMPACT keeps."""
         self.users.require_root(credentials)
         self.store.floor = max(self.store.floor, self.store.compacted)
         return b""
@@ -316,7 +316,7 @@ class Etcd:
         return command[0] == b"KEEPALIVE"
 
     def expire(self, name: bytes, renewal: int) -> Command | None:
-        """Return the command that ends a lease which was not renewed again."""
+        """Return the command that ends a lease; None if it is gone or has a later renewal."""
         id = int(name.split()[0])
         if not self.leases.unrenewed(id, renewal):
             return None
@@ -375,7 +375,10 @@ class Etcd:
     # -- time, statistics and snapshots
 
     def due(self, now_ms: Millis) -> bool:
-        """Return whether the revision's jump after a restore is pending; leases use timers."""
+        """Return whether a batch is needed to finish a restore, by advancing the revision.
+
+        Leases never make a batch due: timers expire them.
+        """
         return self._resuming and now_ms > 0
 
     @property
@@ -395,8 +398,9 @@ class Etcd:
     def resume(self) -> None:
         """Prepare a state restored from a backup: jump past all revisions that clients have seen.
 
-        Their watches end as "compacted", so they read all keys again.  Their leases expire, too: a
-        client that could renew one would go on trusting a lock that the backup lacks.
+        The clients' watches then end as "compacted", so the clients read all keys again.  Existing
+        leases can no longer be renewed, and expire: a client that could renew a lease would go on
+        trusting a lock that the backup lacks.
         """
         self._leap_to(self.store.revision + LEAP)
         self.leases.resumed, self._resuming = self.leases.renewals, True
@@ -408,7 +412,7 @@ class Etcd:
             self._on_changes(None)
 
     def digest(self) -> bytes:
-        """Return a 32-byte hash of the state; it does not depend on what this member has freed."""
+        """Return a 32-byte hash of the state, ignoring compacted records that are not yet freed."""
         digest = blake2b(digest_size=32)
         for chunk in self.snapshot():
             digest.update(chunk)

@@ -133,7 +133,8 @@ class MvccStore:
     ) -> Iterator[list[bytes]]:
         """Yield sorted pages of the keys that may have been in a range at `revision` or later.
 
-        The store may change between two pages.  The first has `size` keys, if that is given.
+        The store may change between two pages.  If `size` is given, the first page has at most that
+        many keys.
         """
         stop, size = _stop(begin, end), min(size or PAGE, PAGE)
         walk = KeyIndex.backwards if backwards else KeyIndex.between
@@ -167,7 +168,10 @@ class MvccStore:
         return [begin] if begin in self.live else []
 
     def span(self, begin: bytes, end: bytes) -> int:
-        """Return the number of live and unfreed deleted keys in a range; it differs by member."""
+        """Return the number of keys in a range, including deleted keys that are still in memory.
+
+        The result may differ between members, because each frees deleted keys at its own pace.
+        """
         return self.count(begin, end) + self._deleted_keys.count(begin, _stop(begin, end))
 
     def count(self, begin: bytes, end: bytes) -> int:
@@ -197,7 +201,7 @@ class MvccStore:
         return count
 
     def written_at(self, revision: int) -> tuple[Record, ...]:
-        """Return the records written at `revision`, which must be after `floor`."""
+        """Return the records written at `revision`, which must be newer than the oldest kept."""
         entry = self._log[revision - self.revision - 1]
         return entry if isinstance(entry, tuple) else (entry,)
 
@@ -293,8 +297,9 @@ class MvccStore:
         self.floor = max(self.floor, revision - 1)
 
     def retains(self, size: int) -> bool:
-        """Return whether the events of the compacted revision, with the records that they have
-        replaced, take more memory than `size`.
+        """Return whether the events of the compacted revision keep over `size` bytes in memory.
+
+        That includes the older records that these events have replaced.
         """
         events = self.written_at(self.compacted) if self.floor < self.compacted else ()
         sizes = (len(self.at(key_of(each), self.floor) or b"") + OVERHEAD for each in events)
@@ -351,13 +356,16 @@ class MvccStore:
         return made
 
     def load(self, records: list[Record]) -> None:
-        """Add keys that existed at `floor`."""
+        """Add the `records` of keys as they were at `floor`, the oldest revision that is kept."""
         self._offset += _footprint(records)
         for each in records:
             self._add(key_of(each), each, lease_of(each))
 
     def replay(self, records: list[Record]) -> None:
-        """Add records of the history in their order; `commit` the last revision afterwards."""
+        """Rebuild the history from `records`, which are in the order in which they were written.
+
+        After the last call, the caller must `commit` the last revision.
+        """
         self._offset += _footprint(records)
         for each in records:
             key = key_of(each)
@@ -372,7 +380,7 @@ class MvccStore:
             self.pending.append((key, each, None))
 
     def restored(self, written: int) -> None:
-        """Finish loading a snapshot: set the counter `written` to the snapshot's value."""
+        """Finish loading a snapshot; `written` is its count of the bytes that were ever written."""
         self.written, self._offset = written, self.footprint - written
 
 
@@ -403,12 +411,13 @@ class StoreView:
     def keys(self, revision: int) -> Iterator[Record]:
         """Yield the records of all keys at `revision`, by key.
 
-        A page whose keys did not exist then yields one empty record, so that the caller can pause.
+        For each page of keys of which none existed at `revision`, yield `b""`, so that the caller
+        can pause.
         """
         for page in self.pages(revision):
             yield from page or (b"",)
 
     def history(self) -> Iterator[Record]:
-        """Yield the records of all events after `floor`, in order."""
+        """Yield the records of all events after `floor`, the oldest revision kept, in order."""
         for revision in range(self.floor + 1, self.revision + 1):
             yield from self.store.written_at(revision)

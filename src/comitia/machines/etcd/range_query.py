@@ -45,10 +45,11 @@ def validate(request: Range) -> None:
 def select(
     store: MvccStore, request: Range, newest: int, page: int = _NEVER
 ) -> SlicedWork[tuple[list[Record], int, bytes]]:
-    """Return the matching records, the number left out, and the encoded `more` and `count`.
+    """Execute a Range; return its records, the number left out, and encoded `more` and `count`.
 
-    A request without a revision reads `newest`.  A plain ascending range returns at most `page`
-    records; those left out are the next ones by key.
+    A request without a revision reads the revision `newest`.  An ascending range without filters or
+    a sort target returns at most `page` records; the records left out are those that follow in key
+    order.
     """
     key, end = request.key, request.range_end
     revision = request.revision if request.revision > 0 else newest

@@ -1,4 +1,7 @@
-"""Pages of records, for the reads that run in slices: see `comitia.machines.sliced_work`."""
+"""Splits records into short lists (pages), so that a long read can pause after each page.
+
+See `comitia.machines.sliced_work`.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +33,7 @@ def bounded_pages_of(records: Iterable[bytes]) -> Iterator[list[bytes]]:
 
 
 def collect(pages: Iterable[list[T]], limit: int | None = None) -> SlicedWork[list[T]]:
-    """Concatenate `pages` into a list of at most `limit` items, one page per slice."""
+    """Concatenate `pages` into a list of at most `limit` items; pause after each page."""
     found: list[T] = []
     for page in pages:
         found += page
@@ -47,7 +50,7 @@ def sort_pages(
     reverse: bool = False,
     limit: int | None = None,
 ) -> SlicedWork[list[T]]:
-    """Sort the items of `pages` in slices, stably, and return the first `limit` of them."""
+    """Sort the items of `pages` stably, pausing after each page; return the first `limit` items."""
     runs: list[list[Any]] = []
     for page in pages:
         runs.append(sorted(page, key=key, reverse=reverse)[:limit])  # type: ignore[type-var,arg-type]

@@ -102,7 +102,8 @@ def _writes(branch: list[RequestOp]) -> tuple[set[bytes], list[Delete]]:
 def _overlap(puts: dict[bytes, int], deletes: list[tuple[Delete, int]]) -> bool:
     """Return whether one operation deletes a key that another puts.
 
-    Nested transactions may have 100,000 of each, so this looks at one key for each deletion.
+    Nested transactions may have 100,000 puts and as many deletions, so this compares each deletion
+    with only one key.
     """
     keys = sorted(puts)
     ends = list(accumulate(len(list(run)) for _, run in groupby(keys, puts.__getitem__)))
@@ -143,7 +144,10 @@ def plan(store: MvccStore, leases: Container[int], request: Txn) -> Plan:
 
 
 def _plan(store: MvccStore, request: Txn, steps: list[Step]) -> Plan:
-    """Return the plan, and add its steps at any depth to `steps`."""
+    """Evaluate the comparisons; return whether they hold, and the steps of the chosen branch.
+
+    Also append these steps, including those of nested transactions, to `steps`.
+    """
     held = True
     for compare in request.compare:
         if compare.range_end:
@@ -249,6 +253,6 @@ def execute(store: MvccStore, made: Plan) -> bytes:
 
 
 def header(revision: int) -> bytes:
-    """Return the header of the response to one step; that of a nested transaction has 0."""
+    """Encode the header of the response to one step; `revision` is 0 for a nested transaction."""
     field = b"\x18" + varint(revision) if revision else b""
     return b"\n%c%b" % (len(field), field)

@@ -256,7 +256,7 @@ class LockMachine:
         return replies
 
     def has_news(self, name: bytes, since: int) -> bool:
-        """Return whether session `name` has ended, or has a claim with a number above `since`."""
+        """Return whether session `name` has ended, or holds a fencing token above `since`."""
         session = self._state.sessions.get(name)
         return session is None or any(each.number > since for each in session.claims.values())
 
@@ -282,14 +282,14 @@ class LockMachine:
         return [b"EXPIRE", name, b"%d" % renewal]
 
     def facts(self) -> Mapping[str, str]:
-        """Return the amount of stored data, if there is any."""
+        """Return the numbers of sessions, resources and counters, leaving out those that are 0."""
         state = self._state
         sizes = len(state.sessions), len(state.places), len(state.counters)
         named = zip(("sessions", "places", "counters"), sizes, strict=True)
         return {name: str(size) for name, size in named if size}
 
     def listen(self, hear: Callable[[Sequence[bytes]], None] | None) -> None:
-        """Call `hear` after each batch with the sessions that have ended or got a new number."""
+        """Call `hear` after each batch with the sessions that ended or got a new fencing token."""
         self._on_news = hear
 
     def forget(self, origin: int) -> None:

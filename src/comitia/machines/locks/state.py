@@ -98,7 +98,7 @@ class LockTable:
         """
 
     def _grant(self, claims: Iterable[LockClaim]) -> None:
-        """Give the next number to all of `claims`.
+        """Grant all of `claims`, with one new number (fencing token) that they share.
 
         The number is also at least cluster time multiplied by `PER_MS`.  So numbers keep growing
         when an operator restores a backup that lacks the last ones, or starts a new cluster without
@@ -110,7 +110,7 @@ class LockTable:
             self.woken[claim.session.name] = None
 
     def resume(self) -> None:
-        """After a restore, move numbers and counters beyond any issued since the backup.
+        """After a restore, move fencing tokens and counters beyond any issued since the backup.
 
         Sessions can no longer be renewed, because their programs may trust locks that the backup
         lacks.
@@ -149,7 +149,10 @@ class LockTable:
             self.renewed[name] = None
 
     def session(self, name: bytes) -> LockSession:
-        """Return an existing session; raises Refused if it has ended."""
+        """Return the session `name`.
+
+        Raises LockCommandError if it has ended or is from a backup.
+        """
         session = self.sessions.get(name)
         if session is None or not session.renewal:
             raise LockCommandError("NOSESSION this session has ended, and all that it held is free")
@@ -176,9 +179,10 @@ class LockTable:
         value: bytes,
         now: bool,
     ) -> LockClaim | None:
-        """Make a claim of session `name` on resource `at`, or return the one that `request` made.
+        """Let session `name` claim the resource `at`, and return the claim, granted or waiting.
 
-        With `now`, the claim is made only if it need not wait; otherwise this returns None.
+        `request` is the ID of the request: a repeated request returns the same claim.  With `now`,
+        a HOLD that would have to wait makes no claim, and returns None.
         """
         session = self.session(name)
         claim = session.claims.get(request)
@@ -205,7 +209,10 @@ class LockTable:
         return claim
 
     def drop(self, name: bytes, request: int) -> bool:
-        """Release a claim, or cancel its request if that comes later; return whether it existed."""
+        """Release the claim that `request` made; return whether there was such a claim.
+
+        If there was none, the request is refused when it arrives later.
+        """
         session = self.session(name)
         claim = session.claims.pop(request, None)
         if claim is None:
@@ -231,7 +238,10 @@ class LockTable:
                 del self.places[place.name]
 
     def _grant_waiting(self, place: LockResource, changed: bool = False) -> None:
-        """Grant the claims whose turn has come; renumber the watchers if the holders `changed`."""
+        """Grant the waiting claims on the resource `place` that can be granted now.
+
+        If its holders change, here or before the call (`changed`), its watchers get a new number.
+        """
         if place.kind == "MEET" and len(place.waiters) >= place.size:
             self._grant(place.waiters)
             place.holders |= place.waiters
@@ -250,6 +260,6 @@ class LockTable:
         return max(self.counters.get(name, 0), self.floor)
 
     def count(self, name: bytes, by: int) -> int:
-        """Add `by` to a counter and return it."""
+        """Add `by` to a counter and return its new value."""
         value = self.counters[name] = self.counted(name) + by
         return value

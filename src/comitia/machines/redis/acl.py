@@ -87,12 +87,18 @@ class AclUser(msgspec.Struct, frozen=True, array_like=True):
     """
 
     def row(self) -> tuple[object, ...]:
-        """Return the fields for a snapshot; without SASL keys, in the form of older versions."""
+        """Return the user's fields for a snapshot.
+
+        A user without SASL keys has the format that older versions read.
+        """
         *fields, _, _ = msgspec.structs.astuple(self)
         return *fields, [each.row() for each in self.selectors], *[self.sasl] * bool(self.sasl)
 
     def uses(self, service: str) -> bool:
-        """Return whether a rule such as `+@zookeeper` grants `service`; `+@all` does not."""
+        """Return whether the user has the rule `+@service`, such as `+@zookeeper`.
+
+        The rule `+@all` does not grant a service.
+        """
         return any(b"+@" + service.encode() in rules.commands for rules in self.each)
 
     @property
@@ -259,7 +265,10 @@ _ACCESS_BY_KEY = {
 
 
 def _key_access(command: Command, args: Sequence[bytes], position: int) -> str:
-    """Return the access (READ, WRITE or BOTH) that `command` needs for its key `position`."""
+    """Return the access (READ, WRITE or BOTH) that `command` needs to one of its keys.
+
+    `position` is the index of that key among the command's keys.
+    """
     if command.name in _ACCESS_BY_KEY:
         return _ACCESS_BY_KEY[command.name][position > 0]
     if command.name == "SET":

@@ -1,8 +1,9 @@
 """Blocking commands: how a command such as BLPOP waits if it finds nothing.
 
 The state machine never waits.  It executes such a command as in a transaction: it takes an
-available element, or replies that there is none.  The client's member retries whenever one of the
-command's keys has received elements: see `comitia.frontends.redis.blocked_clients`.
+available element, or replies that there is none.  The member to which the client is connected
+retries the command whenever one of the command's keys has received elements: see
+`comitia.frontends.redis.blocked_clients`.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ Args = Sequence[bytes]
 
 @dataclass(frozen=True, slots=True)
 class BlockingSpec:
-    """Describes how a command blocks, as functions of its arguments and perhaps a `Keyspace`."""
+    """The callbacks that say how a command blocks: for how long, on which keys, and until when."""
 
     ms: Callable[[Args], int | None]
     """Returns the timeout in ms: 0 for no limit, None if the command does not block.

@@ -185,7 +185,7 @@ class CommandTable:
             self._commands[name] = self._commands[name.lower()] = wrapped
 
     def help(self, name: str, *, since: str) -> None:
-        """Declare the subcommand HELP of `name`, which shows the usage lines of its functions."""
+        """Declare the subcommand HELP of `name`, which lists the usage of all its subcommands."""
         container = self._commands[name.encode()]
 
         def function(subject: Any, args: Sequence[bytes]) -> Reply:
@@ -218,7 +218,10 @@ class CommandTable:
         return command.subcommands.get(sub) if command is not None and sub else command
 
     def quick(self) -> dict[bytes, Command]:
-        """Return the commands without subcommands by name, in both cases, for fast paths."""
+        """Return the commands that have no subcommands, by upper-case and by lower-case name.
+
+        Fast paths use this dict for their lookups.
+        """
         return {name: c for name, c in self._commands.items() if not c.subcommands}
 
     def find(self, args: Sequence[bytes]) -> Command | Failure:

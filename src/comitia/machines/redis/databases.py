@@ -165,17 +165,17 @@ class Databases:
             self.scripts.libraries.unload()
 
     def _wake(self, sessions: Sequence[bytes]) -> None:
-        """Wake the blocked clients of these lock sessions, by touching their pseudo-keys."""
+        """Wake the clients that wait on these lock sessions: report a change of `session_key`."""
         for listener in self.listeners:
             for name in sessions:
                 listener.on_touch((0, session_key(name)))
 
     def exists(self, place: DatabaseKey) -> bool:
-        """Return whether the key at `place` exists."""
+        """Return whether the key `place`, a pair of database number and key, exists."""
         return self[place[0]].value(place[1]) is not None
 
     def has_deadline(self, place: DatabaseKey) -> bool:
-        """Return whether the key at `place` will expire."""
+        """Return whether the key `place`, a pair of database number and key, has an expiry time."""
         return self[place[0]].deadline(place[1]) is not None
 
     def publish(self, channel: bytes, message: bytes, sharded: bool = False) -> None:
@@ -215,17 +215,20 @@ class Databases:
         return as_chunk(head)
 
     def _settings(self) -> Settings:
-        """Return the replicated settings, in the form of the end of a `SnapshotHeader`."""
+        """Return the replicated settings, as the last fields of a `SnapshotHeader`."""
         users = tuple(user.row() for _, user in sorted(self.users.items()))
         return self.events, users, self.limit, self.most_elements
 
     def snapshot(self) -> Iterator[bytes]:
-        """Return a snapshot of the current state as chunks; only one at a time."""
+        """Return a snapshot of the current state as chunks; only one may be read at a time."""
         rest = [self.scripts.snapshot(COUNT), self._coordination()]
         return _chained(self._head(), [*(db.snapshot() for db in self._used.values()), *rest])
 
     def _coordination(self) -> Iterator[bytes]:
-        """Return the lock state as chunks of a pseudo-database; none if locks were never used."""
+        """Return the snapshot chunks of the lock service; no chunks if it was never used.
+
+        They are stored like the chunks of a database, under a reserved database number.
+        """
         if not self.coordination.used:
             return iter(())
         parts = self.coordination.snapshot()

@@ -2,8 +2,8 @@
 
 A client that requests all elements of a large value makes all others wait, so operators can limit
 the size.  The limit is replicated.  The state machine itself refuses commands that might add to a
-value at the limit, equally on all members, also in scripts and transactions.  A single command may
-exceed the limit.
+value at the limit, equally on all members, also in scripts and transactions.  One command that adds
+many elements may still take a value from below the limit to above it.
 """
 
 from __future__ import annotations

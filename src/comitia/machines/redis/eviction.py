@@ -85,7 +85,11 @@ def victims(db: Keyspace, args: Args) -> Reply:
 
 
 def _pick_victims(db: Keyspace, first: int, volatile: bool, count: int) -> list[bytes]:
-    """Pick `count` keys from shard `first` on, by LRU if tracked; `volatile`: with deadlines."""
+    """Pick up to `count` keys to evict, searching from shard `first` on.
+
+    With an LRU policy, these are the least recently used of a sample.  With `volatile`, only keys
+    that have a deadline are candidates.
+    """
     lru, number = db.databases.lru, db.number
     if lru is None:
         return [*islice(_of_shards(db, first, volatile), count)]
@@ -94,6 +98,9 @@ def _pick_victims(db: Keyspace, first: int, volatile: bool, count: int) -> list[
 
 
 def _of_shards(db: Keyspace, first: int, volatile: bool) -> Iterator[bytes]:
-    """Yield the keys of all shards from `first` on, which is as good as a random order."""
+    """Yield all keys, shard by shard from shard `first` on; with `volatile`, only expiring keys.
+
+    Keys are sharded by hash, so this order is as good as random.
+    """
     for index in range(first, first + SHARDS):
         yield from db.volatile_keys(index % SHARDS) if volatile else db.visible(index % SHARDS)

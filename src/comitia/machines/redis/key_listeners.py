@@ -16,7 +16,10 @@ DatabaseKey = tuple[int, bytes]
 
 
 def session_key(session: bytes) -> bytes:
-    """Return the pseudo-key of database 0 that is touched to wake a lock session's client."""
+    """Return the made-up key, in database 0, on which the client of a lock session blocks.
+
+    Reporting a change of this key to the listeners wakes the client.
+    """
     return b"comitia:session:" + session
 
 
@@ -27,8 +30,9 @@ class KeyListener(Protocol):
         """Called when the key at `place` is written, removed or given another deadline."""
 
     def on_replace(self, number: int, there: Callable[[bytes], bool]) -> None:
-        """Called when database `number` is flushed or swapped; `there` tests whether a key exists
-        before or after that.
+        """Called when database `number` is flushed or swapped.
+
+        `there(key)` returns whether the key existed before that change or exists after it.
         """
 
 
@@ -64,11 +68,11 @@ class BatchEvents:
         return bool(self.touched or self.replaced or self.missed)
 
     def on_touch(self, place: DatabaseKey) -> None:
-        """Note a change at `place`."""
+        """Record that the key `place` has changed."""
         self.touched[place] = None
 
     def on_replace(self, number: int, there: Callable[[bytes], bool]) -> None:
-        """Note that database `number` was replaced."""
+        """Record that database `number` was flushed or swapped."""
         self.replaced.add(number)
 
 
@@ -89,11 +93,11 @@ class ChangedKeys:
         return self.everything or bool(self.keys)
 
     def on_touch(self, place: DatabaseKey) -> None:
-        """Note a change at `place`."""
+        """Record that the current command has changed the key `place`."""
         changed = self.keys.setdefault(place[1], [])
         if self.by not in changed[-1:]:
             changed.append(self.by)
 
     def on_replace(self, number: int, there: Callable[[bytes], bool]) -> None:
-        """Note that database `number` was replaced."""
+        """Record that a database was flushed or swapped, which invalidates all cached keys."""
         self.everything = True

@@ -117,7 +117,7 @@ class Keyspace:
         return found
 
     def deadline(self, key: bytes) -> int | None:
-        """Return the deadline of the visible `key`, in ms, or None."""
+        """Return the expiry time of `key` in ms, or None if it has none."""
         return self._deadlines.get(crc32(key) & _MASK, _NONE).get(key)
 
     def expired(self, key: bytes) -> bool:
@@ -138,7 +138,7 @@ class Keyspace:
         return len(self._queue)
 
     def visible(self, index: int) -> list[bytes]:
-        """Return the visible keys of shard `index`, in the order they were added."""
+        """Return the unexpired keys of shard `index`, in the order they were added."""
         if index not in self._deadlines:
             return list(self._shards[index])
         now, deadlines = self.time_ms, self._deadlines[index]
@@ -193,7 +193,9 @@ class Keyspace:
         stop: int,
         otherwise: Callable[[Sequence[Sequence[bytes]]], Sequence[Reply]],
     ) -> list[Reply]:
-        """Execute commands `start` to `stop` in the C extension; `otherwise` is its fallback.
+        """Execute `commands[start:stop]` in the C extension, and return their replies.
+
+        The extension calls `otherwise` for the commands that it cannot execute itself.
 
         `extension/keys.h` reimplements the simple cases of `value`, `put` and `remove`.
         """
@@ -235,7 +237,10 @@ class Keyspace:
             self._touch(key)
 
     def take(self, key: bytes) -> Value | None:
-        """Remove `key` and return its value, unshared from any snapshot; None if it is missing."""
+        """Remove `key` and return its value, or None if it is missing.
+
+        A value that a snapshot still uses is copied, so the caller may change the result.
+        """
         value = self.value(key)
         if isinstance(value, Container):
             value = self.writable(key, type(value))
@@ -243,7 +248,7 @@ class Keyspace:
         return value
 
     def remove(self, key: bytes) -> bool:
-        """Remove `key`; return whether it was visible."""
+        """Remove `key`; return whether it existed and had not expired."""
         index = crc32(key) & _MASK
         if key not in self._shards[index]:
             return False
@@ -264,7 +269,7 @@ class Keyspace:
             self._touch(key)
 
     def persist(self, key: bytes) -> bool:
-        """Remove the deadline of the visible `key`; return whether it had one."""
+        """Remove the deadline of `key`, which must not have expired; return whether it had one."""
         self._writable(crc32(key) & _MASK)
         had = self._clear_deadline(key)
         if had and self._listeners:
@@ -296,7 +301,7 @@ class Keyspace:
             listener.on_touch((self.number, key))
 
     def note(self, event: str, key: bytes) -> None:
-        """Publish a secondary keyspace event of the stream at `key`, such as `xgroup-create`."""
+        """Publish an extra keyspace event, such as `xgroup-create`, for the stream at `key`."""
         if self.databases.notifier is not None:
             self.databases.notifier.note(event, (self.number, key))
 
@@ -346,7 +351,7 @@ class Keyspace:
     # -- snapshots and digests
 
     def snapshot(self) -> Iterator[bytes]:
-        """Return a copy-on-write snapshot, about one chunk per shard; only one at a time."""
+        """Return a copy-on-write snapshot, about one chunk per shard; read only one at a time."""
         frozen = self._frozen = dict(enumerate(self._shards))
         return self._chunks(frozen, self._deadlines.copy())
 
@@ -392,7 +397,7 @@ class Keyspace:
         return digest.digest()
 
     def _first_digest(self) -> bytes:
-        """Return the digest as the first release computed it, for its members and its backups."""
+        """Return the digest in the first release's format, to match its members and backups."""
         digest = blake2b(as_chunk(self.time_ms), digest_size=32)
         for index, shard in enumerate(self._shards):
             deadlines = self._deadlines.get(index, _NONE)

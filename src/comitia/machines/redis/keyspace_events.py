@@ -45,7 +45,7 @@ _NAMES = """
 
 
 def _table() -> dict[bytes, tuple[str, str]]:
-    """Return the class and name of the event that each command causes."""
+    """Return, by command name, the keyspace event that it causes: (class letter, event name)."""
     table: dict[bytes, tuple[str, str]] = {}
     for line in filter(str.strip, _NAMES.replace("\n", "|").split("|")):
         kind, event, *commands = line.split()
@@ -89,14 +89,14 @@ class KeyspaceNotifier:
         self._noted: list[Event] = []
 
     def on_touch(self, place: DatabaseKey) -> None:
-        """Note a change at `place`."""
+        """Record that the current command has changed the key `place`."""
         self._touched.append(place)
 
     def on_replace(self, number: int, there: Callable[[bytes], bool]) -> None:
         """Do nothing: an emptied or swapped database causes no event."""
 
     def note(self, event: str, place: DatabaseKey) -> None:
-        """Queue a secondary event of a stream, to be published after the command's own events."""
+        """Queue an additional event of a stream, to be published after the command's own events."""
         self._noted.append(("t", event, place))
 
     def expired(self) -> None:

@@ -1,8 +1,8 @@
 """Builds a large value step by step, with commands that are each short enough for the log.
 
-The value grows under a temporary name, which expires if no more steps follow, and gets its own name
-when it is complete.  So no client sees a part of it.  A client that does not know whether a step
-was executed begins again under a new name, and so adds no element twice.
+The value grows under a temporary key, which expires if no more steps follow, and is renamed to its
+final key when it is complete.  So no client sees a partial value.  A client that does not know
+whether a step was executed begins again under a new temporary key, and so adds no element twice.
 """
 
 from __future__ import annotations
@@ -33,9 +33,10 @@ def steps(name: bytes, value: Container) -> Iterator[list[Command]]:
 
 
 def count_command(name: bytes, value: Container) -> Command:
-    """Return the command that counts the elements built under `name`.
+    """Return the command, such as LLEN, that counts the elements at the temporary key `name`.
 
-    Send it before the last step: with `maxmemory`, this key may have been removed.
+    Send it before the last step, to check that the value is complete: with `maxmemory`, the
+    temporary key may have been evicted.
     """
     return [_COUNTS[value.kind], name]
 
@@ -88,7 +89,7 @@ def _commands(name: bytes, value: Container) -> Iterator[Command]:
 
 
 def _added(head: Command, elements: Iterable[Command]) -> Iterator[Command]:
-    """Yield commands that begin with `head` and add `elements`, about half a step in each."""
+    """Yield commands that begin with `head` and add `elements`, about `STEP` / 2 bytes in each."""
     command, size = [*head], 0
     for element in elements:
         length = sum(map(len, element)) + 5 * len(element)

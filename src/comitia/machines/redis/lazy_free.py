@@ -1,8 +1,8 @@
 """Frees large deleted values incrementally: freeing a million elements at once takes 100 ms.
 
-A deleted container queues its rows here, and a flushed database its shards.  Each batch and each
-turn of a node frees some of them.  This concerns the memory of the process and no replicated state,
-so all containers share one queue.
+A deleted container (such as a hash or a stream) queues its chunks of elements here, and a flushed
+database queues its shards.  The node frees some of them with each batch, and some between batches.
+This concerns the memory of the process and no replicated state, so all containers share one queue.
 """
 
 from __future__ import annotations
@@ -16,13 +16,13 @@ _parts: list[Any] = []
 
 
 def free_later(parts: list[Any]) -> None:
-    """Queue `parts` to be freed by later calls of `free`, unless there are only a few."""
+    """Queue `parts`, the chunks of a deleted value, for `free`; a short list is not queued."""
     if len(parts) > FEW:
         _parts.extend(parts)
 
 
 class LazilyFreed:
-    """A base class for containers whose rows are freed incrementally after their deletion."""
+    """A base class for containers that free their chunks (`_rows`) gradually once deleted."""
 
     __slots__ = ()
     _rows: list[Any]
@@ -33,6 +33,6 @@ class LazilyFreed:
 
 
 def free() -> None:
-    """Free some queued parts; a longer queue is drained faster, so that it cannot pile up."""
+    """Free some of the queued chunks of deleted values; more of them if the queue is long."""
     if _parts:
         del _parts[-max(FEW, len(_parts) >> 5) :]

@@ -1,12 +1,12 @@
 """Tracks recently used keys, for the LRU eviction policies.
 
-All members learn of writes from the log.  Only the member that serves a read knows of it, so from
-time to time it reports the keys in the log, by the command USED.  So the leader can find the keys
-that clients no longer use.  Their eviction is in the log, so these records need not be equal on all
-members, nor be part of snapshots.
+All members learn of writes from the log.  Only the member that serves a read knows of that read, so
+from time to time it appends a USED command with the keys read to the log.  So the leader can find
+the keys that clients no longer use.  Evictions go through the log, too, so the trackers need not be
+equal on all members, nor be part of snapshots.
 
-The tracker keeps two generations of key hashes; once the young set is full, it replaces the old
-one.
+The tracker keeps two sets of key hashes, a young and an old one; once the young set is full, it
+replaces the old set.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ class LruTracker:
         """The size at which the younger set replaces the older."""
 
     def on_touch(self, place: DatabaseKey) -> None:
-        """Note a write at `place`."""
+        """Mark the key `place` as recently used."""
         self._young.add(hash(place))
         if len(self._young) > self.most:
             self._old, self._young = self._young, set()
@@ -51,10 +51,10 @@ class LruTracker:
             self._read |= dict.fromkeys(each for each in places if hash(each) not in self._young)
 
     def take_unreported(self) -> list[DatabaseKey]:
-        """Return the recently read keys that should be reported in the log, and clear them.
+        """Return the keys read on this member since the last call, for a USED command in the log.
 
-        They count as used on this member at once, because it may pick keys to evict before the
-        report is applied.
+        The keys count as used on this member at once, because it may pick keys to evict before that
+        command is applied.
         """
         found, size = [], 0
         for place in islice(self._read, REPORT_KEYS):
@@ -68,6 +68,6 @@ class LruTracker:
         return found
 
     def age(self, place: DatabaseKey) -> int:
-        """Return 0 for a recently used key, 1 for one used before that, otherwise 2."""
+        """Return a key's age: 0 if it is in the young set, 1 in the old set, 2 in neither."""
         fingerprint = hash(place)
         return 0 if fingerprint in self._young else 1 if fingerprint in self._old else 2

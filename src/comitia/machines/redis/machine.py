@@ -42,7 +42,7 @@ def flush_interval(count: int) -> int:
 
 
 def _bounds(level: int) -> dict[bytes, tuple[Function, int, int]]:
-    """Build the dispatch table of a feature level: by name, function and least and most words."""
+    """Return the commands of a feature level by name, as (function, min words, max words)."""
     bounds = {}
     for name, command in DATA.quick().items():
         if command.level <= level:
@@ -155,7 +155,10 @@ class Redis:
                     yield db.number, key
 
     def untold(self) -> list[Sequence[bytes]]:
-        """Return USED commands for the log, which report the keys that clients here have read."""
+        """Return USED commands to append to the log, with the keys recently read on this member.
+
+        They let LRU eviction on the other members take these reads into account.
+        """
         lru = self._databases.lru
         found: dict[int, list[bytes]] = {}
         for number, key in lru.take_unreported() if lru is not None else ():
@@ -224,7 +227,7 @@ class Redis:
         return replies
 
     def _execute_other(self, args: Sequence[bytes]) -> Reply:
-        """Execute a command that missed the dispatch table, such as one with a database prefix."""
+        """Execute a command that the fast lookup missed, such as one with a database prefix."""
         db, rest = split_database(self._db, args)
         found = _BOUNDS[self._databases.cluster.level].get(rest[0])
         if found is not None and found[1] <= len(rest) <= found[2]:
@@ -237,7 +240,7 @@ class Redis:
         return self._databases.next_deadline() <= now_ms
 
     def forget(self, origin: int) -> None:
-        """Drop the watches of clients of `origin`."""
+        """Drop the WATCHes of all clients of the member `origin`."""
         self._databases.watches.forget(origin)
 
     @property
@@ -269,7 +272,7 @@ class Redis:
         return tuple(command[:2]) == (b"COORDINATION.DO", b"RENEW")
 
     def expire(self, name: bytes, renewal: int) -> Sequence[bytes] | None:
-        """Return the command that ends a session which was not renewed again."""
+        """Return the command that ends a lock session, unless it was renewed after `renewal`."""
         words = self._databases.coordination.expire(name, renewal)
         return words and [b"COORDINATION.DO", *words]
 
@@ -309,7 +312,10 @@ class Redis:
 
     @property
     def is_heard(self) -> bool:
-        """Whether a callback is registered that needs each batch to be applied without delay."""
+        """Whether a callback is registered for key changes, published messages or invalidations.
+
+        If so, each batch must be applied without delay.
+        """
         return any(
             each is not None for each in (self._on_events, self._on_publish, self._on_invalidation)
         )

@@ -30,7 +30,10 @@ def parse_count(args: Sequence[bytes], extra: bytes = b"") -> tuple[int, bool]:
 
 
 def pick_indexes(rng: DeterministicRng, count: int, size: int) -> list[int]:
-    """Pick `count` distinct indexes below `size`; if negative, `-count` with repetitions."""
+    """Pick up to `count` distinct random indexes below `size`.
+
+    If `count` is negative, pick `-count` indexes, which may repeat.
+    """
     if count >= 0:
         return rng.positions(count, size)
     if -count > MOST:

@@ -25,7 +25,10 @@ class DeterministicRng:
         return (z ^ z >> 31) * limit >> 64
 
     def positions(self, count: int, size: int) -> list[int]:
-        """Return `count` distinct random indexes below `size`; all, in order, if too few."""
+        """Return `count` distinct random indexes below `size`.
+
+        If `count` is `size` or more, return all indexes in order.
+        """
         if count >= size:
             return [*range(size)]
         chosen: dict[int, None] = {}

@@ -1,8 +1,8 @@
 """Encodes keys as snapshot chunks of a few milliseconds' work each, and decodes them again.
 
-A chunk holds keys of one shard.  Strings are whole; a container with several pieces has each one in
-a chunk of its own.  Chunks and their keys have the order of the shard, so a restored shard has its
-keys in the same order.
+A chunk holds keys of one shard.  A string is never split.  A large container, such as a hash, is
+split by `Container.pieces` over several chunks.  Chunks and their keys have the order of the shard,
+so a restored shard has its keys in the same order.
 """
 
 from __future__ import annotations

@@ -14,7 +14,7 @@ Hunt, Konar, Junqueira and Reed, "ZooKeeper: Wait-free coordination for Internet
 | `bulk_import.py` | the requests with which an import stores and checks many nodes |
 | `machine.py` | the commands of the log, and snapshots |
 
-**Left out**: quotas of subtrees of subtrees, and `reconfig`.
+**Left out**: quotas of subtrees, and `reconfig`.
 
 **Differs**: the log carries requests, not their effects, and every member executes them.  A zxid
 grows with cluster time instead of an epoch, so it also grows when a backup is restored.

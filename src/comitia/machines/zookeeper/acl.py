@@ -99,8 +99,10 @@ def _users(identities: Iterable[Identity]) -> list[bytes]:
 
 
 def _creators(client: bytes) -> list[Identity]:
-    """Return the identities to which the ACL scheme `auth` expands.  The login user counts only if
-    there is no more specific identity, because other programs may share it.
+    """Return the identities of `client` to which the ACL scheme `auth` expands.
+
+    The cluster user as which the client has logged in counts only if the client has no `digest` or
+    `sasl` identity, because other programs may share that user.
     """
     identities = decode_identities(client)
     own = [each for each in identities if each[0] in (b"digest", SASL)]
@@ -109,7 +111,10 @@ def _creators(client: bytes) -> list[Identity]:
 
 
 def _has_default(scheme: bytes, name: bytes) -> bool:
-    """Return whether this is the `default` user's digest, as feature level 2 stored it in ACLs."""
+    """Return whether an ACL entry is a `digest` identity of the cluster's user `default`.
+
+    Feature level 2 stored such entries in ACLs.
+    """
     return scheme == b"digest" and name.startswith(DEFAULT + b":")
 
 
@@ -177,8 +182,10 @@ def permissions(acl: bytes, client: bytes) -> int:
 
 
 def redact(acl: bytes, client: bytes) -> bytes:
-    """Return a stored `acl` as getACL shows it to `client`: password digests are masked, except for
-    an administrator; that of the cluster's password is shown only to `super`.
+    """Return a stored `acl` as getACL shows it to `client`, with password digests masked.
+
+    A client with the ADMIN permission sees the digests, except that of the cluster's password,
+    which only the identity `super` sees.
     """
     identities = decode_identities(client)
     if acl == OPEN or SUPER in identities:

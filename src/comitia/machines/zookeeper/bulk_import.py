@@ -90,7 +90,10 @@ _decode: Final = msgspec.msgpack.Decoder(Annotated[list[Znode], msgspec.Meta(max
 
 
 def counter_of(cversion: int, children: int) -> int:
-    """Derive the low 31 bits of the sequence counter: cversion counts creations and deletions."""
+    """Return the low 31 bits of a node's counter for sequential children, derived from its Stat.
+
+    The counter counts only the creations of children, while `cversion` also counts deletions.
+    """
     return (cversion + children & 0xFFFF_FFFF) >> 1
 
 
@@ -116,7 +119,11 @@ def load(tree: DataTree, session: bytes, fields: tuple[Any, ...]) -> bytes:
 
 
 def _store(tree: DataTree, node: Znode) -> None:
-    """Create or overwrite a node.  Its zxids are capped at the tree's; its counter never drops."""
+    """Create or overwrite a node.
+
+    Its zxids are capped at the tree's current zxid, and its counter for sequential children never
+    decreases.
+    """
     path, now = node.path, tree.zxid
     if (path + b"/").startswith(RESERVED + b"/") or (path == b"/" and node.life):
         raise KeeperError(BAD_ARGUMENTS)
@@ -155,7 +162,10 @@ def _store(tree: DataTree, node: Znode) -> None:
 
 
 def _adopt(tree: DataTree, path: bytes) -> None:
-    """Count a new child in its parent.  The parent's counter and pzxid include it already."""
+    """Update the Stat of the parent of `path` for an imported child.  Raises KeeperError.
+
+    The parent's imported sequence counter and pzxid already reflect this child.
+    """
     above, slash, name = path.rpartition(b"/")
     if not slash or above == b"/" or not is_name(name):
         raise KeeperError(BAD_ARGUMENTS)

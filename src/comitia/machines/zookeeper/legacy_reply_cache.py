@@ -2,8 +2,9 @@
 
 At that level a session kept its latest writes.  A member could mark a write after a reconnection as
 a possible retry, and the state machine then returned the stored reply and executed nothing.  That
-loses a write which the client means as a second one, so members no longer mark any.  The state
-machine must still execute marked writes as before, until the command UPGRADE removes the cache.
+loses a write if the client really meant to send the same request twice, so members no longer mark
+writes.  The state machine must still execute marked writes as before, until the command UPGRADE
+removes the cache.
 """
 
 from __future__ import annotations
@@ -68,7 +69,10 @@ def _fingerprint(request: bytes) -> bytes:
 
 
 def reopen(session: SessionRecord, seen: int) -> None:
-    """On a reconnection, allow retries of the writes after the zxid `seen`; none if that is 0."""
+    """On a reconnection, let the writes after the zxid `seen` be answered from the reply cache.
+
+    If `seen` is 0, no write is answered from the cache.
+    """
     writes = session.writes
     session.seen = seen if writes and 0 < seen < _decode(writes[-1]).zxid else 0
 
@@ -93,7 +97,7 @@ def remember(
 def cached_reply(
     session: SessionRecord, tree: DataTree, word: bytes, request: bytes
 ) -> bytes | None:
-    """Return the reply to the write that `request` repeats, if there is one."""
+    """Return the cached reply if `request` is a retry of an earlier write; otherwise None."""
     mark = _fingerprint(request)
     for write in map(_decode, session.writes):
         if write.zxid > session.seen and (write.word, write.request) == (word, mark):

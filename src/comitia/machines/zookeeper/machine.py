@@ -115,7 +115,11 @@ class ZooKeeper:
         origin: int = 0,
         told: OnReplies | None = None,
     ) -> list[Reply]:
-        """Execute `commands` in order; `told` receives each reply after the changes up to it."""
+        """Execute `commands` in order, and return their replies.
+
+        The callback `told` also receives each reply, after the changes of that command and all
+        earlier ones have been published.
+        """
         tree = self.tree
         tree.time_ms = max(time_ms, tree.zxid >> tree.time_bits)
         if tree.overdue(tree.time_ms) is not None:
@@ -145,7 +149,7 @@ class ZooKeeper:
         return replies
 
     def _execute(self, command: Command) -> tuple[bytes, bool]:
-        """Return the reply to `command`, and whether it is prompt."""
+        """Execute `command`; return its reply, and whether that must be delivered at once."""
         tree, prompt = self.tree, True
         try:
             if command[0] not in WRITES:
@@ -200,7 +204,11 @@ class ZooKeeper:
     # -- writes --
 
     def _session(self, name: bytes, attachment: int, serial: int) -> SessionRecord:
-        """Return the session if this write is its connection's next one; raises KeeperError."""
+        """Return the session `name` for a write, and count that write.
+
+        Raises KeeperError if the session has expired, has moved to another connection than
+        `attachment`, or expects another `serial` number.
+        """
         session = self.sessions.get(name)
         if session is None:
             raise KeeperError(EXPIRED)
@@ -299,7 +307,11 @@ class ZooKeeper:
         return RESULT.pack(self.tree.zxid, 0)
 
     def _end(self, name: bytes) -> None:
-        """End a session and delete its ephemeral nodes at one zxid, or gradually if too many."""
+        """End a session, and delete its ephemeral nodes.
+
+        They are all deleted at one zxid; if there are too many for that, later batches delete them
+        gradually.
+        """
         del self.sessions[name]
         self.tree.changes.append((self._next_zxid(), DETACHED, name, b""))
         paths = sorted(self.tree.ephemerals.get(name, ()))
@@ -317,7 +329,7 @@ class ZooKeeper:
         return [(name, each.renewal, each.timeout_ms) for name, each in found if each is not None]
 
     def renews(self, command: Command) -> bool:
-        """Return whether `command` only keeps a session alive, or opens one for reading."""
+        """Return whether `command` only opens, reattaches or renews a session."""
         return command[0] in (b"ALIVE", b"ATTACH", b"OPEN")
 
     def expire(self, name: bytes, renewal: int) -> Command | None:
@@ -350,7 +362,10 @@ class ZooKeeper:
         self._on_changes = tell
 
     def due(self, now_ms: Millis) -> bool:
-        """Return whether an empty container, a TTL node or an orphan is due for deletion."""
+        """Return whether a node is due for deletion, so that a batch is needed.
+
+        That is an empty container, an expired TTL node, or an ephemeral node of an ended session.
+        """
         if self.ending and any(map(self.has_orphans, self.ending)):
             return True
         return self.tree.overdue(now_ms) is not None
@@ -375,7 +390,7 @@ class ZooKeeper:
         return digest.digest()
 
     def snapshot(self) -> Iterator[bytes]:
-        """Return a snapshot as chunks, between which `apply` may run; only one at a time."""
+        """Return a snapshot as chunks, between which `apply` may run; read only one at a time."""
         return chain(self._chunks_of_sessions(), self.tree.snapshot())
 
     def _chunks_of_sessions(self) -> Iterator[bytes]:

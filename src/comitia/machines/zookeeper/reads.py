@@ -78,7 +78,7 @@ def _many_children(
 
 
 def encoded(names: list[bytes]) -> SlicedWork[list[bytes]]:
-    """Encode `names` as a vector of strings, one page per slice; return the parts to join."""
+    """Encode `names` as a vector of strings, pausing after each page; return the bytes to join."""
     pages = [INT.pack(len(names))]
     for at in range(0, len(names), PAGE):
         pages.append(strings(names[at : at + PAGE])[INT.size :])
@@ -100,7 +100,11 @@ def _descendants(tree: DataTree, path: bytes, client: bytes) -> Answer:
 
 
 def _many_descendants(tree: DataTree, path: bytes) -> SlicedWork[bytes]:
-    """Count descendants in slices while the tree changes, like ZooKeeper; a copy is no faster."""
+    """Count the descendants of `path`, pausing after each page; return the encoded count.
+
+    As in ZooKeeper, the tree may change during the count: copying it first would take as long as
+    counting.
+    """
     count, paths = 0, tree.below(path, changing=True)
     while more := len([*islice(paths, PAGE)]):
         count += more

@@ -93,7 +93,11 @@ _NAME: Final = re.compile("[^/\0-\x1f\x7f-\x9f\ud800-\uf8ff\ufff0-\U0010ffff]+")
 
 
 class ExtendedNode(msgspec.Struct, array_like=True, frozen=True, gc=False):
-    """A node with an ACL, a limited life, a wrapped sequence counter, or long data."""
+    """A znode that is stored as an object, because plain bytes do not suffice.
+
+    That is a node with an ACL, a container or TTL node, or one with a wrapped sequence counter or
+    long data.
+    """
 
     data: bytes
     """The node's data, with the length prefix."""
@@ -400,7 +404,7 @@ class DataTree:
     # -- atomic multi
 
     def begin(self) -> int:
-        """Start an undo log; return the mark for `roll_back`."""
+        """Start an undo log; return the current length of `changes`, which `roll_back` takes."""
         self._undo = []
         return len(self.changes)
 
@@ -418,7 +422,10 @@ class DataTree:
     # -- storage, and the indexes derived from the nodes
 
     def _writable(self, above: bytes, name: bytes) -> Directory:
-        """Return the directory `above`, ready for a change of `name`: unshared and undo-logged."""
+        """Return the dict of the children of the path `above`, ready for a change of child `name`.
+
+        The dict is copied if a snapshot shares it, and the old child is saved in the undo log.
+        """
         directory = self._directories.get(above)
         if directory is None:
             directory = self._directories[above] = {}
@@ -448,8 +455,10 @@ class DataTree:
             self._account(path, old, -1, node is None)
 
     def _account(self, path: bytes, node: Node, more: int, permanent: bool) -> None:
-        """Add (`more` is 1) or subtract a node in the totals.  `permanent` is set for a creation or
-        deletion, which also updates `ephemerals`, and unset for a replacement.
+        """Add a node to the tree's size and node count (`more` is 1), or subtract it (-1).
+
+        `permanent` is true for a creation or deletion, which also updates `ephemerals`, and false
+        for a replacement.
         """
         if not isinstance(node, bytes):
             size, owner = len(node.data) - 4, node.stat[44:52]
@@ -497,7 +506,7 @@ class DataTree:
         return _chunks(self._directories.items())
 
     def snapshot(self) -> Iterator[bytes]:
-        """Return a copy-on-write snapshot of the nodes as chunks; only one at a time."""
+        """Return a copy-on-write snapshot of the nodes as chunks; read only one at a time."""
         self._frozen = self._directories.copy()
         return _chunks(_draining(self._frozen))
 
@@ -525,7 +534,7 @@ def _draining(frozen: dict[bytes, Directory]) -> Iterator[tuple[bytes, Directory
 
 
 def _pieces(directory: Directory) -> Iterator[tuple[Directory, int]]:
-    """Yield copies of the parts of a directory, with their approximate bytes."""
+    """Split a dict of child nodes into small dicts; yield each with its approximate bytes."""
     items = iter(directory.items())
     while piece := dict(islice(items, 256)):
         if (size := sum(map(len, piece)) + sum(map(len, piece.values()))) <= CHUNK:

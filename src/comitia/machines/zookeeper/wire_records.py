@@ -109,7 +109,9 @@ def read_string(data: bytes, at: int) -> tuple[bytes, int]:
 
 
 def read_path_and_data(data: bytes, at: int) -> tuple[bytes, bytes, int]:
-    """Read a string and a buffer, which must not be the last field.
+    """Read a path and a data buffer at offset `at`; return both, and the next offset.
+
+    Another field must follow, because this does not check that the buffer is complete.
 
     The buffer keeps its length prefix, which distinguishes a null buffer from an empty one.
     """
@@ -134,7 +136,7 @@ def strings(texts: Collection[bytes]) -> bytes:
 
 
 def failed_step(code: int) -> bytes:
-    """Return the result of a step of a multi that had no effect."""
+    """Encode the result of one operation in a failed multi, with the error `code`."""
     return STEP.pack(-1, False, code) + _pack(code)
 
 

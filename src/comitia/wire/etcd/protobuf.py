@@ -176,7 +176,7 @@ class MessageDescriptor:
         return found
 
     def json_parts(self, parts: Iterable[bytes | memoryview]) -> Iterator[bytes]:
-        """Yield the JSON text of a long message in small steps.
+        """Convert a long binary message, given in `parts`, to JSON; yield the text in fragments.
 
         Each of `parts` must hold whole fields, and the values of a repeated field must be adjacent.
         """

@@ -107,7 +107,10 @@ class Http2Connection:
     )  # fmt: skip
 
     def __init__(self, accept: Callable[[dict[bytes, bytes]], Http2Stream]) -> None:
-        """`accept` creates the stream for a request's headers; it may respond once `received`."""
+        """`accept` is called with each request's headers, and returns a new stream for it.
+
+        The stream may respond once its method `received` has been called.
+        """
         self.streams: dict[int, Http2Stream] = {}
         self.queued = 0
         """The bytes that wait in the queues of all streams."""
@@ -292,11 +295,11 @@ class Http2Connection:
     # -- fast path: a complete request with a short response needs no `Http2Stream`
 
     def admit(self, id: int, block: bytes, size: int) -> dict[bytes, bytes] | None:
-        """Accept a request that arrived with its whole body of `size` bytes; return its headers.
+        """Accept a complete request without `feed`, as a fast path; return its decoded headers.
 
-        Before any more input, the caller must `open` its stream, unless `respond_alone` succeeds.
-        If the result is None, nothing has changed, and `feed` must handle the frames.  Raises
-        Http2Error.
+        The request has the stream `id`, the header `block`, and a body of `size` bytes.  Before any
+        more input, the caller must `open` its stream, unless `respond_alone` succeeds.  If the
+        result is None, nothing has changed, and `feed` must handle the frames.  Raises Http2Error.
         """
         taken = self._taken + size
         if id <= self._last or taken > WINDOW // 2 or len(self.streams) >= STREAMS:
@@ -316,7 +319,10 @@ class Http2Connection:
         stream.id, stream.window, stream.receiving = id, self._first_window, False
 
     def respond_alone(self, size: int) -> bool:
-        """Reserve `size` bytes of the send window for an immediate response; False if not now."""
+        """Reserve `size` bytes of the send window for a response that the caller writes itself.
+
+        Return False, and reserve nothing, if the window is too small or other output must go first.
+        """
         if size > self._window or size > self._first_window or self._out or self._resize:
             return False
         self._window -= size

@@ -51,7 +51,10 @@ _END = 256
 
 
 def _codes() -> dict[int, int]:
-    """Return the symbol of each Huffman code; a leading 1 bit marks the length of the code."""
+    """Return a map from each Huffman code to its symbol.
+
+    Each code is prefixed with a 1 bit, so that codes of different lengths are different keys.
+    """
     codes, code, bits = {}, 1, 0
     for length, symbol in sorted((length, symbol) for symbol, length in enumerate(_LENGTHS)):
         code <<= length - bits
@@ -95,7 +98,7 @@ _PADDINGS = {(2 << ones) - 1 for ones in range(8)}  # section 5.2: up to seven o
 
 
 def _continued(prefix: int, unread: Iterator[int]) -> int:
-    """Return an integer that does not fit into its `prefix` (section 5.1)."""
+    """Decode an integer that overflows its `prefix`, from the `unread` bytes (RFC 7541, 5.1)."""
     for shift in range(0, 35, 7):
         byte = next(unread)
         prefix += (byte & 0x7F) << shift

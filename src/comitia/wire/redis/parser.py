@@ -221,7 +221,10 @@ class IncrementalParser:
         return position + len(read)
 
     def _grow(self, size: int, longest: int) -> None:
-        """Add `size` bytes of arguments, the longest of `longest`; discard an oversized command."""
+        """Add `size` bytes to the current command's size; discard the command if it is too large.
+
+        `longest` is the length of the longest of the new arguments.
+        """
         self._size += size
         if longest > MAX_BULK or self._size > MAX_REQUEST:
             if (
@@ -254,7 +257,10 @@ class IncrementalParser:
 
 
 def _length(line: bytes, most: int, what: str) -> int:
-    """Return the number after the first byte of a header; the caller handles negative ones."""
+    """Parse the length in a header `line` such as `$5` or `*3`; it may be negative.
+
+    Raises ProtocolError if it is malformed or above `most`.
+    """
     digits = line[1:]
     try:
         number = int(digits) if len(digits) <= 20 else most + 1

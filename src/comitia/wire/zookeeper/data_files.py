@@ -93,7 +93,10 @@ def transactions(log: bytes) -> Iterator[LogRecord]:
 
 
 def _is_last(log: bytes, begin: int, used: int) -> bool:
-    """Return whether a bad record is a torn last write, rather than one with a damaged length."""
+    """Return whether the unreadable record at `begin` is a torn write at the end of the log.
+
+    It is not if its checksum matches at some end marker: then only its length field is damaged.
+    """
     (checksum,), summed = LONG.unpack_from(log, begin - _RECORD.size), 1
     while (end := log.find(_END_OF_RECORD, begin, used)) >= 0:
         if (summed := zlib.adler32(log[begin:end], summed)) == checksum:
@@ -271,7 +274,10 @@ class RecoveredTree:
         return at
 
     def matches_digest(self) -> bool:
-        """Return whether this tree has the last transaction's digest; True if it has none."""
+        """Return whether the tree matches the digest that was logged with the last transaction.
+
+        Also returns True if that transaction has no digest.
+        """
         return self._digest is None or any(
             self._digest == (self._summed(spelled) + (1 << 63)) % (1 << 64) - (1 << 63)
             for spelled in (bytes, _in_ascii)

@@ -30,7 +30,10 @@ def _latin(text: bytes) -> bytes:
 
 
 def keys_of(user: bytes, password: bytes) -> list[bytes]:
-    """Return a password's MD5 keys in hex: Java hashes Latin-1 if possible, other clients UTF-8."""
+    """Return the one or two DIGEST-MD5 keys that clients may derive from a password, in hex.
+
+    Java clients hash the Latin-1 encoding if possible, and other clients hash UTF-8.
+    """
     return sorted({_hex(user, REALM, password), _hex(_latin(user), REALM, _latin(password))})
 
 

@@ -80,7 +80,10 @@ def _unit(args: Args, position: int) -> int:
 
 
 def _bits(value: bytes, start: int, end: int, unit: int) -> tuple[int, int]:
-    """Convert `start` and `end` (negative: from the end) in units to the first and last bit."""
+    """Return the first and last bit of the range from `start` to `end` in `value`.
+
+    `unit` is 8 if these count bytes, and 1 if they count bits.  Negative ones count from the end.
+    """
     count = len(value) * 8 // unit
     start = max(start + count if start < 0 else start, 0)
     end = min(max(end + count if end < 0 else end, 0), count - 1)

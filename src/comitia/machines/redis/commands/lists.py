@@ -129,7 +129,10 @@ def llen(db: Keyspace, args: Args) -> Reply:
 
 
 def _index(data: bytes, there: List) -> int | None:
-    """Parse a list index, which may be negative; return it from the start, None if outside."""
+    """Parse an index into the list `there`; return None if it is out of range.
+
+    A negative index counts from the end, and is converted to the equivalent non-negative one.
+    """
     index = integer(data)
     index += len(there) if index < 0 else 0
     return index if 0 <= index < len(there) else None
@@ -311,7 +314,7 @@ def parse_lmpop(args: Args, at: int) -> tuple[Args, bool, int]:
 
 
 def take_first(db: Keyspace, keys: Args, left: bool, most: int) -> Reply:
-    """Pop up to `most` elements from the first non-empty list; return its key and them."""
+    """Pop up to `most` elements from the first non-empty list; return its key and the elements."""
     for key in keys:
         if db.look(key, List) is not None:
             return [key, take(db, key, most, left)]

@@ -62,7 +62,7 @@ def _evaluate_read_only(db: Keyspace, args: Args, name: bytes, text: bytes) -> R
 
 
 def _unknown(args: Args) -> Reply:
-    """Return NOSCRIPT for an unknown SHA-1; as in Redis, an invalid `numkeys` comes first."""
+    """Return the error NOSCRIPT; but, like Redis, raise CommandError if `numkeys` is invalid."""
     if len(args[1]) == 40:
         count_of_keys(args)
     return NO_SCRIPT

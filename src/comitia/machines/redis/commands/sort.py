@@ -24,7 +24,10 @@ _NO_NUMBERS = Failure("ERR One or more scores can't be converted into double")
 
 
 def _fetched(db: Keyspace, pattern: bytes, element: bytes) -> bytes | None:
-    """Look up a BY or GET `pattern` (a key, or `key->field`) with `element` for its star."""
+    """Return the value that a BY or GET `pattern` names, with its `*` replaced by `element`.
+
+    The pattern names a key, or a hash field as `key->field`.  Returns None if that is missing.
+    """
     if pattern == b"#":
         return element
     before, star, after = pattern.partition(b"*")

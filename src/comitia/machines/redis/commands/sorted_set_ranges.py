@@ -41,7 +41,11 @@ class RangeQuery:
         reverse: bool | None = None,
         store: bool = False,
     ) -> None:
-        """Parse `args`; if the command fixes `by` or `reverse`, that option is not accepted."""
+        """Parse `args`, which begin with the key.
+
+        Commands such as ZREVRANGEBYSCORE pass `by` and `reverse` themselves; the options BYSCORE,
+        BYLEX and REV are then syntax errors.
+        """
         self.with_scores = False
         self._offset, self._count = 0, -1
         self._key, low, high = args[:3]
@@ -163,7 +167,10 @@ def zrangestore(db: Keyspace, args: Args) -> Reply:
 def store_sorted_set(
     db: Keyspace, key: bytes, entries: Sequence[Entry], grown: bool = False
 ) -> int:
-    """Store `entries` as a sorted set at `key`, or remove it if empty; return their number."""
+    """Store `entries` as a sorted set at `key`, and return their number.
+
+    Without entries, remove the key.  `grown` is passed to `SortedSet.of`.
+    """
     if entries:
         db.put(key, SortedSet.of(entries, grown))
     else:

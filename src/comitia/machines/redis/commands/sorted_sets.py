@@ -133,7 +133,7 @@ def zmscore(db: Keyspace, args: Args) -> Reply:
 
 
 def _rank(db: Keyspace, args: Args) -> tuple[int, int] | None:
-    """Return the rank of the member and the number of members, or None."""
+    """Return a member's index in score order and the set's size; None if the member is missing."""
     members = db.look(args[1], SortedSet)
     score = None if members is None else members.get(args[2])
     if members is None or score is None:
@@ -231,7 +231,10 @@ def parse_zmpop(args: Args, at: int) -> tuple[Args, bool, int]:
 
 
 def pop_first(db: Keyspace, keys: Args, highest: bool, count: int) -> Reply:
-    """Pop up to `count` members from the first non-empty sorted set; return its key and them."""
+    """Pop up to `count` members from the first non-empty sorted set among `keys`.
+
+    Return that set's key, and the members with their scores.
+    """
     for key in keys:
         if db.look(key, SortedSet) is not None:
             found = pop_members(db, key, count, highest=highest)

@@ -238,7 +238,10 @@ def xpending(db: Keyspace, args: Args) -> Reply:
 
 
 class _Claim:
-    """One XCLAIM or XAUTOCLAIM: assigns entries to a consumer, created at its first claim."""
+    """One XCLAIM or XAUTOCLAIM in progress, which assigns entries to a consumer.
+
+    A new consumer is created only when the first entry is assigned to it.
+    """
 
     def __init__(self, db: Keyspace, args: Args, just_ids: bool) -> None:
         self._db, self._key = db, args[1]

@@ -173,7 +173,10 @@ def xread(db: Keyspace, args: Args) -> Reply:
 
 
 def _servable(db: Keyspace, args: Args) -> int:
-    """Return how many clients with this XREADGROUP could be served; history reads always can."""
+    """Return how many clients that are blocked on this XREADGROUP could be served now.
+
+    A read of pending entries (any ID but `>`) never blocks, so it gives `MANY`.
+    """
     reading = _parse_options(args)
     assert reading.group is not None
     served = 0

@@ -34,9 +34,10 @@ holds if all exponents are doubled, any number of times.
 
 
 def _folded(data: bytes, before: int) -> bytes:
-    """Shorten `data`, continued from the CRC `before`, to a few bytes with the same CRC.
+    """Return a short byte string whose CRC equals that of `data` continued from the CRC `before`.
 
-    The leading bits are the highest powers; the identity above folds them into later bits.
+    The leading bits of `data` are the highest powers of a polynomial; the identity documented at
+    `_OTHERS` folds them into later bits.
     """
     value, size = int.from_bytes(data, "little") ^ before, 8 * len(data)
     while size > 2 * _SQUARES:
@@ -67,7 +68,10 @@ def add_trailer(content: bytes, version: int = VERSION) -> bytes:
 
 
 def strip_trailer(payload: bytes, latest: int | None = None) -> bytes:
-    """Verify and strip a payload's trailer; raise CommandError if damaged or above `latest`."""
+    """Return a DUMP payload without its version and checksum.
+
+    Raises CommandError if the checksum is wrong, or the RDB version is newer than `latest`.
+    """
     version = int.from_bytes(payload[-10:-8], "little")
     later = latest is not None and version > latest
     if len(payload) < 10 or later or checksum(payload[:-8]) != payload[-8:]:
@@ -92,7 +96,7 @@ def string(data: bytes) -> bytes:
 
 
 class ValueTooLarge(ValueError):
-    """The value is longer than the limit."""
+    """A value in RDB data exceeds the size limit that the caller has set."""
 
 
 class ByteSource(Protocol):
@@ -118,7 +122,7 @@ class RdbDecoder:
         return self.at < len(self._content)
 
     def take(self, size: int) -> bytes:
-        """Return the next bytes."""
+        """Read and return the next `size` bytes."""
         taken = self._content[self.at : self.at + size]
         if len(taken) < size:
             raise ValueError("it ends too early")
@@ -126,7 +130,7 @@ class RdbDecoder:
         return taken
 
     def _length(self) -> tuple[int, bool]:
-        """Return a length, or the number of a special encoding and True."""
+        """Read a length; return (length, False), or (encoding, True) for a special encoding."""
         (first,) = self.take(1)
         match first >> 6:
             case 0:

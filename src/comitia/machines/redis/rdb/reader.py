@@ -1,7 +1,7 @@
 """Reads the files that a Redis or Valkey server saves (RDB), entry by entry.
 
-After the header come keys and opcodes.  Opcodes give the database of the next keys, the deadline of
-the next one, and data that only the writing server needs.  A checksum ends the file.
+After the header come keys and opcodes.  An opcode gives the database of the keys that follow, the
+expiry time of the next key, or data that only the writing server needs.  A checksum ends the file.
 """
 
 from __future__ import annotations
@@ -157,7 +157,11 @@ class RdbFile:
                     deadline_ms = None
 
     def _unknown(self, kind: int) -> CorruptRdb:
-        """Return the error for an unknown type byte: a newer format if the checksum holds."""
+        """Return the error for the unknown type byte `kind`.
+
+        That is UnsupportedRdb if the file's checksum is valid or disabled, and otherwise
+        CorruptRdb.
+        """
         content, checked = self._content, bytes(8)
         end = len(content) - 8
         for begin in range(0, end, _SLICE):
@@ -191,7 +195,7 @@ class RdbFile:
 
 
 def _skip_array(reader: RdbDecoder) -> None:
-    """Skip an array: its position for insertions, and each index with a tag and an element."""
+    """Skip a value of the array type: its insert position, and each index with its element."""
     count = reader.length()
     if reader.length():
         reader.length()

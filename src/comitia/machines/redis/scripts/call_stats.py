@@ -31,7 +31,7 @@ class ScriptCallStats:
             self._runs[-1].append((database, args))
 
     def begin(self) -> None:
-        """Begin the record of a script."""
+        """Start a new list of commands for a script that is about to run, if MONITOR is active."""
         if self._runs is not None:
             self._runs.append([])
 
@@ -48,7 +48,7 @@ class ScriptCallStats:
 
 
 def with_call_stats(command: Command) -> Function:
-    """Wrap the function of `command`, if it runs a script, so that it starts a new record."""
+    """Return the function of `command`; if it runs a script, it calls `ScriptCallStats.begin`."""
     function = command.function
     if command.group != "scripting" or command.find is None:
         return function

@@ -74,7 +74,7 @@ class ReplyConverter:
 
 
 def _flat(reply: Any, version: int) -> list[Any]:
-    """Return the elements of a reply that is an array in this version."""
+    """Return the elements of `reply` as an array in RESP `version`; a map's pairs are flattened."""
     if isinstance(reply, dict):
         return [each for pair in reply.items() for each in pair]
     if isinstance(reply, PairsReply) and version == 2:
@@ -92,7 +92,10 @@ def whole(number: float) -> int:
 
 
 def result(first: Any, rest: Iterator[Any]) -> Reply:
-    """Rebuild a reply from a script's flattened result, which is `first` followed by `rest`."""
+    """Convert a script's result to a reply.
+
+    Lua passes the result as a flat sequence of type tags and values: `first`, then `rest`.
+    """
     if first is not True:
         return _plain(first)
     kind = next(rest)

@@ -189,7 +189,10 @@ class LuaEngine:
         return self._lua.compile(get_data(__package__, f"{name}.lua"), name=source)
 
     def function_of(self, command: Command) -> Callable[[Keyspace, Sequence[bytes]], Reply]:
-        """Return the function of `command` for scripts; it refuses BLOCK where Redis does."""
+        """Return the function that executes `command` when a script calls it.
+
+        It refuses the option BLOCK for the commands for which Redis refuses it in scripts.
+        """
         waits = command.waits
         if waits is None or waits.scripts:
             return command.function
@@ -296,7 +299,10 @@ class LuaEngine:
     # -- the functions that scripts call --
 
     def _invoke(self, *args: Any) -> Any:
-        """Implement `redis.call`: return the reply as a Lua value, or a text and a code."""
+        """Implement `redis.call`: return the reply as a Lua value, or a text and a code.
+
+        The code tells the Lua side what the text means, for example that the script must stop.
+        """
         try:
             for arg in args:
                 if type(arg) is not bytes:
@@ -358,7 +364,10 @@ class LuaEngine:
         return self._converter.to_lua(reply, self._version)
 
     def _execute_other(self, args: tuple[bytes, ...]) -> Reply:
-        """Execute a command without a fast path: a subcommand, odd spelling, or an invalid one."""
+        """Execute a script's command that the fast lookup did not find.
+
+        That may be a subcommand, a name in mixed case, a front end's command, or an invalid one.
+        """
         db, name = self._db, args[0].upper()
         command = self._commands.get(name)
         if command is not None and command.subcommands and len(args) > 1:
@@ -389,7 +398,8 @@ class LuaEngine:
     def _exceeds_maxmemory(self, args: Sequence[bytes]) -> bool:
         """Return whether this write must be refused because maxmemory is reached.
 
-        Once one write is allowed, all later ones are: half a script would be worse.
+        Once one write of a script is allowed, all its later writes are allowed, too: stopping the
+        script halfway would be worse than exceeding the limit.
         """
         command = self._commands.find(args)
         self._memory_full = isinstance(command, Command) and "denyoom" in command.flags

@@ -48,7 +48,10 @@ class LibraryRegistry:
         self._owners: dict[bytes, tuple[Library, LibraryFunction]] | None = {}
 
     def load(self, text: bytes, replace: bool, read: Callable[[bytes], Library]) -> bytes:
-        """Add the library in `text`, which `read` loads; return its name.  Raises CommandError."""
+        """Add the library with the source code `text`, and return its name.
+
+        The callback `read` compiles source code into a `Library`.  Raises CommandError.
+        """
         name = name_of(text)
         if name in self.texts and not replace:
             raise CommandError(Failure(f"ERR Library '{text_of(name)}' already exists"))
@@ -82,7 +85,7 @@ class LibraryRegistry:
         self._owners = None
 
     def all(self, read: Callable[[bytes], Library]) -> Mapping[bytes, Library]:
-        """Return all libraries by name; `read` loads those that are not loaded yet."""
+        """Return all libraries by name; the callback `read` compiles those not compiled yet."""
         for name, text in self.texts.items():
             if name not in self._loaded:
                 self._loaded[name] = read(text)

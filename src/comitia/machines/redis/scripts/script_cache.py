@@ -61,7 +61,11 @@ class ScriptCache:
     # -- snapshots: scripts are stored as the strings of three extra databases
 
     def snapshot(self, number: int) -> Iterator[bytes]:
-        """Return snapshot chunks of all source code, as the databases from `number` on."""
+        """Return snapshot chunks with the source code of all scripts and libraries.
+
+        They are stored like three databases, numbered from `number` on: the scripts from SCRIPT
+        LOAD, those from EVAL, and the libraries.
+        """
         shelves = [self._loaded.copy(), self._evaluated.copy(), self.libraries.texts.copy()]
         return (
             chunk

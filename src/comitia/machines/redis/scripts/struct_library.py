@@ -134,7 +134,10 @@ def _expected(position: int, name: str, want: str, value: Any) -> BadArgument:
 
 
 def _numeric(values: Sequence[Any], place: int, name: str, first: int = 2) -> float:
-    """Convert `values[place]` to a number; errors count `values[0]` as argument `first`."""
+    """Convert the argument `values[place]` of the Lua function `name` to a number.
+
+    Raises BadArgument, whose message gives the argument's position as `place + first`.
+    """
     if place >= len(values):
         missing = "nil" if name == "pack" else "no value"
         raise BadArgument(
@@ -193,7 +196,7 @@ def _floating(order: str, letter: str, number: float) -> bytes:
 
 
 def _whole(number: float) -> int:
-    """Return a number as the 64 bits that C on x86-64 converts it to."""
+    """Convert a Lua number to an unsigned 64-bit integer, as a C cast does on x86-64."""
     if number != number or not -(2.0**63) <= number < 2.0**64:
         return 1 << 63 if number != number or number < 0 else 0
     return int(number) & 0xFFFFFFFFFFFFFFFF

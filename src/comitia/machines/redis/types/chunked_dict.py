@@ -69,7 +69,10 @@ class ChunkedDict(LazilyFreed, Container, Generic[V]):
         return chain.from_iterable(map(dict.items, self._each_row()))
 
     def _each_row(self) -> Iterable[dict[bytes, V]]:
-        """Return the rows; Python code runs between them, which a signal handler can interrupt."""
+        """Return the rows (chunks) for iteration.
+
+        Several rows come from a generator, so that a signal handler can run between two of them.
+        """
         return self._rows if len(self._rows) == 1 else (row for row in self._rows)
 
     def pick(self, rng: DeterministicRng) -> tuple[bytes, V]:
@@ -97,7 +100,10 @@ class ChunkedDict(LazilyFreed, Container, Generic[V]):
         ]
 
     def scan(self, cursor: int, count: int) -> tuple[int, list[tuple[bytes, V]]]:
-        """Return the next cursor, 0 at the end, and about `count` elements, in whole rows."""
+        """Return the next cursor and about `count` elements from `cursor` on, as HSCAN does.
+
+        The next cursor is 0 at the end.  Rows (chunks) are always returned whole.
+        """
         index = bisect_right(self._starts, cursor) - 1
         found: list[tuple[bytes, V]] = []
         while index < len(self._rows) and len(found) < count:
@@ -166,7 +172,10 @@ class ChunkedDict(LazilyFreed, Container, Generic[V]):
         return made
 
     def pieces(self) -> Iterator[Any]:
-        """Yield each row for a snapshot as (`small`, start, elements); a large one in parts."""
+        """Yield the contents for a snapshot, one tuple per row (chunk); a large row gives several.
+
+        Each tuple is (`small`, the start of the row's hash range, elements).
+        """
         for start, row in zip(self._starts, self._rows, strict=True):
             parts = -(-self._bytes(row) // PIECE)
             if parts < 2:

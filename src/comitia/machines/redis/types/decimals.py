@@ -36,7 +36,11 @@ def _rounded(exact: Fraction) -> Fraction:
 def decimal(
     data: bytes, invalid: Failure = NOT_A_FLOAT, infinite: Failure = NOT_FINITE
 ) -> Fraction:
-    """Parse a decimal number; raise CommandError with `invalid` or `infinite` if it is either."""
+    """Parse a decimal number.
+
+    Raises CommandError with the reply `infinite` for an infinity, and `invalid` for other bad
+    input.
+    """
     match = _FLOAT.fullmatch(data) if len(data) <= _DIGITS else None
     if match is not None and abs(int(match[3] or 0)) <= _DIGITS:
         return _rounded(Fraction(data.decode()))

@@ -101,7 +101,10 @@ def distance(one: Coordinates, other: Coordinates) -> float:
 
 @dataclass(frozen=True, slots=True)
 class SearchShape:
-    """The area of a geo search: a circle, or a `box` whose `radius` reaches its corners."""
+    """The area of a geo search: a circle, or a rectangle if `box` is set.
+
+    For a rectangle, `radius` is the distance from the center to a corner.
+    """
 
     center: Coordinates
     radius: float

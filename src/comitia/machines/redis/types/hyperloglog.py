@@ -138,7 +138,7 @@ class SparseRegisters:
         self._ends[start:stop] = [*accumulate(map(_COUNTS.__getitem__, new), initial=before)][1:]
 
     def _join(self, index: int) -> None:
-        """Join equal runs among the next five, as Redis does."""
+        """Merge adjacent runs of equal value, in five steps from run `index` on, as Redis does."""
         for _ in range(5):
             pair = self._runs[index : index + 2]
             if len(pair) < 2:

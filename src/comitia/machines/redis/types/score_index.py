@@ -48,7 +48,7 @@ class ScoreIndex(LazilyFreed):
         return made
 
     def below(self, entry: Entry | tuple[float]) -> int:
-        """Return how many entries are lower than `entry`, which may be a score alone."""
+        """Return how many entries sort before `entry`, which is (score, name) or just (score,)."""
         index = bisect_left(self._lasts, entry)
         if index == len(self._rows):
             return self.count

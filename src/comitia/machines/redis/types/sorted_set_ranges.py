@@ -46,9 +46,10 @@ def by_score(low: bytes, high: bytes) -> Range:
 
 
 def _score(data: bytes, *, above: bool) -> float | None:
-    """Parse one end of a score range into a bound of a half-open range; None is above all.
+    """Parse the lower or, with `above`, the upper end of a score range, such as `5` or `(5`.
 
-    `above` is set for the upper end.
+    Return it as a bound of a half-open range [low, high).  None stands for a bound that is greater
+    than every score, even +inf.
     """
     open_ = data[:1] == b"("
     score = lenient_double(data[open_:])
@@ -72,7 +73,11 @@ def by_name(low: bytes, high: bytes) -> Range:
 
 
 def _name(data: bytes, *, above: bool) -> bytes | None:
-    """Parse one end of a name range into a bound of a half-open range; None is above all."""
+    """Parse the lower or, with `above`, the upper end of a lexicographic range, such as `[a`.
+
+    Return it as a bound of a half-open range [low, high).  None stands for `+`, which is greater
+    than every name.
+    """
     match data[:1]:
         case b"-" if len(data) == 1:
             return b""

@@ -26,7 +26,11 @@ class SortedSet(ChunkedDict[float]):
 
     @classmethod
     def of(cls, entries: Sequence[Entry], grown: bool = False) -> Self:
-        """Build a sorted set; `grown` picks the encoding as if entries were added one by one."""
+        """Build a sorted set from (score, member) `entries`.
+
+        Its encoding is chosen in advance from the entries; with `grown`, it starts small and
+        changes as they are added one by one.
+        """
         made = cls()
         if not grown:
             fits = all(len(member) <= SHORT for _, member in entries)

@@ -26,7 +26,11 @@ _owners = count()
 
 
 class Consumer:
-    """A consumer of a group; only the group whose ID is `owner` may change it in place."""
+    """A consumer in a stream's consumer group, with its pending entries.
+
+    Copies of a group share their consumers; only the copy whose ID is `owner` may change this one
+    in place.
+    """
 
     __slots__ = ("owner", "pending", "seen_ms")
 
@@ -164,7 +168,7 @@ class Stream(StreamIndex[Fields], Container):
 
     @property
     def rows(self) -> int:
-        """The number of rows."""
+        """The number of chunks in which the entries are stored."""
         return len(self._rows)
 
     def append(self, id: int, fields: Sequence[bytes]) -> None:
@@ -190,10 +194,11 @@ class Stream(StreamIndex[Fields], Container):
         return True
 
     def trim(self, most: int | None, lowest: int, exact: bool, limit: int) -> int:
-        """Remove the oldest entries until `most` remain, or if None, those below `lowest`.
+        """Remove the oldest entries, as XTRIM does; return how many were removed.
 
-        If this need not be `exact`, only whole rows are removed, and at most `limit` entries,
-        unless that is 0.  Returns the number of removed entries.
+        At most `most` entries remain; if `most` is None, those with IDs from `lowest` on remain.
+        Unless `exact` is set, only whole rows (chunks) are removed, and at most `limit` entries,
+        where 0 means no limit.
         """
         before = left = len(self)
         rows = 0
@@ -223,7 +228,7 @@ class Stream(StreamIndex[Fields], Container):
     # -- groups --
 
     def has_gap(self, after: int) -> bool:
-        """May an entry at or after `after` have been deleted?"""
+        """Return whether XDEL may have removed an entry whose ID is `after` or higher."""
         return len(self) > 0 and self.lowest <= self.deleted and after <= self.deleted
 
     def position(self, id: int) -> int:
@@ -258,8 +263,9 @@ class Stream(StreamIndex[Fields], Container):
             yield piece
 
     def _records(self) -> Iterator[tuple[int, Any]]:
-        """Yield a snapshot record for the header and each row, group, consumer and pending entry,
-        each after its approximate size in bytes.
+        """Yield the stream's snapshot records, each as (approximate size in bytes, record).
+
+        There is one for the header, and one for each row, group, consumer and pending entry.
         """
         yield 50, ("stream", _packed(self.last), self.added, _packed(self.deleted), self._room)
         for start, row in zip(self._starts, self._rows, strict=True):
@@ -312,7 +318,10 @@ class Stream(StreamIndex[Fields], Container):
 
 
 def _sharing(fields: Fields, like: Fields) -> tuple[Fields, Fields]:
-    """Reuse the field names of `like` if they are equal; return the fields and what is unshared."""
+    """Save memory by letting the entry `fields` share the field names of `like`, if they are equal.
+
+    Return the entry to store, and those of its strings that are not shared.
+    """
     names = like[::2]
     if fields[::2] != names:
         return fields, fields
