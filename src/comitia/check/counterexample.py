@@ -93,8 +93,9 @@ def _short(value: Any) -> str:
 
 
 def show(value: Any, top: bool = True) -> str:
-    """Format `value` for people, with sets and maps sorted; only the `top` record shows field
-    names.
+    """Format `value` for people, with sets and maps sorted.
+
+    A record shows its field names only if `top` is true, which it is not for nested values.
     """
     match value:
         case msgspec.Struct():
@@ -173,7 +174,10 @@ def build_counterexample(
 
 
 def _violating_step(world: World, last: State, state: State, violation: Violation) -> TraceStep:
-    """Return the step from `state` that causes `violation`; `last` is its representative."""
+    """Return the step from `state` that causes `violation`.
+
+    The search found the violation in `last`, which is `state` or a symmetric permutation of it.
+    """
     assert violation.action is not None
     if last == state:
         index, move, _ = world.steps(state)[violation.action]

@@ -46,10 +46,11 @@ class Numbering:
 
 
 def assigns_numbers(method: Method) -> Method:
-    """Mark a method that may number a model's own values, so that its calls can be replayed.
+    """Decorate a method that may intern a model's values, such as nodes and messages, so that its
+    calls are logged and another process can replay them to get the same numbers.
 
-    Its arguments must be plain data, and its result must depend neither on the numbering of seats
-    nor on calls that number nothing.  See `comitia.check.nodes.cache_transfer`.
+    The arguments must be plain data.  The result must depend neither on how `Seat`s are numbered
+    nor on earlier calls that interned nothing.  See `comitia.check.nodes.cache_transfer`.
     """
 
     @wraps(method)

@@ -22,7 +22,8 @@ class Violation(Exception):
     """A property is violated in a state or by a step."""
 
     def __init__(self, property: str, reason: str = "", action: int | None = None) -> None:
-        """`action` is the index of the violating successor, or of the violating initial state."""
+        """`action` locates the violation: it is an index into the successors of the state that was
+        being expanded, or into the initial states."""
         super().__init__(property, reason)
         self.property, self.reason, self.action = property, reason, action
 
@@ -105,7 +106,8 @@ class Space(Protocol):
         """Return warnings about the model that a reader of the verdict should see."""
 
     def grown(self) -> str:
-        """Describe the part of the state with the most values, to explain an unfinished search."""
+        """Return a text that names the part of the state with the most distinct values, to explain
+        why a search did not finish."""
 
     def story(self, path: list[State], violation: Violation, again: int | None = None) -> Any:
         """Return the counterexample that follows `path` from an initial state to `violation`.

@@ -84,7 +84,11 @@ class SimulatedAdmission:
                         self.handshake(src, to)
 
     def start(self, host: Host) -> bool:
-        """Start the admission of `host`'s process; return whether its node may start now."""
+        """Create the `Admission` of a process that starts on `host`.
+
+        Returns whether its node may start now: not if it is refused, or must wait for the
+        bootstrap.
+        """
         self.ended(host)  # a process that still waits for the bootstrap may be restarted too
         id = host.id
         initial_members = self.initial_members if id in self.initial_members else ()
@@ -97,7 +101,10 @@ class SimulatedAdmission:
         return not admission.founding
 
     def ended(self, host: Host) -> None:
-        """Close the links of `host`, whose process has ended; its peers save their identities."""
+        """Close the links of `host`, whose process has ended.
+
+        Each connected peer then saves to its disk what it knows about the other hosts.
+        """
         if self.running.pop(host.id, None) is not None:
             for id in self.running:
                 if (host.id, id) not in self.unadmitted and self.awake(id):
@@ -116,7 +123,8 @@ class SimulatedAdmission:
         return id in self.running and self.sim.stopped[id] <= self.sim.time
 
     def round(self, _: None = None) -> None:
-        """Run one round: retry missing handshakes, and periodically report progress and save."""
+        """Run the periodic work of all hosts: retry missing handshakes and, every few rounds, send
+        progress reports and save the identities to disk."""
         self.rounds += 1
         for src, to in sorted(self.unadmitted):
             if self.awake(src) and self.awake(to) and self.reaches(src, to):
@@ -202,6 +210,9 @@ class SimulatedAdmission:
     # Queries for the fault injector.
 
     def knows(self, id: NodeId, of: NodeId, disk: bytes) -> Disk | None:
-        """Return what the disk of host `id` records about the `disk` of host `of`, if anything."""
+        """Return what host `id` has saved about the disk of host `of`.
+
+        Returns None if it has saved nothing, or knows a disk with another ID than `disk`.
+        """
         found = dict(self.identities[id].known).get(of)
         return found if found is not None and found.id == disk else None

@@ -1,6 +1,7 @@
 """The effects of every event on a simulated cluster; a subclass decides when events happen.
 
-`Simulation` draws their times from a seed; `Replay` reads them from a recording.  This module
+`Simulation` draws their times from a seed; `Replay` reads them from a recording.  A node handles
+one input in a *step*, and a *turn* is a batch of steps that share one write to disk.  This module
 implements the two durability rules of the node contract: the messages and answers of a turn wait
 until its state is on disk (`finish`, `sync`), and a crash (`crash`) keeps a prefix of the writes in
 flight.
@@ -136,7 +137,11 @@ class Cluster:
         """Record an event outside the nodes, such as a partition, for the trace."""
 
     def retry(self, op: Op, refused: bool) -> None:
-        """Handle an attempt at `op` that was refused, and had no effect, or was interrupted."""
+        """Hook for subclasses: an attempt at the client operation `op` has failed, and may be
+        retried.
+
+        If `refused`, the attempt had no effect; otherwise it was interrupted, and may have had one.
+        """
 
     def completed(self, op: Op) -> None:
         """Handle the completion of `op`: its client has the result."""
@@ -225,7 +230,8 @@ class Cluster:
         self.rejoining.add(host.id)
 
     def must_rejoin(self, host: Host) -> bool:
-        """Return whether `host`, which lost a disk, would still have to rejoin after a crash."""
+        """Return whether `host`, which once lost its disk, has yet to record on its new disk that
+        it has rejoined the cluster."""
         if host.node is None or host.durable is None:
             return True
         node: Any = self.make(host.id, host.options)
@@ -241,7 +247,11 @@ class Cluster:
         self.disk_replaced.add(host.id)
 
     def let_in(self, host: Host, peer: NodeId) -> None:
-        """Record that `peer` has admitted `host`, whose disk was replaced; members must not."""
+        """Hook for subclasses: `peer` has accepted a handshake from `host`, whose disk was
+        replaced.
+
+        A member of the cluster should have refused it.
+        """
 
     def upgrade(self, host: Host, options: Mapping[str, Any]) -> None:
         """Set the options with which `host`, which is down, starts next time."""
@@ -264,11 +274,15 @@ class Cluster:
     # Steps, and the disk.
 
     def finish(self, host: Host) -> None:
-        """End a step; this also ends the turn, unless a subclass holds it open for more input."""
+        """Finish a step of the node on `host`, by default with `end_turn`, which writes and sends.
+
+        A subclass may call `hold_turn` instead, to batch this step with the next ones.
+        """
         self.end_turn(host)
 
     def step_released(self, node: Node) -> None:
-        """Check the invariants that observe only durable steps, now that `node` is on disk."""
+        """Check the invariants that observe only durable steps; `node` is a copy of the node after
+        a step whose write has now reached the disk."""
         nodes = self.nodes
         if any(not host.incarnation for host in self.hosts.values()):  # not all have started
             fresh = {id: self.make(id, host.options) for id, host in self.hosts.items()}
@@ -276,17 +290,20 @@ class Cluster:
         self.monitor.released(node, nodes)
 
     def hold_turn(self, host: Host) -> None:
-        """End a step but not its turn: its messages and writes stay in memory."""
+        """Finish a step without writing or sending anything, to batch it with the node's next
+        steps."""
         assert host.node is not None
         self.steps += 1
         self.check_step(host, host.node)
 
     def turn_over(self, host: Host) -> None:
-        """End the turn that `hold_turn` has kept open."""
+        """End the batch of steps that `hold_turn` has kept open: write its state and send its
+        outputs."""
         self.end_turn(host)
 
     def check_step(self, host: Host, node: Node) -> None:
-        """Check the invariants after a step, and with `laws` that the node has mutated no value."""
+        """Check the invariants after a step and, if `self.laws` is set, that the node has not
+        mutated a value in place."""
         if self.liars and host.id in self.liars:
             return
         if self.disk_replaced and host.id in self.disk_replaced:
@@ -301,7 +318,8 @@ class Cluster:
                 host.law.check()
 
     def end_turn(self, host: Host) -> None:
-        """End a turn: check the invariants, then write to disk, then send the messages."""
+        """End a node's batch of steps (a turn): check the invariants, write the node's state to
+        disk, and send its messages once that write is durable."""
         node = host.node
         assert node is not None
         self.steps += 1
@@ -452,7 +470,8 @@ class Cluster:
             self.complete(host, op, place, result)
 
     def roll_back(self, host: Host) -> None:
-        """Undo the tentative values of `host`, which will not be decided as its node expected."""
+        """Undo the values that `host` has applied tentatively, before they were decided, because
+        its node no longer expects them to be decided."""
         if host.ahead:
             host.machine.load(host.behind)
             host.ahead.clear()

@@ -58,12 +58,14 @@ class LogChecker:
         self.history.append(Event("invoke", op.client, op.f, op.value, op.key, time * 1000))
 
     def handed(self, value: bytes, copies: int = 1) -> None:
-        """Record a proposal of `value`, which may be decided `copies` times (many if Byzantine)."""
+        """Record that `value` was proposed to a node, which allows it to be decided `copies` more
+        times.  `copies` is large for a Byzantine node, which may repeat the value."""
         self.copies[value] = self.copies.get(value, 0) + copies
 
     def spent(self, node: NodeId, value: bytes, what: str) -> None:
-        """Record that a proposal of `value` was decided or refused; raise Violation if none is
-        left.
+        """Record that one proposal of `value` was decided or refused.
+
+        Raises Violation if the value now has more decisions and refusals than proposals.
         """
         self.copies[value] = left = self.copies[value] - 1
         if left < 0:
@@ -72,7 +74,11 @@ class LogChecker:
             )
 
     def decided(self, node: NodeId, slot: Slot, previous: Slot, value: bytes) -> Op | None:
-        """Check if `node` may deliver `value` at `slot` after `previous`; return its operation."""
+        """Record that `node` delivers `value` at `slot`, directly after the slot `previous`.
+
+        Returns the client operation that proposed the value, if any.  Raises Violation if the
+        delivery breaks an invariant of the log.
+        """
         known = self.values.get(slot)
         if known is None:
             self.values[slot] = value
@@ -93,7 +99,11 @@ class LogChecker:
         return self.asked.get(value)
 
     def complete(self, node: NodeId, op: Op, place: Slot, result: Any, time: int) -> bool:
-        """Check and record that `op` took effect at slot `place`; return False if it had ended."""
+        """Record that `op` took effect at slot `place`; raise Violation if that is not
+        linearizable.
+
+        Returns False, and records nothing, if `op` has already completed, failed or timed out.
+        """
         waiting = self.open.get(op.client)
         if waiting is None or waiting[0] is not op:
             return False

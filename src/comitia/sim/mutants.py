@@ -44,7 +44,10 @@ class Mutant:
         return type(sane.__name__, (sane,), self.attributes)
 
     def infect(self, protocol: Protocol) -> Protocol:
-        """Return `protocol` with each node mutated whose class has all these attributes."""
+        """Return a copy of `protocol` whose nodes have the mutation.
+
+        A node is mutated only if its class has all the attributes that this mutant replaces.
+        """
         if self.owner is not None:
             return protocol
         make, broken = protocol.make, self.attributes
@@ -63,7 +66,10 @@ class Mutant:
 
     @contextmanager
     def at_work(self) -> Iterator[None]:
-        """Patch the class `owner`, if there is one, for the duration of the block."""
+        """Apply the mutation to the class `owner` in place, and undo it when the `with` block ends.
+
+        This does nothing for a mutant without an `owner`, which `infect` applies instead.
+        """
         sane = {name: vars(self.owner)[name] for name in self.attributes if self.owner}
         for name in sane:
             setattr(self.owner, name, self.attributes[name])

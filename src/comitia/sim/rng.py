@@ -74,10 +74,11 @@ class Rng:
         return chosen
 
     def waiting(self, mean: int) -> int:
-        """Return a waiting time with a long tail: about exponential, 0 to some 22 times `mean`.
+        """Return a random waiting time, roughly exponential, between 0 and about 22 times `mean`.
 
-        The number of leading zeros of 32 bits is geometric (each further one half as likely); the
-        low bits spread it evenly in between.  Its mean is 1.5, hence two thirds.
+        The whole part is the number of leading zeros in 32 random bits, which is geometrically
+        distributed, and the low bits add a uniform fraction.  That sum has the mean 1.5, so it is
+        scaled by two thirds.
         """
         bits = self.bits()
         return mean * (((32 - bits.bit_length()) << 16) + (bits & 0xFFFF)) // 98304

@@ -226,9 +226,9 @@ def run_to_end(protocol: Protocol, sim: Simulation, settings: Settings) -> Viola
 
 
 def latest_leader(protocol: Protocol, sim: Simulation) -> View | None:
-    """Return the view of the leader with the highest epoch; None while no node leads.
+    """Return the status (`View`) of the leader with the highest epoch; None while no node leads.
 
-    A follower's view stands in for a Byzantine leader.
+    If the leader is Byzantine, the status of one of its followers is returned instead.
     """
     views = [
         protocol.view(node)

@@ -131,9 +131,8 @@ class Simulation(Cluster):
         self.injector.begin()
 
     def keep_pace(self, unit: int) -> None:
-        """Set `unit`, a thousandth of the base timeout in microseconds, and scale the plan's
-        delays.
-        """
+        """Set the time unit of the plan to `unit` microseconds, and convert the plan's network and
+        disk delays to it.  The unit is a thousandth of the nodes' base timeout."""
         plan, self.unit = self.plan, unit
         self.delay, self.delay_tail = plan.delay[0] * unit, plan.delay[1] * unit
         self.sync_least, self.sync_tail = plan.sync[0] * unit, plan.sync[1] * unit
@@ -372,7 +371,7 @@ class Simulation(Cluster):
         self.streaming = {(src, to) for src, to in self.streaming if to != host.id}
 
     def later(self, mean: int, call: Callable[[Any], None], argument: Any, rng: Rng) -> None:
-        """Schedule `call(argument)` after a random delay, whose `mean` is in units of `unit`."""
+        """Schedule `call(argument)` after a random delay of `mean` times `self.unit` on average."""
         self.at(1 + rng.waiting(mean * self.unit), CALL, None, call, argument)
 
     def operator_answered(self, request: Request) -> None:

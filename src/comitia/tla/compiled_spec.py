@@ -166,7 +166,8 @@ class CompiledSpec:
         self.analysis.replaced[key] = Closure(other, scope)
 
     def _replace_in_modules(self) -> None:
-        """Validate each `Name <- [Module] Other`, and apply it here if the module is built in."""
+        """Validate the configuration's per-module overrides, `Name <- [Module] Other`, and apply
+        those that concern built-in modules.  `ModuleLinker` applies the others."""
         for module, found in self.config.overrides.items():
             for name, other in found.items():
                 if self._semantics.arity(name, module) is None:
@@ -223,7 +224,8 @@ class CompiledSpec:
         return Closure(node, self.scope)
 
     def _check_levels(self) -> None:
-        """Refuse a formula whose level is too high for its statement in the configuration."""
+        """Raise SpecError if the configuration uses a formula of the wrong level (constant, state,
+        action or temporal), such as an action as an INVARIANT."""
         config = self.config
         for statement, names, most in (
             ("INIT", [config.init], Level.STATE),
@@ -286,8 +288,10 @@ class CompiledSpec:
 
     @contextmanager
     def searching(self, **settings: Any) -> Iterator[None]:
-        """Make TLCGet report a search with these `settings`, and check the postponed
-        assumptions."""
+        """Enter the context of a search, in which TLCGet returns these `settings`.
+
+        This first checks the assumptions that were postponed because they read the settings.
+        """
         self.context.settings = self._settings(**settings)
         with self.context:
             for assumption in self._postponed:
@@ -399,7 +403,8 @@ class CompiledSpec:
     # States and steps.
 
     def first(self) -> list[State]:
-        """Return the initial states, each once for every way in which it satisfies `Init`."""
+        """Return the initial states.  A state is repeated if it satisfies `Init` in several
+        ways."""
         if self._first is None:
             formulas = {f"init {i}": f for i, f in enumerate(self.behaviour.initial)}
             scope = self.scope.within(formulas)
@@ -410,7 +415,7 @@ class CompiledSpec:
         return found
 
     def after(self, state: State) -> list[State]:
-        """Return the successors of `state`, one for every way in which the action is true."""
+        """Return the successors of `state`; one that `Next` allows in several ways is repeated."""
         try:
             return [after for _, steps in self.parts for after in steps(state)]
         except EVALUATION_ERRORS as error:

@@ -21,8 +21,8 @@ def is_large(value: Any) -> bool:
 
 
 def held(value: Any) -> Any:
-    """Return `value` in the form that is bound to a name: plain, unless enumerating it is
-    costly."""
+    """Return `value` in the form that a parameter or a LET name holds: fully enumerated, unless
+    enumerating it is costly."""
     kind = type(value)
     if kind in v.PLAIN or kind is v.LazyFunction or (v.is_set(value) and is_large(value)):
         return value

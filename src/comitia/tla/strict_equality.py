@@ -37,9 +37,10 @@ def same(one: Any, other: Any) -> bool:
 
 
 def becomes(one: Any, other: Any) -> bool:
-    """Evaluate `x' = other` for a given step, where `one` is x'.
+    """Evaluate `x' = other` on a step whose next state is known; `one` is the value of x'.
 
-    Another action may have assigned x', so the parts of the two values need not be comparable.
+    Unlike `same`, this raises no error if only parts of the two values are incomparable, because
+    another action may have assigned x'.
     """
     return bool(one == other) if type(one) is type(other) else same(one, other)
 
@@ -168,7 +169,7 @@ def _undefined(text: str, *compared: Any) -> NoReturn:
 
 @dataclass(frozen=True, eq=False, slots=True)
 class Shape:
-    """The type of a value, and the shapes of its parts.
+    """The structural type of a value: its Python type and, recursively, the types of its parts.
 
     For a function or a short tuple, `parts` pairs each key with a shape.  A long tuple has the kind
     `list`, and no keys.

@@ -38,7 +38,11 @@ class CacheDelta:
     keeps_dead_values: bool
 
     def apply_to(self, world: World) -> Iterator[None]:
-        """Apply this delta to `world`, which has all earlier ones; yield after each call."""
+        """Add the entries of this delta to the caches of `world`, which has applied all earlier
+        deltas.
+
+        This is a generator: it yields after each method call that it replays.
+        """
         owners = world.owners()
         for owner, method, arguments in self.calls:
             getattr(owners[owner], method)(*arguments)
@@ -54,7 +58,8 @@ class CacheDelta:
             world.keep_dead_values()
 
     def matches(self, world: World) -> bool:
-        """Return whether `world` has numbered as many values as the world that wrote this delta."""
+        """Return whether `world` has interned as many values as the `World` that produced this
+        delta."""
         return _counts(world) == self.counts
 
 
@@ -67,7 +72,10 @@ class CacheDeltaWriter:
         """By the `id` of a table: how many of its entries are in earlier deltas."""
 
     def next_delta(self, sources: Iterable[NumberingCall]) -> CacheDelta:
-        """Return the next delta; `sources` are the calls that numbered values since the last."""
+        """Return the cache entries that were added since the previous delta.
+
+        `sources` are the logged method calls that have interned new values since then.
+        """
         world = self._world
         if self._forgotten != world.forgotten:
             self._noted, self._forgotten = {}, world.forgotten

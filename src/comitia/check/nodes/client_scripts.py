@@ -41,7 +41,9 @@ class ClientScripts:
         return self._number.get(request)
 
     def after(self, end: tuple[object, ...]) -> tuple[NodeId, int] | None:
-        """Return (node, request number) of the request that follows the output `end`, if any."""
+        """Return the request that a client sends next, as (node, request number), once the node
+        output `end` has completed its previous request.  Return None if `end` triggers no
+        request."""
         match end:
             case ("answer", _, Request() as request, _):
                 done = self._number.get(request)

@@ -1,7 +1,7 @@
 """The messages in flight to one node, under each of the network semantics that a model can have.
 
-A *box* is a tuple of the numbers of envelopes.  Where order does not matter it is sorted, so that
-equal contents give equal boxes.
+Each message in flight (an `Envelope`) is interned as a number, and a *box* is a tuple of these
+numbers.  Where order does not matter the tuple is sorted, so that equal contents give equal boxes.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Evaluates invariants during a search, and caches their verdicts.
 
-An invariant may have attributes, its *memory*, which are part of the global state.  The memories of
-all invariants in one state form one *record*, which is interned; invariants without memory
-therefore add no states.
+An invariant may keep state in its attributes, such as the values decided so far.  This *memory* is
+part of the global state: the memories of all invariants are interned together as one number, called
+a *record*.  Invariants without attributes therefore add no states.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ _HOOKS = ("on_request", "on_restart", "on_messages", "on_step", "on_deliver", "o
 
 
 class InvariantTable:
-    """Evaluates a model's invariants, interns their memories, and caches their verdicts."""
+    """Evaluates a model's invariants, interns their attribute values, and caches their verdicts."""
 
     def __init__(
         self,
@@ -36,7 +36,7 @@ class InvariantTable:
         clients: Sequence[Script],
         nodes: Callable[[tuple[int, ...]], Mapping[NodeId, Node]],
     ) -> None:
-        """Create the invariants, and add the standard ones for logs that the `clients` call for.
+        """Instantiate `invariants`, and add the standard log invariants that apply to `clients`.
 
         `nodes` maps a tuple of value IDs to the nodes, for invariants that inspect them.
         """
@@ -95,31 +95,38 @@ class InvariantTable:
         return any(getattr(before, name, None) != getattr(after, name, None) for name in watch)
 
     def invariants(self, record: int) -> list[Invariant]:
-        """Return the invariants with the memories of `record`; callers must clone them first."""
+        """Return the invariant objects whose attribute values were interned as the number `record`.
+
+        The objects are shared, so callers must clone them before changing them.
+        """
         numbers = self._records.values[record]
         return [self._promises[which][number] for which, number in enumerate(numbers)]
 
     def record(self, invariants: Sequence[Invariant]) -> int:
-        """Intern the memories of these invariants as one record, and return its number."""
+        """Intern the attribute values of all `invariants` together, and return the resulting
+        number."""
         return self._records.number(tuple(self._keep(k, p) for k, p in enumerate(invariants)))
 
     def observation(
         self, heard: Sequence[tuple[Any, ...]], before: Node | None, after: Node | None
     ) -> int | None:
-        """Intern what the invariants observe of a step, and return its number; None if nothing.
+        """Intern the part of a step that invariants can observe, and return its number; return None
+        if no invariant observes the step.
 
-        `heard` has the calls of hooks, such as ("request", node, request).  `before` and `after`
-        are the node around the step; `before` is None at a start, when all attributes count as
-        changed.
+        `heard` lists the step's events for the invariants' hooks, such as ("request", node,
+        request).  `before` and `after` are the node before and after the step; `before` is None
+        when the node starts, and all attributes then count as changed.
         """
         told = tuple(event for event in heard if self._listen[f"on_{event[0]}"])
         woken = self._woken(before, after)
         return self._observations.number((told, woken)) if told or woken else None
 
     def observe(self, record: int, observation: int, me: NodeId, value_ids: tuple[int, ...]) -> int:
-        """Return the record of the invariants' memories after a step of node `me`.
+        """Run the invariants on a step of node `me`, and return the number of their new state.
 
-        `value_ids` are the nodes after the step.  Raises Violation if it breaks an invariant.
+        `record` is the number of their state before the step, `observation` is the result of the
+        method of that name, and `value_ids` identify the nodes after the step.  Raises Violation if
+        the step breaks an invariant.
         """
         _, woken = self._observations.values[observation]
         key = (record, observation, me, value_ids) if woken else (record, observation)

@@ -63,7 +63,7 @@ class Seat(NamedTuple):
 
 
 class NodeEvent(NamedTuple):
-    """An input of a node.  `kind`: deliver, timer, request, crash, stop, lose."""
+    """One event at a node; `kind` is "deliver", "timer", "request", "crash", "stop" or "lose"."""
 
     kind: str
     what: Any = None
@@ -126,7 +126,8 @@ class NodeSpace:
         """The kinds of events that have changed only dead attributes in some step."""
 
     def keep_dead_values(self) -> None:
-        """Turn off the dead-value reduction: distinguish nodes that differ in dead attributes."""
+        """Turn off the dead-value reduction: stop resetting the attributes listed in
+        `Model.dead`."""
         self._dead, self._steps, self.twins, self.idle = (
             {},
             {},
@@ -171,7 +172,8 @@ class NodeSpace:
         return self._variants(NodeEvent("start"), lambda event: self.start(event.chosen))
 
     def variants(self, local: int, event: NodeEvent) -> list[NodeEvent]:
-        """Return `event` once for each outcome of the random choices of its step."""
+        """Return one copy of `event` for each outcome of the random choices that the node makes
+        when it handles the event in the local state `local`."""
         return self._variants(event, partial(self.step, local))
 
     def _variants(
@@ -207,7 +209,8 @@ class NodeSpace:
             self.idle.add(event.kind)
 
     def compare_twins(self) -> None:
-        """Raise NotDead if resetting dead attributes changes the result of any known step."""
+        """Raise NotDead if resetting the attributes in `Model.dead` changes the result of a known
+        step."""
         for local, twin, event in self.twins.unproven():
             step = self._make_step(local, event)
             self.twins.compare(self, twin, event, self._steps[twin, event], step)
@@ -219,7 +222,8 @@ class NodeSpace:
                         self._learn(twin, crash)
 
     def outcome(self, local: int, event: NodeEvent) -> StepResult:
-        """Like `step`, but neither cache a new result nor check dead attributes."""
+        """Return the result of `event` in the local state `local`, as `step` does, but without
+        caching it or verifying the attributes that the model declares dead."""
         return self._steps.get((local, event)) or self._make_step(local, event)
 
     @assigns_numbers
@@ -266,13 +270,17 @@ class NodeSpace:
         return self.nodes[self.locals.values[local].value_id]
 
     def _after(self, step: StepResult) -> Node:
-        """Return the node after `step` with its real dead values, which reach the disk too."""
+        """Return the node after `step`, before its dead attributes (`Model.dead`) were reset.
+
+        Their real values matter here, because they are written to disk too.
+        """
         return self._node(step.local if step.real is None else step.real)
 
     def halfway(self, local: int, event: NodeEvent) -> list[int]:
         """Return the crash points within a step that leave a partly written state on disk.
 
-        Each point is the number of groups of `Node.apart` that have been written.
+        A node class may write its stable attributes in several groups (`Node.apart`).  Each crash
+        point is the number of groups that were written before the crash.
         """
         return self._halfway(local, self.step(local, event))
 
@@ -336,7 +344,8 @@ class NodeSpace:
                 raise LawBroken(f"{type(node).__name__} {hook}s {said}")
 
     def _settle(self, node: Node, local: LocalState) -> int:
-        """Reset the dead attributes of `node`, and return the resulting local state's number."""
+        """Reset the attributes of `node` that are listed in `Model.dead`, intern the resulting
+        local state, and return its number."""
         number = self.locals.number(local)
         dead = next((self._dead[kind] for kind in type(node).__mro__ if kind in self._dead), None)
         if dead is None:
@@ -370,7 +379,8 @@ class NodeSpace:
         return self.scripts.requests[number][1]
 
     def events(self, seat: int, inbox: Inbox) -> list[tuple[NodeEvent, Box, int]]:
-        """Return (event, remaining inbox, remaining requests) for each event enabled in `seat`."""
+        """Return (event, remaining inbox, remaining requests) for each event that the node can
+        handle next; `seat` is the number of its local state plus pending input."""
         local_number, box, waiting, _ = self.seats.values[seat]
         local = self.locals.values[local_number]
         if local.value_id == DOWN:

@@ -23,7 +23,10 @@ from comitia.kernel.model import Script
 
 
 class LogInvariant(Invariant):
-    """A built-in invariant of logs, which remembers proposed values that symmetry may permute."""
+    """The base class of the built-in log invariants.
+
+    They remember proposed values, which `rename` must permute when symmetry permutes the nodes.
+    """
 
     def rename(self, new: Mapping[bytes, bytes]) -> None:
         """Replace each remembered value by its image in `new`, when symmetry permutes the nodes."""

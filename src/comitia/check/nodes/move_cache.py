@@ -66,7 +66,10 @@ class MoveEffect(NamedTuple):
 
 
 class Memo(dict[int, Any]):
-    """A dict that computes and caches missing entries on demand, unless numbering is frozen."""
+    """A dict that computes and caches missing entries on demand.
+
+    In a process that must not intern new values, a missing entry raises NumberingFrozenError.
+    """
 
     def __init__(self, function: Callable[[int], Any]) -> None:
         self._function = function
@@ -146,7 +149,8 @@ class NodeTable:
         return self._bundles.values[bundle].envelopes
 
     def warm(self) -> None:
-        """Precompute the moves of all known seats, so that forked children find them cached."""
+        """Precompute each node's transitions from every `Seat` (local state plus pending input)
+        seen so far, so that forked child processes find them cached."""
         for index, space in enumerate(self.spaces):
             known = len(space.seats.values)
             for seat in range(self._warm[index], known):
@@ -156,7 +160,9 @@ class NodeTable:
             self._warm[index] = known
 
     def forget_seats(self) -> None:
-        """Clear the numbering of seats and their moves; keep local steps and stale-message data."""
+        """Discard all interned `Seat`s (local state plus pending input) and the transitions cached
+        for them.  The cached steps of local states, and what is known about stale messages,
+        stay."""
         count = range(len(self.ids))
         self.forgotten += 1
         self._warm = [0 for _ in count]
@@ -172,7 +178,10 @@ class NodeTable:
         """
 
     def sit(self, index: int, seat: Seat) -> int:
-        """Intern `seat` for node `index`, after dropping its stale messages; return its number."""
+        """Intern `seat`, a local state plus pending input of node `index`, and return its number.
+
+        Messages that can no longer have an effect are first dropped from its inbox.
+        """
         if self.stale is not None:
             seat = seat._replace(box=self.stale.trim(index, seat.local, seat.box))
         space = self.spaces[index]
@@ -196,12 +205,17 @@ class NodeTable:
         return bool(step.refused) or not step.is_silent(local)
 
     def _put(self, bundle: int, seat: int) -> int:
-        """Return the change of the packed state when the batch `bundle` is added to `seat`."""
+        """Return the amount to add to a packed global state when the message batch `bundle` is sent
+        to a node whose local state and pending input have the number `seat`."""
         index = self._bundles.values[bundle].to
         return (self.put(index, seat, bundle) - seat) << self._shifts[index]
 
     def put(self, index: int, seat: int, bundle: int) -> int:
-        """Return the seat of node `index` after the message batch `bundle` is added to `seat`."""
+        """Add the message batch `bundle` to the pending input of node `index`.
+
+        `seat` is the number of the node's local state plus pending input; the new number is
+        returned.
+        """
         _, envelopes, requests = self._bundles.values[bundle]
         space = self.spaces[index]
         local, box, waiting, offered = space.seats.values[seat]
@@ -227,16 +241,16 @@ class NodeTable:
         return tuple(move for move in moves if move is not None)
 
     def _find_cuts(self, index: int, seat: int) -> list[NodeEvent]:
-        """Return the events in `seat` that the model's bound `within` excludes."""
+        """Return the enabled events of node `index` that would take it beyond the model's bound
+        (`Model.within`); `seat` is the number of its local state plus pending input."""
         space = self.spaces[index]
         local = space.seats.values[seat].local
         events = space.events(seat, self.inbox)
         return [event for event, _, _ in events if not space.step(local, event).within]
 
     def _may_fall_idle(self, index: int, seat: int) -> bool:
-        """Return whether the only events enabled in `seat` deliver messages that may be lost or
-        ignored.
-        """
+        """Return whether node `index` could be left with nothing to do: all its enabled events
+        deliver messages that the network may lose or that the node may ignore."""
         events = [move.event for move in self._moves[index][seat]]
         events += () if self.model.final else self._find_cuts(index, seat)
         return all(
@@ -246,7 +260,8 @@ class NodeTable:
         )
 
     def _find_fault_moves(self, index: int, seat: int) -> tuple[tuple[Move, ...], tuple[Move, ...]]:
-        """Return the moves by which node `index` can fail in `seat`, as (crashes, stops)."""
+        """Return two lists of transitions of node `index`: its possible crashes, and its permanent
+        stops.  `seat` is the number of its local state plus pending input."""
         space = self.spaces[index]
         now = space.seats.values[seat]
         if space.locals.values[now.local].value_id == DOWN:
@@ -265,9 +280,11 @@ class NodeTable:
         return tuple(move for move in crashes if move), (stop,) if stop else ()
 
     def _left(self, index: int, box: Box) -> Box:
-        """Return the messages in `box` that survive a crash of their receiver.
+        """Return the messages in the inbox `box` that survive a crash of their receiver, node
+        `index`.
 
-        These are none on a FIFO network, and otherwise all but those that it sent to itself.
+        On a FIFO network no message survives; otherwise all do, except those the node sent to
+        itself.
         """
         if self.inbox.ordered:
             return ()
@@ -297,7 +314,10 @@ class NodeTable:
         )
 
     def _effect(self, index: int, local: int, event: NodeEvent) -> MoveEffect | None:
-        """Return the effect of `event` in `local`; None if it is out of bounds or a no-op."""
+        """Return the effect of `event` on node `index` in the local state `local`.
+
+        Returns None if the step would exceed the model's bound (`Model.within`) or is a no-op.
+        """
         space = self.spaces[index]
         step = space.step(local, event)
         if not step.within or self._is_no_op(space, local, event):
@@ -311,7 +331,8 @@ class NodeTable:
 
     @assigns_numbers
     def _observation(self, index: int, local: int, event: NodeEvent) -> int | None:
-        """Return the number of what the invariants observe of a step; None if nothing."""
+        """Intern the part of a step that invariants can observe, and return its number; return None
+        if no invariant observes the step."""
         space = self.spaces[index]
         step = space.outcome(local, event)
         before: Node | None = space.nodes[space.locals.values[local].value_id]
@@ -376,8 +397,10 @@ class NodeTable:
         return sum({1 << number for to, number in filter(None, following) if to == node})
 
     def _sends(self, index: int, step: StepResult, own: bool) -> tuple[tuple[int, int], ...]:
-        """Return (receiver index, batch number) for the messages of `step`; to itself only if
-        `own`.
+        """Group the messages of `step` by receiver, and return (receiver index, batch number)
+        pairs.
+
+        The messages that node `index` sends to itself are included only if `own` is true.
         """
         sends = []
         self.unknown_receivers |= {

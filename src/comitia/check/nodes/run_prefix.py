@@ -27,7 +27,8 @@ PrefixStep = tuple[State, int, Move]
 
 
 class RunPrefix(NamedTuple):
-    """The starts and the prologue steps that lead to one initial state of the search."""
+    """The steps that lead to one initial state of the search: the start of each node, and then the
+    scripted steps of `Model.prologue`."""
 
     starts: tuple[NodeEvent, ...]
     """The first start of each node."""
@@ -63,7 +64,10 @@ def apply_prologue(
 
 
 def _is_silent(world: World, state: State, index: int, move: Move) -> bool:
-    """Return whether the node ignores the event of `move`; a prologue prefers other matches."""
+    """Return whether the node ignores the event of `move`.
+
+    If a line of `Model.prologue` matches several steps, those that are not ignored are preferred.
+    """
     space = world.spaces[index]
     local = space.seats.values[world.seats(state)[index]].local
     step = space.step(local, move.event)

@@ -81,8 +81,8 @@ class World(NodeTable):
         return self._end_is_doubtful() or (self.stale is not None and self.stale.wrong > 0)
 
     def _end_is_doubtful(self) -> bool:
-        """Return whether a shortcut of `comitia.check.search.deadlocks` may have changed the
-        verdict on deadlocks."""
+        """Return whether an optimisation of this pass may have hidden a deadlock or reported a
+        false one.  `comitia.check.search.deadlocks` lists these optimisations."""
         return self._hid_an_end or (self.dead_end is not None and self._lacks_steps())
 
     def _lacks_steps(self) -> bool:
@@ -90,17 +90,19 @@ class World(NodeTable):
         return self._dropped_cut or self._idles()
 
     def _idles(self) -> bool:
-        """Return whether a repeatable event, such as a timer, has changed only dead attributes."""
+        """Return whether some repeatable event, such as a timer, has changed nothing but attributes
+        in `Model.dead`; the search omits such steps, though they might repeat forever."""
         repeats = {"timer", "request"}
         if self.model.network == Network.DUPLICATING:
             repeats.add("deliver")
         return any(space.idle & repeats for space in self.spaces)
 
     def may_hide_an_end(self, states: Iterable[State]) -> bool:
-        """Return whether modelling lost messages as delayed may have hidden a deadlock in `states`.
+        """Return whether the search may have missed a deadlock by treating lost messages as
+        delayed.
 
-        That is so if a state would be an unexpected end of a run once its lost or ignored messages
-        are removed.  `states` are all states of a pass.
+        That is so if one of `states`, the states of a whole pass, would be an unexpected terminal
+        state once the messages that may be lost or ignored are removed from it.
         """
         if not self._only_late or self.model.ends or not (self.model.lossy or self._ignored):
             return False
@@ -116,7 +118,10 @@ class World(NodeTable):
         )
 
     def doubt_ends(self, all_end: bool) -> None:
-        """Mark this pass for repetition without shortcuts, unless all runs provably terminate."""
+        """Request another pass of the search, without the optimisations that can hide a deadlock.
+
+        No pass is requested if all runs terminate (`all_end`) and this pass has omitted no steps.
+        """
         self._hid_an_end = not all_end or self._lacks_steps()
 
     def confirmed(self) -> bool:
@@ -146,7 +151,10 @@ class World(NodeTable):
             self._symmetry.forget_seats()
 
     def tables(self) -> list[dict[int, Any]]:
-        """Return the caches, indexed by seat, that `expand` reads, except `puts`."""
+        """Return the caches that `expand` reads, for copying to another process.
+
+        The nested cache `puts` is left out, and is copied separately.
+        """
         images = [] if self._symmetry is None else self._symmetry.tables()
         return [*self._moves, *self._fault_moves, *self._cuts, *self._value_ids, *images]
 
@@ -155,9 +163,8 @@ class World(NodeTable):
         return [self, self.invariant_table, self._symmetry, *self.spaces]
 
     def numbers(self) -> list[Interner[Any]]:
-        """Return the interners of the model's own values: envelopes, nodes and invariants'
-        memories.
-        """
+        """Return the interners of the model's own values: messages, nodes and invariants'
+        attributes."""
         local = [it for space in self.spaces for it in (space.node_values, space.locals)]
         return [self.envelopes, *local, *self.invariant_table.numbers()]
 
@@ -190,7 +197,8 @@ class World(NodeTable):
         return self.openings()[0].state
 
     def opening(self) -> list[tuple[PrefixStep, State]]:
-        """Return the prologue's steps that lead to `start()`, each with the state after it."""
+        """Return the scripted steps (`Model.prologue`) that lead to the first initial state, each
+        with the state after it."""
         _, steps, last = self.openings()[0]
         states = [*(state for state, _, _ in steps), last]
         return list(zip(steps, states[1:], strict=True))
@@ -283,7 +291,11 @@ class World(NodeTable):
         )
 
     def _end(self, state: State) -> None:
-        """Check if a run may end in `state`, where only faults or out-of-bound steps remain."""
+        """Check whether the model expects a run to end in `state`, which has no ordinary step left.
+
+        An unexpected end is recorded as a possible deadlock.  Raises Violation if the model's
+        `ends` predicate is false.
+        """
         cut = not self.model.final and any(
             self._cuts[index][seat] for index, seat in enumerate(self.seats(state))
         )
@@ -432,7 +444,8 @@ class World(NodeTable):
 
 
 def _spare(model: Model, shift: int) -> Mapping[int, list[int]]:
-    """Map each fault budget to the amounts that turn a packed state into ones with more."""
+    """Map each packed budget of remaining crashes and stops to a list of increments; adding one to
+    a packed state gives the same state with a larger budget."""
     budgets = [
         (crashes, stops) for crashes in range(model.crashes + 1) for stops in range(model.stops + 1)
     ]

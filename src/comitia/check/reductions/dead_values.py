@@ -36,7 +36,10 @@ class DeadValueCheck:
     """
 
     def __init__(self, crashes: int) -> None:
-        """`crashes` is the most crashes in a run; it bounds a dead attribute that counts them."""
+        """`crashes` is the maximum number of crashes in a run.
+
+        The limit keeps the check finite if a dead attribute counts crashes.
+        """
         self._most, self._crashes = crashes, 0
         # For each twin: the local states that it represents, each with the fewest crashes needed.
         self._stands_for: dict[int, dict[int, int]] = {}
@@ -44,8 +47,10 @@ class DeadValueCheck:
         self._waiting: list[tuple[int, int, NodeEvent]] = []
 
     def met(self, local: int, twin: int, crashes: int = 0) -> bool:
-        """Record that `twin` represents `local` after `crashes` more crashes; return whether it is
-        new.
+        """Record that the local state `local` becomes `twin` when its dead attributes are reset.
+
+        `crashes` is the number of further crashes on the way to `local`.  Returns whether the pair
+        is new, or was reached with fewer crashes than before.
         """
         known, crashes = self._stands_for.setdefault(twin, {}), self._crashes + crashes
         if crashes >= known.get(local, self._most + 1):
@@ -55,17 +60,20 @@ class DeadValueCheck:
         return True
 
     def pairs(self) -> list[tuple[int, int, int]]:
-        """Return all known triples (local state, its twin, number of crashes)."""
+        """Return all known triples: a local state, the same state with its dead attributes reset,
+        and the number of crashes that lead to it."""
         known = self._stands_for.items()
         return [(local, twin, n) for twin, locals in known for local, n in locals.items()]
 
     def made(self, twin: int, event: NodeEvent) -> None:
-        """Record that the search has executed `event` in `twin`, and queue its comparisons."""
+        """Record that the search has executed `event` in `twin`, a state with dead attributes
+        reset, and queue the same event for each original state that `twin` represents."""
         self._made.setdefault(twin, []).append(event)
         self._waiting += [(local, twin, event) for local in self._stands_for.get(twin, ())]
 
     def unproven(self) -> Iterator[tuple[int, int, NodeEvent]]:
-        """Yield the (local, twin, event) still to be compared; comparing may find more of them."""
+        """Yield each (original state, state with dead attributes reset, event) whose two steps must
+        still be compared.  Comparing them may queue further triples, which are yielded too."""
         while self._waiting:
             local, twin, event = self._waiting.pop()
             self._crashes = self._stands_for[twin][local] + (event.kind == "crash")
@@ -76,7 +84,12 @@ class DeadValueCheck:
     def compare(
         self, space: NodeSpace, twin: int, event: NodeEvent, known: StepResult, step: StepResult
     ) -> None:
-        """Raise NotDead when the twin's step differs from that of the state it represents."""
+        """Raise NotDead if `event` has different results with and without the dead attributes
+        reset.
+
+        `known` is its result in the reset state `twin`, and `step` its result in the original
+        state.
+        """
         if step._replace(real=known.real) == known or (step.error and known.error):
             return
         dead = sorted(_differences(space, twin, self._stands_for[twin]))

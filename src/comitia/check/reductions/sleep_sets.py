@@ -56,7 +56,8 @@ class SleepSets(BreadthFirst):
     def __init__(
         self, world: World, limits: Limits | None = None, on_progress: OnProgress | None = None
     ) -> None:
-        """Raises ValueError if `world` uses symmetry reduction, which permutes sleeping nodes."""
+        """Raises ValueError if `world` uses symmetry reduction: a sleep set names nodes, and would
+        be wrong for a state in which the nodes are permuted."""
         if world.symmetric:
             raise ValueError("sleep sets and symmetry do not go together; make it symmetric=False")
         super().__init__(world, limits, on_progress)

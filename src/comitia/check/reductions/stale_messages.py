@@ -100,7 +100,10 @@ class StaleMessageFilter:
                 waiting += self._after.get(local, ())
 
     def next_pass(self) -> bool:
-        """Start a new pass, keeping what is known about drops; return whether one was wrong."""
+        """Start a new pass of the search; return whether the last pass dropped a message wrongly.
+
+        What the filter has learned about which messages may be dropped is kept.
+        """
         wrong, self.wrong = self.wrong, 0
         self._dropped.clear()
         return wrong > 0

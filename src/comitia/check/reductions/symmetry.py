@@ -50,7 +50,7 @@ class SymmetryGroup:
         self.forget_seats()
 
     def forget_seats(self) -> None:
-        """Clear the cached images of seats, because the world has reset their numbering."""
+        """Clear the cached permutations of `Seat` numbers, which the `World` has just discarded."""
         self._plans = []
         for change, targets in enumerate(self._targets):
             moves = [
@@ -60,14 +60,15 @@ class SymmetryGroup:
             self._plans.append((moves, Memo(partial(self._record, self.changes[change]))))
 
     def tables(self) -> list[Memo]:
-        """Return the tables that `images` reads."""
+        """Return the caches that the method `images` reads, for copying to another process."""
         seats = [seats for moves, _ in self._plans for _, _, seats in moves]
         return seats + [records for _, records in self._plans]
 
     def mirror(
         self, index: int, locals: tuple[int, ...], envelopes: tuple[int, ...]
     ) -> Iterator[tuple[int, tuple[int, ...], tuple[int, ...]]]:
-        """Yield, for each permutation, the image of node `index`, its `locals` and `envelopes`."""
+        """Yield the arguments as each permutation maps them: a node's index, the numbers of some of
+        its local states, and the numbers of some messages."""
         for change, targets in enumerate(self._targets):
             rename = self._locals[change][index]
             images = tuple(rename[local] for local in locals)

@@ -81,7 +81,8 @@ class Search(ABC):
                 del self.unseen[name]
 
     def look(self, waiting: int) -> bool:
-        """Report progress; return whether a limit is reached, and if so, name it in `cut`."""
+        """Report progress, and return whether a limit is reached; `self.cut` then names that
+        limit."""
         limits, states = self.limits, self.count()
         seconds = time.monotonic() - self._began
         if self.on_progress is not None:
@@ -95,7 +96,10 @@ class Search(ABC):
         return bool(self.cut)
 
     def end(self) -> Report:
-        """Return the report of a pass without safety violations, after checking `sometimes`."""
+        """Return the report of a pass that found no safety violation.
+
+        A complete pass still fails if some `sometimes` property was true in no state.
+        """
         if self.cut:
             return self.report(Outcome.CUT)
         for name in self.unseen:
@@ -116,9 +120,8 @@ class Search(ABC):
         return has_infinite_run(self.space, budget)
 
     def _doubt_ends(self) -> None:
-        """Request another pass if a `World`'s shortcuts may have hidden a deadlock
-        (`deadlocks.py`).
-        """
+        """Request another pass if an optimisation of the state space may have hidden a deadlock;
+        see `comitia.check.search.deadlocks`."""
         world: Any = self.space
         if self._all_end or not hasattr(world, "may_hide_an_end"):
             return
@@ -147,8 +150,8 @@ class Search(ABC):
     def deadlock(self, budget: int | None) -> Report | None:
         """Return a report if the search has found a deadlock, and None otherwise.
 
-        An unexpected end is a deadlock only if another run is infinite; at most `budget` states are
-        explored to find one.
+        A state without successors that the model does not expect counts as a deadlock only if the
+        model also has an infinite run.  At most `budget` states are explored to find such a run.
         """
         end = self.space.dead_end
         if end is None or self._all_end:
@@ -161,18 +164,22 @@ class Search(ABC):
         return self.broken(self.way(end), Violation(DEADLOCK, reason))
 
     def note_end(self, path: list[State]) -> None:
-        """Remember `path` if expanding its last state has just revealed the first dead end."""
+        """Save `path` for a later deadlock report, if its last state is the first unexpected
+        terminal state that the search has found."""
         if self._way is None and self.space.dead_end is not None:
             self._way = list(path)
 
     def way(self, state: State) -> list[State]:
-        """Return the path from an initial state to `state`, which must be `space.dead_end`."""
+        """Return the path from an initial state to `state`, which must be the unexpected terminal
+        state that the search has found (`space.dead_end`)."""
         assert self._way is not None and self._way[-1] == state
         return self._way
 
     def _never(self, name: str, path: list[State], due: int, loop: list[State]) -> Report:
-        """Return the report that the fair run `path`, followed by the cycle `loop`, violates
-        `name`.
+        """Return the report that a fair run violates the liveness property `name`.
+
+        The run follows `path` and then repeats `loop`, or ends if `loop` is empty.  The property is
+        required from step `due` on.
         """
         how = f"goes round from step {len(path) - 1} on" if loop else "ends"
         when = f", due since step {due}" if due else ""

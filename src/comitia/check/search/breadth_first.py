@@ -80,7 +80,10 @@ class BreadthFirst(Search):
             yield self.enter(self.space.expand(state), state)
 
     def enter(self, successors: list[State], parent: State | None) -> list[State]:
-        """Mark `successors` as visited and return the new ones.  Raises Violation if one is bad."""
+        """Mark `successors` as visited, and return those that are new.
+
+        Raises Violation if a new state violates an invariant.
+        """
         parents, inspect = self.parents, self.space.inspect
         self.generated += self.made(successors)
         fresh = []
@@ -99,7 +102,8 @@ class BreadthFirst(Search):
         return fresh
 
     def made(self, successors: list[State]) -> int:
-        """Return how much the expansion that gave `successors` adds to `generated`."""
+        """Return how many of one state's `successors` count as generated states; by default,
+        all."""
         return len(successors)
 
     def surpassed(self, state: State) -> bool:

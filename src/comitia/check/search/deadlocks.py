@@ -66,7 +66,10 @@ def is_expected(what: RunProperties, state: Any) -> bool:
 
 
 def has_infinite_run(space: Space, budget: int | None) -> bool | None:
-    """Return whether some run has a cycle or leaves the bound; None if `budget` runs out."""
+    """Return whether some run can go on forever: it has a cycle, or leaves the model's bound.
+
+    Returns None if the answer is still unknown after `budget` states.
+    """
     open_states: set[State] = set()
     seen: set[State] = set()
     for first in space.initial():

@@ -22,12 +22,14 @@ Edges = list[tuple[object, State | None]]
 def find_fair_counterexample(
     space: Space, states: Collection[State], property: Any, since: Any = None
 ) -> tuple[list[State], int, list[State]] | None:
-    """Return a fair run that never satisfies `property`, as (path, due, loop); None if there is
-    none.
+    """Search for a fair run that never satisfies `property`; return None if no such run exists.
 
-    The property is required from the start or, with `since`, from any state where that holds, which
-    is `path[due]`.  An empty loop means that the run ends.  `states` are all reachable states.  A
-    state with a step beyond the model's bound is no end, since the run might continue there.
+    The result is (path, due, loop): the run follows `path`, and then repeats `loop` or, if that is
+    empty, ends.  The property is required from `path[due]` on: from the start or, if `since` is
+    given, from a state that satisfies `since`.
+
+    `states` are all reachable states.  A run cannot end in a state that has a step beyond the
+    model's bound, since it might continue there.
     """
     parents: dict[State, State | None] = {}
     level: list[State] = []

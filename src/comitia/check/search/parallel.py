@@ -51,7 +51,8 @@ class ForkPolicy:
         self._done = 0
 
     def choose(self, waiting: int, jobs: int) -> tuple[bool, int]:
-        """Return whether to fork, and for how many of the `waiting` states."""
+        """Return whether to fork for the next batch of the `waiting` states, and the batch's
+        size."""
         for forks in (False, True):
             if forks not in self._seconds:
                 return forks, min(waiting, MIN_FORK_STATES)
@@ -140,7 +141,9 @@ class ParallelBreadthFirst(BreadthFirst):
             os._exit(0)  # a child never returns into the parent's code, whatever happens
 
     def _work(self, part: list[State]) -> Iterator[bytes]:
-        """In a child: yield each state's counts of all and new successors, then the new ones."""
+        """Expand the states `part` in a child process, and yield three byte strings for the parent:
+        each state's number of successors, each state's number of new successors, and the new
+        states."""
         expand, inspect, known = self.space.expand, self.space.inspect, self.parents
         generated, counts = array("q"), array("q")
         fresh: dict[State, None] = {}

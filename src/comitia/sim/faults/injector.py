@@ -153,7 +153,8 @@ class FaultInjector:
         sim.at(lasts, CHAOS, None, "mend", self.cuts)
 
     def link(self) -> None:
-        """Recompute the blocked links: cut, between other versions, or without a handshake."""
+        """Recompute which links are blocked: those that a fault has cut, those between hosts with
+        different wire formats, and those whose handshake has not succeeded."""
         sim, wires = self.sim, self.wires
         unadmitted = sim.disk_losses.admissions.unadmitted if sim.disk_losses is not None else ()
         sim.blocked = bytearray(len(sim.blocked))
@@ -391,9 +392,10 @@ class FaultInjector:
                 self.sim.ask(host, Reconfigure(-self.sim.tokens, target))
 
     def do_await(self, epoch: int) -> None:
-        """Poll for a leader after `epoch`, and request a membership change as soon as there is one.
+        """Poll until a leader with an epoch above `epoch` exists, then ask it for a membership
+        change.
 
-        So new a leader may not know yet what is committed.
+        This tests a risky moment: a newly elected leader may not know yet what is committed.
         """
         later = [host for host in self.leaders() if self.sim.view(host.node).epoch > epoch]
         if later:
@@ -403,7 +405,8 @@ class FaultInjector:
             self.sim.at(5 * self.sim.unit, CHAOS, None, "await", epoch)
 
     def reconfigure(self, leader: Host) -> None:
-        """Ask `leader` to add or remove one voter or, half of the time, for a random membership."""
+        """Ask `leader` for a membership change: half of the time to add or remove one voter, and
+        otherwise to switch to a random set of voters."""
         sim, ids = self.sim, list(self.sim.hosts)
         if sim.lies is not None:
             self.reconfigure_by_all(sim.lies, leader)

@@ -126,7 +126,11 @@ def draw_plan(
     clients: int | None,
     identity: Rng | None = None,
 ) -> Plan:
-    """Draw the plan of one run; the faults of `IDENTITY` use the separate stream `identity`."""
+    """Draw the random parameters of one run from `rng`.
+
+    The faults that lose or roll back disks (`IDENTITY`) are drawn from the separate generator
+    `identity`, and are left out if that is None.
+    """
     # One seed in 16 keeps everything on: some bugs need every fault at once.
     density = ALWAYS if rng.below(16) == 0 else ALWAYS // 2
     # Draw for every fault there is, allowed or not: allowing one does not shift the draws of the
@@ -160,9 +164,10 @@ def draw_plan(
 
 
 def _with_lost_disks(rng: Rng, faults: tuple[str, ...], allowed: set[str]) -> tuple[str, ...]:
-    """Return `faults`, in up to half of the runs with some faults of `IDENTITY` added.
+    """Return `faults`, adding in up to half of the runs some of the disk-loss faults (`IDENTITY`).
 
-    These displace `membership`: the simulator must know the members to tell which may lose a disk.
+    Such a run has no `membership` fault, because the simulator must know the members to decide
+    which of them may lose a disk.
     """
     lost = tuple(name for name in IDENTITY if rng.below(4) and name in allowed)
     if rng.below(2) or not lost or ("membership" in faults and rng.below(2)):

@@ -73,7 +73,8 @@ class CatchUpScenario:
         return True
 
     def compact_logs(self) -> None:
-        """Update each host's view of lagging peers, and begin a snapshot where none is lagging."""
+        """Tell each host how far its peers have got, and begin a snapshot on each host that is due
+        for one and sees no peer lagging."""
         sim = self.sim
         now = sim.time / sim.unit  # a fast clock: simulated logs may keep no entries
         for id in self.members:

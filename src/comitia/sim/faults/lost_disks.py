@@ -109,8 +109,8 @@ class DiskLossInjector:
     def do_copy(self) -> None:
         """Make a backup copy of the disk of a random host, possibly while it is writing.
 
-        The copy may hold writes that are not synced yet.  Half of the time, the log is copied a
-        while after the identity.
+        The copy may hold writes that are not synced yet.  Half of the time it is not atomic: the
+        disk's identity is copied first, and the log some time later.
         """
         host = self.sim.hosts[self.rng.between(1, len(self.sim.hosts))]
         identity = self.admissions.identities[host.id]
@@ -120,7 +120,8 @@ class DiskLossInjector:
             self.sim.later(300, self.copy, (host, identity), self.rng)
 
     def copy(self, begun: tuple[Host, DiskIdentity]) -> None:
-        """Finish a backup: add the host's log and snapshots to the identity copied earlier."""
+        """Finish a backup that has so far copied only the disk's identity: `begun` is the host and
+        that identity.  This adds the host's current log and snapshots."""
         host, identity = begun
         count = self.rng.between(0, len(host.pending))
         values = host.pending[count - 1][0] if count else host.durable
@@ -180,7 +181,11 @@ class DiskLossInjector:
     # The operator.
 
     def do_replace(self) -> None:
-        """Replace lost members until as many as at the start have a disk, one change at a time."""
+        """Request the next membership change that replaces members whose disks are lost.
+
+        A change removes one such member, adds a spare host, or does both, until the cluster has its
+        initial size again.
+        """
         lost = sorted(self.voters & self.gone)
         if self.target is None and lost:
             self.target = self.voters - {self.rng.choose(lost)}
@@ -194,7 +199,10 @@ class DiskLossInjector:
             self.ask(self.target)
 
     def ask(self, target: frozenset[NodeId]) -> None:
-        """Request the voters `target`; callers repeat this, since the member asked may crash."""
+        """Ask a running member to change the set of voters to `target`.
+
+        Callers repeat the request, since that member may crash.
+        """
         sim = self.sim
         asked = [sim.hosts[id] for id in sorted(self.voters & target - self.gone)]
         if not sim.workload.alone:

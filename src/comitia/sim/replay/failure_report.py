@@ -100,8 +100,8 @@ def explain(
 ) -> ShrunkFailure:
     """Rerun the seed of `failure`, record its inputs, and shrink them to a counterexample.
 
-    If that stays long, the next `elsewhere` seeds are searched for a shorter run that violates the
-    same invariant, since most bugs can also show in a few steps.
+    If the counterexample is still long, up to `elsewhere` further seeds are searched for a shorter
+    run that violates the same invariant, since most bugs can also show in a few steps.
     """
     shown = _shrink_failure(protocol, failure, settings)
     seeds = iter(range(failure.seed + 1, failure.seed + 1 + elsewhere))
@@ -300,7 +300,8 @@ def _brief(value: Any, defaults: Defaults) -> Any:
 
 
 def _defaults(values: Iterable[Any]) -> Defaults:
-    """Return the defaults of the records in `values`, at any depth."""
+    """Return the default field values of each struct class that occurs in `values`, by class
+    name."""
     found: dict[str, dict[str, Any]] = {}
     waiting = list(values)
     while waiting:

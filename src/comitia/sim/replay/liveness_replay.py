@@ -39,8 +39,8 @@ class HealingReplay(Replay):
         """Prepare to replay inputs of the finished `recording`.
 
         The cluster must then recover within `bound` base timeouts; hosts that were dead at the end
-        of the recording stay dead.  `latest` makes the function with which `recover` finds the
-        leader, and `variation` changes the random choices after the replay.
+        of the recording stay dead.  `latest(sim)` returns a function that finds the current leader
+        of `sim`.  Each value of `variation` gives different random choices after the replay.
         """
         super().__init__(
             list(recording.hosts),

@@ -126,7 +126,11 @@ class Replay(Cluster):
         return True
 
     def _take(self, src: NodeId, to: NodeId, wanted: Any) -> Any:
-        """Return the message to deliver as `wanted`: itself, a copy, or the most similar one."""
+        """Return the message to deliver in place of the recorded message `wanted`.
+
+        That is `wanted` itself if it is in flight, was delivered before or has a Byzantine sender.
+        Otherwise it is the most similar message of its kind in flight, or None if there is none.
+        """
         waiting = self.in_flight[src, to]
         if wanted in waiting:
             waiting.remove(wanted)
@@ -169,7 +173,8 @@ class Replay(Cluster):
         host.timers[timer] = after
 
     def draw(self, host: Host, options: Sequence[Any]) -> int:
-        """Repeat the recorded choice; if the step has changed and there is none, take option 0."""
+        """Return the index that the recorded step chose among `options`, or 0 if the replayed step
+        differs and no recorded choice fits."""
         chosen = self.input.chosen[self.drawn :]
         self.drawn += 1
         return chosen[0] if chosen and chosen[0] < len(options) else 0

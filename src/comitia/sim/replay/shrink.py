@@ -64,7 +64,8 @@ class Shrinker:
         return self.compress_time(best)
 
     def take(self, best: Tape, cuts: Callable[[Tape], Iterator[Tape]]) -> None:
-        """Try each candidate that `cuts` yields, and update `best` in place if it still fails."""
+        """Replay each candidate list of inputs that `cuts(best)` yields, and overwrite `best`
+        whenever a shorter one still violates the invariant."""
         for candidate in cuts(best):
             if self.attempts <= 0:
                 break
@@ -74,7 +75,7 @@ class Shrinker:
 
     @staticmethod
     def groups(best: Tape) -> Iterator[Tape]:
-        """Yield candidates without all inputs of one kind, one client, one node or one link."""
+        """Yield copies of `best` that each omit all inputs of one kind, client, node or link."""
         yield [input for input in best if input.name != "note"]
         for name in sorted({input.name for input in best} - {"start"}):
             yield [input for input in best if input.name != name]
@@ -96,7 +97,8 @@ class Shrinker:
 
     @staticmethod
     def pieces(best: Tape) -> Iterator[Tape]:
-        """Yield candidates without one contiguous piece, from halves down to single inputs."""
+        """Yield copies of `best` that each omit one contiguous range, from halves down to one
+        input."""
         size = len(best) // 2
         while size:
             end = len(best)
@@ -107,7 +109,8 @@ class Shrinker:
 
     @staticmethod
     def simpler(best: Tape) -> Iterator[Tape]:
-        """Yield candidates in which syncs and ends of turns happen at once, not separately."""
+        """Yield copies of `best` in which steps are written to disk and synced immediately, so that
+        the separate inputs for delayed syncs and for the ends of batches can be omitted."""
         late = ("sync", "turn_over")
         yield [i._replace(instant=True, held=False) for i in best if i.name not in late]
         for index in reversed(range(len(best))):
@@ -120,7 +123,7 @@ class Shrinker:
 
     @staticmethod
     def pairs(best: Tape) -> Iterator[Tape]:
-        """Yield candidates without two inputs that may depend on each other.
+        """Yield copies of `best` that each omit two inputs which may depend on each other.
 
         Examples are a crash and its restart, a request and its reply, or the timeouts by which two
         nodes reach the same term.

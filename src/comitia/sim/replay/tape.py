@@ -48,7 +48,8 @@ class Recording(Simulation):
         super().__init__(*arguments)
 
     def _note(self, name: str, host: Host, *arguments: Any) -> None:
-        """Record an input of `host`, unless it is only a consequence of the current one."""
+        """Record an input of `host`, unless it arises while another recorded input is being
+        handled."""
         if self.depth == 0:
             self._handled = len(self.tape)
             self.tape.append(Input(name, host.id, arguments, self.time, host.now))

@@ -20,7 +20,10 @@ from comitia.tla.values import Function, InfiniteSet
 
 
 class WitnessSet(InfiniteSet):
-    """All integers, strings or sets; enumerating it yields only those in the current step."""
+    """The infinite set of all integers, all strings or all sets, for a refinement check.
+
+    Enumerating it yields only the elements that occur in the step that is being checked.
+    """
 
     def __init__(self, kind: type) -> None:
         super().__init__(
@@ -84,7 +87,10 @@ def _leaves(value: Any, add: Callable[[Any], None]) -> None:
 
 
 def require_existential_use(spec: CompiledSpec) -> None:
-    """Raise SpecError if an action enumerates a `WitnessSet` other than in a non-negated `\\E`."""
+    """Raise SpecError if an action enumerates a `WitnessSet` anywhere but in a non-negated `\\E`.
+
+    Such a set enumerates only some of its elements, so any other use could give a wrong verdict.
+    """
     seen: set[tuple[int, bool]] = set()
 
     def visit(node: s.Node, scope: Scope, finds: bool) -> None:

@@ -33,7 +33,8 @@ class Lasso(NamedTuple):
 
 
 def stuttering(after: Iterable[tuple[Hashable, Iterable[Hashable]]]) -> Graph:
-    """Build a graph from pairs of a state and its successors, adding a stuttering step to each."""
+    """Build a graph from (state, successors) pairs, and give each state a stuttering step: an edge
+    to itself."""
     return {state: [*{state: None, **dict.fromkeys(steps)}] for state, steps in after}
 
 
@@ -55,8 +56,11 @@ def lasso(
 
 
 class Product:
-    """The product of a state graph and a tableau.  Each node pairs a state with its obligations,
-    and nodes are numbered breadth first."""
+    """The product graph of a state graph and a tableau automaton.
+
+    Each node pairs a state with the formulas that the rest of the behaviour must satisfy (its
+    obligations).  Nodes are numbered breadth first.
+    """
 
     def __init__(
         self, tableau: Tableau, graph: Graph, first: Iterable[Any], look: Callable[[], None]
@@ -117,7 +121,8 @@ class Product:
         return None
 
     def _fair(self, edges: Edges) -> Edges | None:
-        """Return the part of a strongly connected component that has a fair cycle, or None."""
+        """Return a subgraph of the strongly connected component `edges` whose cycle meets all
+        fairness conditions, or None if there is no such subgraph."""
         states = self.states
         steps = [(states[a], states[b]) for a, found in edges.items() for b in found]
         for often, must in self.tableau.pairs(self.obligations[next(iter(edges))]):
@@ -146,7 +151,8 @@ class Product:
 
 
 def _shortest_path(edges: Edges, begin: int, wanted: Callable[..., Any]) -> list[int]:
-    """Return the nodes after `begin` on a shortest path whose last edge is `wanted`, or []."""
+    """Return the shortest path from `begin` that ends with an edge for which `wanted(node, next)`
+    is true.  The path omits `begin`, and is empty if no such edge is reachable."""
     parents, level = {begin: begin}, [begin]
     for node in level:  # the list grows during the loop
         for after in edges[node]:
@@ -163,8 +169,8 @@ def _shortest_path(edges: Edges, begin: int, wanted: Callable[..., Any]) -> list
 
 
 def _shortened(path: list[Any], loop: list[Any]) -> Lasso:
-    """Remove stuttering steps and start the cycle as early as possible; no TLA+ formula can
-    tell."""
+    """Return the lasso of `path` and `loop` without stuttering steps, with its cycle starting as
+    early as possible.  Neither change affects the truth of any TLA+ formula."""
     path = [state for state, _ in groupby([*path, loop[0]])][:-1]
     loop = [state for state, _ in groupby([*loop, loop[0]])][:-1] or loop[:1]
     while path and path[-1] == loop[-1]:

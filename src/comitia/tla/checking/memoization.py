@@ -30,7 +30,11 @@ LOOKUPS_PER_ENTRY = 8
 
 
 class MemoTable:
-    """The cached results of one formula, keyed by the fields in `mask` of one or two states."""
+    """A cache of one formula's results.
+
+    The key holds the variables that the formula reads: the bits in `mask` of a packed state or, for
+    an action, of two packed states.
+    """
 
     __slots__ = ("_began", "_most", "asked", "known", "mask", "remembers")
 
@@ -136,7 +140,8 @@ class MemoizedEvaluator:
             parts.append((memory.mask, memory.known, memory, code, mine))
 
         def learn(state: Packed, memory: MemoTable, code: Any, mine: Any) -> tuple[int, ...]:
-            """Run `code`, and cache and return the packed fields that it gives each successor."""
+            """Run the compiled subactions `code` on `state`; cache and return, for each successor,
+            the packed values of the variables that they touch."""
             found = []
             for after in code(self.value(state)):
                 key = 0
@@ -195,8 +200,10 @@ class MemoizedEvaluator:
         return look
 
     def conjuncts(self, formula: Closure) -> Iterator[Closure]:
-        """Yield the conjuncts of `formula`, expanding definitions; each depends on fewer
-        variables."""
+        """Yield the conjuncts of `formula`, expanding definitions.
+
+        A conjunct usually depends on fewer variables than the whole formula, so it caches better.
+        """
         node, scope = formula.node, formula.scope
         if isinstance(node, s.Junction) and node.conjunction:
             for item in node.items:

@@ -65,7 +65,10 @@ def refinement(protocol: Protocol, file: str | Path | None = None) -> type[Refin
 
 
 def sees_messages(protocol: Protocol) -> bool:
-    """Return whether a refinement mapping needs messages, which only the model checker provides."""
+    """Return whether a refinement mapping of `protocol` needs to see the messages of each step.
+
+    Only the model checker provides those messages; the simulator does not.
+    """
     return any(each.actions is not None for each in protocol.specifications)
 
 
@@ -100,10 +103,11 @@ class Refinement(Invariant):
         self.state: State = ()
 
     def begin(self, nodes: Mapping[NodeId, Node]) -> Group:
-        """Set `state` to the state of the specification in which `nodes` start, and return the
-        group.
+        """Set `self.state` to the specification's state that corresponds to the initial `nodes`.
 
-        Raises ValueError, or Broken if the specification does not allow the nodes' earlier steps.
+        Returns the result of `group_of`.  Raises ValueError if no specification describes the
+        nodes, and Broken if the specification does not allow the steps that they have already
+        taken.
         """
         self.group = self.group_of(nodes)
         checker = self.checker(self.group)
@@ -122,8 +126,8 @@ class Refinement(Invariant):
 
     @classmethod
     def group_of(cls, nodes: Mapping[NodeId, Node]) -> Group:
-        """Return the first specification that describes `nodes`, with constants.  Raises
-        ValueError."""
+        """Return the index of the first specification that describes `nodes`, and the values of its
+        constants for these nodes.  Raises ValueError if no specification describes them."""
         reasons = []
         for number, mapping in enumerate(cls.mappings):
             try:
@@ -136,7 +140,10 @@ class Refinement(Invariant):
 
     @classmethod
     def checker(cls, group: Group) -> RefinementChecker:
-        """Return the checker for `group`, loading its specification once.  Raises SpecError."""
+        """Return the cached `RefinementChecker` for `group`, a specification's index and constants.
+
+        The first call loads the specification, and may raise SpecError.
+        """
         if group not in cls.known:
             mapping = cls.mappings[group[0]]
             cls.known[group] = RefinementChecker(cls.path or path_of(mapping), group[1], mapping)
@@ -275,7 +282,9 @@ class RefinementChecker:
         return next(iter(found - {state}), state)
 
     def value_paths(self, state: State, node: Node) -> ValuePaths:
-        """Return the values that each variable takes in a step that led to `node`."""
+        """Return, for each variable of the specification, the sequence of values that it goes
+        through during one step of a node: from its value in `state` to the one that `node` maps
+        to."""
         id, shared, names = node.id, self.mapping.shared, self.spec.variables
         former = {
             name: value if name in shared else apply(value, id)
@@ -309,7 +318,10 @@ class RefinementChecker:
         return paths
 
     def check_step(self, id: NodeId, paths: ValuePaths) -> State:
-        """Return the state after the step; raise Broken unless the specification allows it."""
+        """Check a step of node `id`, in which the variables go through the values in `paths`.
+
+        Returns the specification's state after the step; raises Broken if the step is not allowed.
+        """
         stuck = self.farthest_allowed(paths)
         if stuck is None:
             return state_at(paths, [len(path) for path in paths])
@@ -337,10 +349,12 @@ class RefinementChecker:
                 each.set_witnesses(brought)
 
     def farthest_allowed(self, paths: ValuePaths) -> Positions | None:
-        """Return None if the specification allows the step, or else the farthest positions reached.
+        """Search for allowed steps that take each variable through its sequence of values in
+        `paths`.
 
-        One step of the class may be several steps of the specification.  The variables may then
-        change in any order, alone or together, each through the values of its path.
+        Returns None on success.  Otherwise returns how far the best attempt got, as one index into
+        each sequence.  One step of a node may be several steps of the specification, so the
+        variables may change in any order, alone or together.
         """
         moving = [index for index, path in enumerate(paths) if len(path) > 1]
         if not moving:
@@ -379,7 +393,10 @@ class RefinementChecker:
 
 
 def state_at(paths: ValuePaths, positions: Iterable[int]) -> State:
-    """Return the state in which each variable has the value at its position in its path."""
+    """Return the state in which variable `i` has the value `paths[i][positions[i]]`.
+
+    A position beyond the end of a path selects its last value.
+    """
     return tuple([path[min(at, len(path) - 1)] for path, at in zip(paths, positions, strict=True)])
 
 
@@ -425,7 +442,10 @@ def _constantly(value: Any) -> Callable[[Any], Any]:
 
 
 def value_of(value: Any, former: Any = None) -> Any:
-    """Convert a node's value to TLA+.  The types `int`, `str` and `frozenset` become `WitnessSet`s.
+    """Convert a Python value from a node to a TLA+ value.
+
+    The classes `int`, `str` and `frozenset` themselves stand for the infinite sets of their
+    instances, and become `WitnessSet`s.
 
     Parts that are also in `former`, the previous TLA+ value, are reused without conversion.
     """

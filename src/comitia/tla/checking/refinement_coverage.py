@@ -26,8 +26,10 @@ class RefinementCoverage(NamedActions):
         return list(dict.fromkeys(part.name for part, _, _ in self.parts))
 
     def note(self, before: State, after: State, action: str = "") -> None:
-        """Mark the actions that allow this step as taken, or only `action` if `Next` has that
-        name."""
+        """Mark as taken every action that allows the step from `before` to `after`.
+
+        If `action` names one of the actions of `Next`, only that action is marked.
+        """
         if action in self._all:
             self._forget(action)
             return

@@ -166,7 +166,8 @@ class SpecSpace(SystemSpace):
             self.expand = cache(self.expand)  # type: ignore[method-assign]
 
     def _witness(self, name: str) -> Callable[[Packed | None, Packed], bool]:
-        """Return a function that tests the formula `name` in a state, or on the step into it."""
+        """Return a function of (previous state, state) that evaluates the formula `name`: on the
+        step between them if the formula is an action, and otherwise on the second state."""
         formula = self.spec.named(name)
         if self.properties.depends(formula) & ACTION:
             allows = self.evaluator.allows(formula)
@@ -198,8 +199,10 @@ class SpecSpace(SystemSpace):
             return LIMIT if isinstance(explained, CheckerLimitError) else name, str(explained)
 
     def _meets_constraints(self, state: Packed, before: Packed | None = None) -> bool:
-        """Return whether the constraints keep `state`.  If they do not, check its invariants
-        now."""
+        """Return whether `state` satisfies the configuration's constraints.
+
+        If it does not, the search will skip the state, so its invariants are checked here.
+        """
         try:
             kept = all(test(state) for test in self._state_constraints) and (
                 before is None or all(test(before, state) for test in self._action_constraints)
@@ -228,8 +231,11 @@ class SpecSpace(SystemSpace):
         return self._representatives(found)
 
     def _representatives(self, states: list[Packed]) -> list[Packed]:
-        """Return the keys under which the search stores `states`: after SYMMETRY, and with the
-        level."""
+        """Return the keys under which the search stores `states`.
+
+        A key is the state's representative under SYMMETRY, plus the search depth if that is
+        tracked.
+        """
         if self._least_permutation:
             states = list(map(self._least_permutation, states))
         if self._level_shift:
@@ -376,7 +382,8 @@ class BaseSpecSearch(Search):
         return counts | {"diameter": self.depth, "duration": int(seconds)}
 
     def check(self) -> Report:
-        """Run the search, and then check _POSSIBLE and POSTCONDITION."""
+        """Run the search and return its report, after also checking the configuration's
+        POSTCONDITION and _POSSIBLE formulas; the latter must each be true in some state or step."""
         spec = self.space.spec
         try:
             report: Report = spec.run(self.run)

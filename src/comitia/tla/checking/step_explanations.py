@@ -48,10 +48,11 @@ class StepExplainer(NamedActions):
         super().__init__(spec.actions, spec.behaviour.steps[0][0])
 
     def of(self, before: State, after: State, node: Any = None) -> list[ActionMismatch]:
-        """Return the actions that come closest to allowing the step, the closest first.
+        """Return the actions that come closest to allowing the step from `before` to `after`: those
+        with the fewest false conjuncts, the closest first.
 
-        For each action, arguments in which `node` comes early are preferred, since it took the
-        step.
+        `node` is the ID of the node that took the step.  Each action is reported with one choice of
+        arguments, preferably one in which this ID comes early.
         """
         found: dict[str, tuple[tuple[int, int], ActionMismatch]] = {}
         for part, asked, shown in self.parts:

@@ -14,10 +14,11 @@ from comitia.tla.values import Function, ModelValue, Truth, ordered, show
 
 
 class PermutationNode(dict[int, tuple[int, "PermutationNode"]]):
-    """A node of a decision tree that finds the least permuted state, one variable at a time.
+    """A node of the decision tree that finds a state's smallest permutation, variable by variable.
 
-    `perms` are the permutations that minimise the earlier variables.  The node maps each value of
-    the next variable to its least permuted field, and to the node of the permutations that give it.
+    `perms` are the permutations that minimise all earlier variables.  As a dict, the node maps each
+    value of the next variable to a pair: the smallest packed value that one of `perms` turns it
+    into, and the child node with the permutations that do so.
     """
 
     __slots__ = ("perms",)

@@ -21,7 +21,10 @@ Test = Callable[[Any, Any], bool]
 
 @dataclass(frozen=True)
 class Atom:
-    """A state predicate or, with `of_step`, an action.  It is negated if `expected` is false."""
+    """A formula without temporal operators: a state predicate, or an action if `of_step` is true.
+
+    If `expected` is false, the atom stands for the negation of that formula.
+    """
 
     test: Test
     of_step: bool
@@ -166,7 +169,7 @@ Obligations = int
 
 
 class Successors(NamedTuple):
-    """The states of the automaton after a step."""
+    """The possible next states of the tableau automaton after one step of a behaviour."""
 
     each: list[Obligations]
     of_step: bool
@@ -174,7 +177,10 @@ class Successors(NamedTuple):
 
 
 class StreettTests(NamedTuple):
-    """A `StreettPair` as two predicates.  None means TRUE in `often`, and FALSE in `must`."""
+    """The two sides of a fairness condition (`StreettPair`), compiled to predicates on a step.
+
+    `often` is None if that side is always true, and `must` is None if that side is always false.
+    """
 
     often: Test | None
     must: Test | None
@@ -207,7 +213,8 @@ class Tableau:
         return [formula for formula, bit in self._bits.items() if bit & obligations]
 
     def pairs(self, obligations: Obligations) -> list[StreettTests]:
-        """Return the fairness conditions among `obligations`, with weak fairness last."""
+        """Return the fairness conditions among the pending formulas `obligations`, weak fairness
+        last."""
         if obligations not in self._pairs:
             found = [each for each in self._formulas(obligations) if isinstance(each, StreettPair)]
             self._pairs[obligations] = [
@@ -220,8 +227,11 @@ class Tableau:
         return self._pairs[obligations]
 
     def after(self, obligations: Obligations, state: Any, following: Any) -> Successors:
-        """Return the alternative obligations that remain after the step from `state` to
-        `following`."""
+        """Return the automaton's possible next states after the step from `state` to `following`.
+
+        Like its current state, `obligations`, each is a set of formulas that must still be
+        satisfied.
+        """
         node = self._decisions.get(obligations)
         while type(node) is dict:
             node = node.get(node[None](state, following))

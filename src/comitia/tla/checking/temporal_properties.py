@@ -69,7 +69,8 @@ class TemporalProperties:
         return None if self.depends(inside) & (TEMPORAL | ACTION) else inside
 
     def negations(self) -> Iterator[tuple[str, t.Formula]]:
-        """Yield pairs of a property's name and a formula for fair behaviours that violate it."""
+        """Yield (property name, formula) pairs; a behaviour that satisfies the formula is fair and
+        violates the property."""
         for prop in self.parts:
             for case in t.cases(t.negated(t.both(prop.liveness))):
                 yield prop.name, t.both([case, self.fairness])

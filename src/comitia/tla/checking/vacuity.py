@@ -1,4 +1,4 @@
-"""Warns about a model that checks less than its author may think."""
+"""Warns about vacuous checks: models that can pass while checking less than their author thinks."""
 
 from __future__ import annotations
 

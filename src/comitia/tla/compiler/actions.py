@@ -91,9 +91,10 @@ class Actions:
         compiler.enabled, compiler.between = self.enabled, self.between
 
     def steps(self, node: s.Node, scope: Scope, action: str = "") -> list[ast.stmt]:
-        """Return code that appends the successors of `s` under the action `node` to the list `out`.
+        """Return code that appends each successor under the action `node` to a list.
 
-        If `action` is a name, the code reports that action and those inside it to `coverage`.
+        In that code, the current state is named `s` and the list `out`.  If `action` gives the
+        action a name, the code also records in `coverage` when it or an action inside it is taken.
         """
         here = self._begin(scope, SearchMode(primes=True, covers=bool(action)))
         return self.branch(node, self._covering(action, here) if action else here)
@@ -103,7 +104,8 @@ class Actions:
         return self.code.build(["s"], _listed(steps))
 
     def searched(self, node: s.Node, scope: Scope) -> list[ast.stmt]:
-        """Return a function body that returns the successors of `s` under the action `node`."""
+        """Return the body of a generated function that lists the successors of its parameter `s`, a
+        state, under the action `node`."""
         return _listed(self.steps(node, scope))
 
     def initial(self, node: s.Node, scope: Scope) -> Callable[[], list[Any]]:
@@ -116,7 +118,8 @@ class Actions:
         return BranchContext(Environment(scope, CURRENT, None), search, slots, StateEmitter())
 
     def _covering(self, action: str, here: BranchContext) -> BranchContext:
-        """Return a context that reports `action` as taken if its continuation finds a successor."""
+        """Return `here` with added code that marks `action` as taken, for coverage, whenever the
+        rest of the generated code finds a successor."""
         self.coverage.actions[action] = None
         if isinstance(here.then, StateEmitter):
             return replace(here, then=StateEmitter((*here.then.actions, action)))
@@ -172,7 +175,8 @@ class Actions:
     # Variables.
 
     def _environment(self, here: BranchContext) -> Environment:
-        """Return the environment at `here`, in which variables have the values assigned so far."""
+        """Return the environment for compiling expressions at the point `here` of an action, in
+        which they can read the variables that the action has assigned so far."""
         env, search, values = here.env, here.search, here.values
         parts: dict[int, ast.expr] = {}
         # Slots of an instance's variables may follow.
@@ -193,7 +197,8 @@ class Actions:
         return Environment(env.scope, reader, None)
 
     def _index(self, variable: Variable | BarredVariable) -> int:
-        """Return the index of the slot of `variable`; barred variables follow the others."""
+        """Return the index of `variable` in the tuple of `Slot`s; a `BarredVariable` comes after
+        all ordinary variables."""
         behind = len(self.variables) if isinstance(variable, BarredVariable) else 0
         return variable.index + behind
 
@@ -227,8 +232,8 @@ class Actions:
     # Branches.
 
     def branch(self, node: s.Node, here: BranchContext) -> list[ast.stmt]:
-        """Return code that runs the continuation of `here` once for each way that `node` is
-        true."""
+        """Compile the action `node` to code that runs the rest of the enclosing action (the
+        continuation in `here`) once for each way in which `node` can be true."""
         env, primes = here.env, here.search.primes
         match node:
             case s.Junction(conjunction=True):
@@ -289,7 +294,8 @@ class Actions:
     def _any(
         self, ways: Sequence[Callable[[BranchContext], list[ast.stmt]]], here: BranchContext
     ) -> list[ast.stmt]:
-        """Compile alternatives that share one continuation, which becomes a function."""
+        """Compile the alternatives `ways` of an action.  The code that follows them becomes one
+        function that they all call, so that it is not duplicated."""
         if isinstance(here.then, StateEmitter) or len(ways) == 1:
             return [step for way in ways for step in way(here)]
         after, ends = self.code.fresh("C"), list[tuple[Slots, list[ast.expr]]]()
@@ -329,8 +335,10 @@ class Actions:
     def _loop(
         self, each: ast.expr, over: ast.expr, steps: list[ast.stmt], here: BranchContext
     ) -> list[ast.stmt]:
-        """Return a loop over `steps`.  Python limits nesting, so deep loops move into a
-        function."""
+        """Return the statement `for each in over: steps`.
+
+        Python limits the nesting of loops, so a deeply nested body moves into a function.
+        """
         deep = _loops_in(steps)
         if deep >= MAX_LOOP_DEPTH:
             inner = self.code.fresh("C")
@@ -632,7 +640,10 @@ class Actions:
         over: ast.expr | None,
         here: BranchContext,
     ) -> list[ast.stmt]:
-        """Assign `value`, or each element of `over`, to `variable`; compare if it is assigned."""
+        """Return code that assigns `value`, or each element of the set `over`, to `variable`.
+
+        If the variable already has a value, the code tests equality or membership instead.
+        """
         values, index = here.values, self._index(variable)
         known, former = slot_at(values, index)
         place = self.code.fresh("p")

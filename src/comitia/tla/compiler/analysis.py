@@ -266,8 +266,8 @@ class Analysis:
     def _of_operator(self, meaning: Operator) -> int:
         """Return the dependency mask of an operator's body.
 
-        Operators may be mutually recursive.  A result that reached an enclosing, unfinished
-        operator is incomplete, so it is not cached.
+        With mutual recursion, the body may call an operator whose own analysis is still in
+        progress.  The mask is then incomplete, so it is not cached.
         """
         depth = self._open.get(meaning)
         if depth is not None:
@@ -361,8 +361,11 @@ class Analysis:
 
 
 def _forwarded(node: s.Node, scope: Scope) -> Meaning:
-    """Return the meaning of an argument passed by name.  A bare name is resolved now, which keeps
-    chains of closures short."""
+    """Return what a parameter is bound to when the argument `node` is passed by name.
+
+    That is a closure of `node`, except that a plain identifier is looked up at once, which keeps
+    chains of closures short.
+    """
     if isinstance(node, s.Apply) and not node.arguments and not node.path:
         found = scope.get(node.name)
         if isinstance(found, Local | Closure | Value | Variable):

@@ -53,7 +53,8 @@ class SearchMode:
 
 @dataclass(frozen=True, slots=True)
 class StateEmitter:
-    """The last continuation: appends the finished state to `out`, and reports `actions` as taken.
+    """Generates the code at the end of an action, which appends the finished successor to the list
+    `out` and marks `actions` as taken.
 
     Its code is short, so each branch gets its own copy.
     """
@@ -89,13 +90,18 @@ class BranchContext:
         return self.then(self.values)
 
     def returns(self, found: ast.expr) -> list[ast.stmt]:
-        """Return statements that run the call `found`; an eager search returns if it succeeds."""
+        """Return statements that execute `found`, a call of a generated helper function.
+
+        If the search needs only one successor, they return True as soon as the call finds one.
+        """
         if self.search.eager:
             return [ast.If(found, [ast.Return(const(True))], [])]
         return [ast.Expr(found)]
 
     def ends(self) -> list[ast.stmt]:
-        """Return the last statements of a helper function; in an eager search it returns False."""
+        """Return the closing statements of a generated helper function: `return False` if the
+        search needs only one successor and so reports whether it found one, and otherwise
+        nothing."""
         return [ast.Return(const(False))] if self.search.eager else []
 
 

@@ -324,7 +324,8 @@ def temporal(compiler: Compiler, node: s.Apply, env: Environment) -> ast.expr:
 
 
 def _arity(meaning: Meaning) -> int:
-    """Return the arity of an operator that must be wrapped in a LAMBDA when passed, or else 0."""
+    """Return the arity of a built-in operator or of an operator in a Python variable, which must be
+    wrapped in a LAMBDA to be passed as an argument.  Return 0 for any other `meaning`."""
     match meaning:
         case Builtin():
             return meaning.arity

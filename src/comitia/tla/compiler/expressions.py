@@ -79,8 +79,10 @@ class Compiler:
         return self.code.mark(call("true", found), node.place)
 
     def plain(self, node: s.Node, env: Environment) -> ast.expr:
-        """Like `expression`, but the code enumerates a symbolic set, so another value can hold
-        it."""
+        """Return code for the value of `node` with all finite sets and functions enumerated.
+
+        A value must have this form to become part of another value or of a state.
+        """
         found = self.code.enumerated(self.expression(node, env))
         if self.code.is_truth(found):
             if isinstance(found, ast.Constant):
@@ -96,7 +98,8 @@ class Compiler:
         return self.code.mark(call("plain", found), node.place)
 
     def held(self, node: s.Node, env: Environment) -> tuple[ast.expr, bool]:
-        """Return code for the value to bind to a name, and whether that value is always plain.
+        """Return code for the value of `node` in the form that a parameter or a LET name holds, and
+        whether that value is always fully enumerated.
 
         Small sets are enumerated; large ones stay symbolic.
         """
@@ -113,7 +116,8 @@ class Compiler:
         return self.code.mark(call("held", found), node.place), False
 
     def lazy(self, node: s.Node, env: Environment) -> ast.expr:
-        """Return code for a thunk that computes the value of `held` on its first call."""
+        """Return code for a thunk that evaluates `node` on its first call, as `Compiler.held`
+        would."""
         return delayed(self.held(node, env)[0])
 
     def unchanged(self, node: s.Node, env: Environment) -> ast.expr:

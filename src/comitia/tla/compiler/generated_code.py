@@ -62,7 +62,8 @@ class GeneratedCode:
         return name(key)
 
     def known(self, found: ast.expr) -> Any:
-        """Return the value of `found` if it names a global made by `constant`, or else None."""
+        """Return the compile-time value of the code `found`, if it names a global that `constant`
+        created; otherwise return None."""
         is_known = isinstance(found, ast.Name) and found.id.startswith("K_")
         return self.globals[found.id] if is_known else None  # type: ignore[attr-defined]
 
@@ -102,7 +103,10 @@ class GeneratedCode:
     # Code that enumerates a set.
 
     def enumerated(self, found: ast.expr) -> ast.expr:
-        """Return faster code for `found` when its value is going to be enumerated anyway."""
+        """Optimise the code `found` for a caller that will enumerate its value.
+
+        A lazily filtered set becomes code that builds the set directly; other code is unchanged.
+        """
         match found:
             case ast.Call(func=ast.Name(id="Filtered"), args=[over, _, ast.Lambda(body=made)]):
                 if self.is_plain(over):

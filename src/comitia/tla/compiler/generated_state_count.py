@@ -34,10 +34,11 @@ def repeated(
     steps: list[ast.stmt],
     then: Continuation,
 ) -> Continuation:
-    """Return a continuation that runs `then` once for each way in which `node`, `f[x]`, is true.
+    """Return a continuation that repeats the code of `then` once for each way in which `node` is
+    true.  `node` is an application `f[x]` of the Boolean function `definition`.
 
-    If a LET defines f, TLC generates one successor for each way in which the body of f is true.
-    The code that defines the counting function is appended to `steps`.
+    This matches TLC, which, if a LET defines f, generates one successor for each way in which the
+    body of f is true.  The code that defines the counting function is appended to `steps`.
     """
     assert isinstance(node, s.FunctionApplication) and isinstance(definition.body, s.Node)
     assert definition.function is not None

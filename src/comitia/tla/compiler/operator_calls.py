@@ -188,8 +188,13 @@ class OperatorCalls:
     def _has_lazy_operator_argument(
         self, meaning: Operator, arguments: list[s.Node], scope: Scope
     ) -> bool:
-        """Return whether an argument is an operator that may leave one of its own arguments
-        unevaluated, and inlining the call can preserve that."""
+        """Return whether a call of the higher-order operator `meaning` should be inlined for
+        laziness.
+
+        That is so if it is passed an operator that does not always evaluate all of its own
+        arguments.  The call is not inlined if `meaning` is recursive or the passed operator uses
+        primes.
+        """
         analysis = self.analysis
         for parameter, argument in zip(meaning.definition.parameters, arguments, strict=True):
             passed = analysis.operator_of(Closure(argument, scope)) if parameter.arity else None
@@ -222,7 +227,8 @@ class OperatorCalls:
     def _function_of(
         self, meaning: Operator, depends: int, passing: tuple[PassingMode, ...]
     ) -> str:
-        """Return the name of the operator's Python function for these passing modes.
+        """Return the name of the Python function that implements the operator `meaning`, with each
+        argument passed as `passing` specifies.
 
         The function is generated on first use.
         """
@@ -320,7 +326,8 @@ class OperatorCalls:
 
 
 def _reads_barred(env: Environment, depends: int) -> bool:
-    """Return whether the code may read barred variables, which no state tuple contains."""
+    """Return whether an expression with the dependency mask `depends` may read a `BarredVariable`,
+    whose value is not stored in the state tuple."""
     barred = env.current.barred or (env.next is not None and env.next.barred)
     return bool(depends & (STATE | ACTION) and barred)
 

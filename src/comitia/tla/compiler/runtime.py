@@ -60,14 +60,16 @@ def mapping(over: Any, rule: Callable[[Any], Any]) -> Any:
 
 
 def recursive(over: Any, make: Callable[[Any], Callable[[Any], Any]]) -> v.LazyFunction:
-    """Build a recursively defined function: `make` gets the function and returns its rule."""
+    """Build a recursively defined TLA+ function on the domain `over`.  `make` receives that
+    function, and returns a Python function that computes its value for an argument."""
     found = v.LazyFunction(v.as_set(over), lambda argument: rule(argument))
     rule = make(found)
     return found
 
 
 def fixed(make: Callable[[Any], Callable[..., Any]]) -> Callable[..., Any]:
-    """Build a recursive LET operator: `make` gets the operator and returns its implementation."""
+    """Return a recursive function, for a recursive LET operator.  `make` receives that function,
+    for use in recursive calls, and returns its implementation."""
 
     def call(*arguments: Any) -> Any:
         return rule(*arguments)

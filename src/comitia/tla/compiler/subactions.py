@@ -106,7 +106,8 @@ class ActionSplitter:
                 yield part, node
 
     def _guarded(self, node: s.Junction, part: Subaction) -> Subaction | None:
-        """Name a conjunction like `guard /\\ Action(a)` after its action, if it has exactly one."""
+        """Return the subaction for `Action(a)` in a conjunction like `guard /\\ Action(a)`, to
+        label its steps.  Return None unless exactly one conjunct calls an action."""
         calls = [item for item in node.items if isinstance(item, s.Apply)]
         actions = [each for each in calls if self.analysis.dependencies(each, part.scope) & ACTION]
         found = [inner for each in actions if (inner := self._expanded(each, part))]

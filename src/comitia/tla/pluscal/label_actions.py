@@ -96,7 +96,8 @@ class RoutineTranslator:
         changed: set[str],
         begun: p.Label | None = None,
     ) -> list[Block]:
-        """Return the conjuncts for `body`, up to its first label other than `begun`.
+        """Translate the statements of `body` to conjuncts, stopping at the next label; `begun` is
+        the label of the action that is being translated, and does not stop it.
 
         `after` is the label at which the process continues after `body`, or None if the step
         continues.
@@ -295,7 +296,8 @@ class RoutineTranslator:
 
 
 def _assignment(name: str, changes: list[tuple[Block, Block]]) -> Block:
-    """Return the formula that gives new values to these parts of a variable."""
+    """Return the TLA+ formula that assigns to the variable `name`: `name' = value`, or an EXCEPT if
+    the (path, value) pairs in `changes` assign only parts of it."""
     path, value = changes[0]
     if not any(path):
         return beside(f"{name}' = ", value.bracketed(ABOVE_EQUALS))
@@ -306,7 +308,8 @@ def _assignment(name: str, changes: list[tuple[Block, Block]]) -> Block:
 def _labelled(
     body: list[p.Statement], after: str | None
 ) -> Iterator[tuple[p.Label, list[p.Statement], str | None]]:
-    """Yield each label with the statements from there on, and the label that follows those."""
+    """Yield a triple for each label in `body`, at any depth: the label, the statements from it to
+    the end of its block, and the label at which execution continues after that block."""
     for at, statement in enumerate(body):
         if statement.label is not None:
             yield statement.label, body[at:], after
@@ -317,8 +320,10 @@ def _labelled(
 
 
 def _following(body: list[p.Statement], at: int, after: str | None) -> str | None:
-    """Return the label of the statement after `body[at]`, None if it has none, or `after` at the
-    end."""
+    """Return the label of the statement after `body[at]`, or None if that statement has no label.
+
+    If `body[at]` is the last statement, return `after`.
+    """
     if at + 1 == len(body):
         return after
     label = body[at + 1].label

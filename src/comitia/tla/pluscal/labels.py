@@ -80,7 +80,11 @@ class LabelPlacer:
         statement.label = p.Label(place, next(self.names))
 
     def _assigned(self, body: list[p.Statement], at: int) -> set[str]:
-        """Return the variables that statement `at` assigns before a label can interrupt it."""
+        """Return the variables that `body[at]` assigns directly; a call or return assigns `stack`
+        too.
+
+        The bodies of other statements than `with` do not count, since they may contain labels.
+        """
         statement = body[at]
         match statement:
             case p.Assign():

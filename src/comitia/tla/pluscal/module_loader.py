@@ -1,5 +1,5 @@
-"""Loads a module that may contain a PlusCal algorithm, and translates it in memory or for its
-file."""
+"""Loads a module that may contain a PlusCal algorithm, and translates the algorithm: either in
+memory, for checking, or to text that can be written back to the file."""
 
 from __future__ import annotations
 
@@ -66,7 +66,8 @@ def translate(text: str, file: str) -> str:
 
 
 def _written_by_hand(source: AlgorithmSource) -> s.Module | None:
-    """Return the parsed module if it defines its own `Next`, so the algorithm is only a comment."""
+    """Return the parsed module if it has hand-written variables and `Next` instead of a stored
+    translation, so that its algorithm is only a comment.  Otherwise return None."""
     if source.stored:
         return None
     module = parse(source.text, source.file)
@@ -110,7 +111,8 @@ class TranslatedModule:
         self._lines = self.text.expandtabs(TAB).split("\n")
 
     def stale(self) -> list[str]:
-        """Return the definitions that differ in the stored translation, if there is one."""
+        """Return the names of the definitions in which the translation stored in the file differs
+        from the fresh one.  The list is empty if the file stores no translation."""
         if not self.is_stored:
             return []
         return differences(self.source.stored, str(self.translation.text))

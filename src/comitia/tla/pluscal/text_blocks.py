@@ -1,4 +1,4 @@
-"""Blocks of TLA+ text in which every word keeps its position in the PlusCal source.
+"""Blocks of generated TLA+ text in which every word remembers its PlusCal source location.
 
 Columns delimit the items of a `/\\` list, so a block moves as a whole, and its bullets stay aligned
 when a word is replaced by a longer one.
@@ -93,7 +93,11 @@ class Block:
 
 
 def _indented(column: int, bullets: list[tuple[int, int]]) -> int:
-    """Return the new column of a row, and remove from `bullets` the lists that the row ends."""
+    """Return the new indentation of a row that began at `column`, so that bullets stay aligned.
+
+    `bullets` has the (old, new) columns of the open bulleted lists; those that this row closes are
+    removed from it.
+    """
     closed = []
     while bullets and bullets[-1][0] > column:
         closed.append(bullets.pop()[1])

@@ -114,8 +114,11 @@ class Translation:
             yield beside("pc = ", _for_each(everybody, below(arms)))
 
     def _begins(self, variable: p.Variable, routine: p.Routine | None, of: Block | None) -> Block:
-        """Return the initial condition of `variable`, which has one value per member of `of` if
-        given."""
+        """Return the conjunct of `Init` that initialises `variable`.
+
+        If `of`, a set of process identifiers, is given, the variable has one value for each
+        process.
+        """
         steps, name = self._steps(routine), variable.translated
         value = steps.initially(variable)
         if not variable.chosen:
@@ -238,7 +241,8 @@ class Translation:
         return self.algorithm.entered(p.within(process.body))
 
     def idle_marks(self) -> list[p.Label]:
-        """Return the labels whose + or - has no effect, because no fair process reaches them."""
+        """Return the labels whose fairness modifier (`:+` or `:-`) has no effect, because no fair
+        process reaches them."""
         fair = [each for each in self.algorithm.processes if self.fairness_of(each)]
         reached = [routine for process in fair for routine in (process, *self._called(process))]
         others = [routine for routine in self.algorithm.routines if routine not in reached]

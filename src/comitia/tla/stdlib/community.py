@@ -188,9 +188,10 @@ def common_prefixes(values: Any) -> frozenset[Any]:
 
 
 def select(items: Any, test: Rule, first: int = 1, back: bool = False) -> int:
-    """Return the index of the first item that passes `test`, or with `back` the last; 0 if none.
+    """Return the index of the first item that passes `test`, or 0 if no item does.
 
-    `first` is the index of the first item: in a subsequence, TLC counts as in the whole sequence.
+    With `back`, the search runs from the end.  Indices start at `first`, because TLC numbers the
+    items of a subsequence as in the whole sequence.
     """
     found = list(enumerate(sequence(items), first))
     return next((at for at, item in (found[::-1] if back else found) if true(test(item))), 0)
@@ -436,7 +437,8 @@ STATISTICS = table(("ChiSquare", fits_distribution, 3))
 
 
 def is_causal(log: Any, clock: Rule) -> bool:
-    """Return whether each entry's vector clock exceeds every earlier entry's at some node."""
+    """Return whether `log` is in causal order: each entry's vector clock has some component that is
+    greater than in the clock of any given earlier entry."""
     clocks = [as_dict(clock(entry)) for entry in sequence(log)]
     return all(
         any(time > earlier.get(node, 0) for node, time in later.items())

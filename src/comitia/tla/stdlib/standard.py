@@ -388,7 +388,8 @@ def as_json(value: Any) -> Any:
 
 
 def table(*rows: tuple[Any, ...]) -> dict[str, Builtin]:
-    """Return operators by name, given rows of a name followed by the fields of `Builtin`."""
+    """Build a dict of `Builtin` operators by name; each row is a name and the `Builtin`'s
+    fields."""
     return {row[0]: Builtin(row[1], row[2], *row[3:]) for row in rows}
 
 

@@ -221,8 +221,10 @@ class Parser:
         module.units.append(s.Definition(says.place, name, [], says, theorem=True))
 
     def skip_theorem(self, begin: Token) -> None:
-        """Skip a theorem and its proof, up to the next unit that starts at or left of its
-        column."""
+        """Skip the theorem that starts at the token `begin`, with its proof.
+
+        It ends at the next definition or declaration that is indented no further than `begin`.
+        """
         self.take()
         while (token := self.peek()).kind not in ("end", STOP):
             if token.column <= begin.column and (
@@ -300,7 +302,8 @@ class Parser:
         return s.Definition(place, name, parameters, body, local, function, labels)
 
     def labelled(self) -> tuple[s.Node, dict[str, s.Definition]]:
-        """Parse an expression, and return it with the labels in it."""
+        """Parse an expression; return it, and its labelled subexpressions (`name :: e`) by
+        label."""
         outer, self.labels = self.labels, {}
         try:
             return self.expression(), self.labels

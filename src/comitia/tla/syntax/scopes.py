@@ -103,8 +103,10 @@ class Namespace:
     made: dict[s.Node | None, Scope] = field(default_factory=dict)
 
     def names(self, arguments: list[s.Node], scope: Scope, use: s.Node | None = None) -> Scope:
-        """Return the instance's scope for `arguments`.  Each `use` gets its own barred
-        variables."""
+        """Return the scope with the instance's definitions, given the instance's `arguments`.
+
+        Each `use`, a syntax node that refers to the instance, gets its own `BarredVariable`s.
+        """
         assert isinstance(self.definition.body, s.Instance)
         if not self.definition.parameters:
             if use not in self.made:
@@ -293,9 +295,10 @@ class ModuleLinker:
                 target.names[name] = Value(other)
 
     def _stands_for(self, found: Meaning, name: str, module: s.Module, others: Scope) -> Meaning:
-        """Return the meaning of an instance's variable `name`, given its substitution `found`.
+        """Return what the variable `name` of an instantiated module means, given its substitution.
 
-        The variable is barred unless `found` is a variable that replaces none of the `others`.
+        If the substitution `found` is itself a variable, and replaces none of the module's
+        `others`, the result is that variable.  Otherwise it is a new `BarredVariable`.
         """
         while isinstance(found, Closure) and not isinstance(found, BarredVariable):
             node = found.node

@@ -95,7 +95,10 @@ class SemanticChecker:
         self._root = self._module(root, None, {})
 
     def level(self, node: s.Node) -> Level:
-        """Return the level of `node`, as if it ended the root module.  Raises SpecError."""
+        """Return the level of the expression `node`, with all names of the root module in scope.
+
+        Raises SpecError if the expression is invalid.
+        """
         return self._level(node, self._root)
 
     def arity(self, name: str, module: str = "") -> int | None:
@@ -382,7 +385,8 @@ class SemanticChecker:
         return STATE if name == "ENABLED" else highest
 
     def _resolve(self, node: s.Apply, context: Context) -> tuple[Symbol | None, Level]:
-        """Return the symbol that `node` names, and the highest level of the arguments in its path.
+        """Return the symbol that `node` names, and the highest level among the arguments of its
+        instance prefixes, such as `a` in `M(a)!F`.
 
         The symbol is None if the name may come from a module of the proof system.
         """

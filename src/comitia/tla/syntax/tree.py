@@ -45,8 +45,10 @@ class Apply(Node):
 
 
 class Span(NamedTuple):
-    """A range of source text: from `first` to line `last`, up to column `before` or the line's
-    end."""
+    """A range of source text, from the position `first` to the line number `last`.
+
+    In that line it ends just before the column `before`, or at the line's end if that is None.
+    """
 
     first: Place
     last: int
@@ -312,7 +314,8 @@ def parameter_names(definition: Definition) -> list[str]:
 
 
 def bound(node: Node) -> list[tuple[list[str], Node | None]]:
-    """The names that `node` binds in its body, and the sets they come from."""
+    """Return the variables that `node` binds, as pairs of their names and the set they range
+    over."""
     match node:
         case Quantifier() | SetMap() | FunctionOf():
             bounds = node.bounds

@@ -1,8 +1,8 @@
-"""Maps the events of a trace to actions.  An event may name any action that `Next` uses, however
-deep.
+"""Maps the events of a recorded trace to the actions of a specification.
 
-An event has one *route* for each place at which `Next` uses its action.  A recorded argument binds
-the matching `\\E` variable on that route, so the variable's set may be large or infinite.
+An event may name any action that `Next` uses, however deeply it is nested.  Each place at which
+`Next` uses that action is one *route* (`EventRoute`) of the event.  A recorded argument fixes the
+value of the matching `\\E` variable on that route, so the variable's set may be large or infinite.
 """
 
 from __future__ import annotations
@@ -58,7 +58,7 @@ class ActionPath:
 
 
 class EventIndex(StepExplainer):
-    """The routes of all events of a specification, by event name."""
+    """Maps each event name to the places at which `Next` uses the action of that name."""
 
     def __init__(self, spec: CompiledSpec) -> None:
         self.spec, self._lines = spec, {}
@@ -84,7 +84,7 @@ class EventIndex(StepExplainer):
         return bool(self.analysis.dependencies(node, path.part.scope) & ACTION)
 
     def _named(self, node: s.Node, path: ActionPath) -> Iterator[EventRoute]:
-        """Yield the routes to all definitions that the action `node` uses."""
+        """Yield an `EventRoute` for each use of a named action inside `node`, at any depth."""
         if not self._is_action(node, path):
             return
         part = path.part
@@ -174,7 +174,8 @@ class EventIndex(StepExplainer):
     def _asked(
         self, part: Subaction, conjuncts: Conjuncts, state: State, chosen: tuple[Any, ...]
     ) -> Iterator[tuple[Any, ...]]:
-        """Yield the entries of `StepExplainer._code` for those `conjuncts` that have no primes."""
+        """Yield (source span, False, thunk that evaluates it in `state`) for each of `conjuncts`
+        that has no primes, and so is a guard."""
         for each in conjuncts:
             key = each, len(part.locals)
             if key not in self._questions:
@@ -188,7 +189,8 @@ class EventIndex(StepExplainer):
     def refusals(
         self, routes: list[EventRoute], state: State, recorded: Mapping[str, Any]
     ) -> list[ActionMismatch]:
-        """Return the guards that are false in `state`, for the routes closest to being enabled."""
+        """Explain why an event is impossible in `state`: return the actions among its `routes` that
+        have the fewest false guards, each with those guards."""
         found, stuck = dict[str, ActionMismatch](), dict[str, ActionMismatch]()
         for route in routes:
             part = route.path.part
@@ -240,8 +242,8 @@ class EventRoute:
         return self.events.successors(self.path.part, self.conjuncts)
 
     def steps(self, state: State, recorded: Mapping[str, Any]) -> Iterator[tuple[Any, State]]:
-        """Yield the steps that match the `recorded` arguments: the input for `label`, and the
-        state."""
+        """Yield each step from `state` whose arguments match the `recorded` ones, as a pair: the
+        values to show in its label (arguments and `\\E` values), and the successor state."""
         for chosen in self.choices(state, recorded, None):
             if found := self._successors(state, *chosen):
                 given = self.shown(state, *chosen)
@@ -264,9 +266,11 @@ class EventRoute:
         at: int = 0,
         known: tuple[Any, ...] = (),
     ) -> Iterator[tuple[Any, ...]]:
-        """Yield values for all `\\E` variables; `known` holds the values before choice `at`.
+        """Yield each tuple of values for the route's `\\E` variables that fits the `recorded`
+        arguments.
 
-        Choices that have no possible value are appended to `ends`.
+        A variable that has no possible value is reported in `ends`.  `at` and `known` serve the
+        recursion: the index of the next variable, and the values chosen so far.
         """
         part, binders = self.path.part, self.path.binders
         if at == len(part.choices):

@@ -60,7 +60,10 @@ def _is_member(value: Any, of: Any) -> bool:
 
 
 def _interpretations(recorded: Any) -> list[Any]:
-    """Return TLA+ values that match `recorded`.  Functions with keys such as tuples are omitted."""
+    """Return the TLA+ values that the JSON value `recorded` may represent, up to a limit.
+
+    Functions whose keys are compound values, such as tuples, are not generated.
+    """
     found: Iterable[Any] = ()
     match recorded:
         case ExactValue():
@@ -129,7 +132,7 @@ def equals(value: Any, recorded: Any) -> bool:
 
 
 def key_of(key: Any) -> str:
-    """Return the key of a JSON object for an element of a function's domain."""
+    """Return the string that represents `key`, an argument of a TLA+ function, in a JSON object."""
     if isinstance(key, Truth):
         return json.dumps(bool(key))
     return key if isinstance(key, str) else show(key)
