@@ -1,8 +1,9 @@
 """Runs a task in a child process, which the worker monitors and can kill.
 
-Engines cannot stop a running task: Dask runs it in a thread, and cancelling frees no slot.  A child
-process can be killed, can crash without harming its worker, and starts with the driver's hash seed.
-It is reused for the next task of its campaign, with the protocol already loaded.
+Execution engines such as Dask and Spark cannot stop a running task: Dask runs it in a thread, and
+cancelling frees no slot.  A child process can be killed, can crash without harming its worker, and
+starts with the driver's hash seed.  It is reused for the next task of its campaign, with the
+protocol already loaded.
 
 A task is a generator.  Each item serves as a heartbeat, and the worker collects those that are not
 None, so the driver learns how far a task got before it hung or died.

@@ -174,7 +174,10 @@ def _files(name: str) -> dict[str, Path]:
 
 
 def _gather(name: str, found: dict[str, dict[str, Path]]) -> None:
-    """Add the files of `name` to `found`, and unless it is installed, those of its imports."""
+    """Add the source files of module `name` to `found`, and those of the modules that it imports.
+
+    The imports of installed packages are not followed.
+    """
     if name not in found:
         found[name] = _files(name)
         for inside, path in found[name].items():

@@ -201,7 +201,7 @@ class DiskSearch(BreadthFirst):
     # ---- the three stages ----
 
     def _expansions(self, arrived: list[Path]) -> Generator[tuple[range, ExpandResult], None, None]:
-        """Expand the frontier, and yield (range of keys, result) for each of its pieces in order.
+        """Expand the frontier in batches, and yield (range of keys, result) for each, in order.
 
         The files with the successors are appended to `arrived`.
         """
@@ -257,7 +257,10 @@ class DiskSearch(BreadthFirst):
     def _merge(
         self, arrived: list[Path], before: int | None
     ) -> tuple[Level, tuple[int, State] | None]:
-        """Merge the files `arrived` into the next level; return it and its first bad state."""
+        """Build the next level from the files of successors in `arrived`.
+
+        Returns the level, and (key, state) of its first state that violates an invariant, or None.
+        """
         level = self._level(len(self._levels))
         shutil.rmtree(level.folder, ignore_errors=True)  # an interrupted run may have begun it
         level.folder.mkdir(parents=True)
@@ -344,7 +347,11 @@ class DiskSearch(BreadthFirst):
     # ---- counterexamples ----
 
     def _recount(self, starts: list[tuple[int, range, int]], rank: int, inclusive: bool) -> None:
-        """Reset `generated` to what a single process would have counted up to the state `rank`."""
+        """Set `generated` to the number of successors that a sequential search would have counted.
+
+        That search would have stopped at position `rank` of the last level; `inclusive` says
+        whether it has expanded the state there.
+        """
         first, keys, self.generated = [start for start in starts if start[0] <= rank][-1]
         states = self._levels[-1].states(keys)[1][: rank - first + inclusive]
         self.generated += sum(len(self.space.expand(state)) for state in states)
@@ -365,7 +372,7 @@ class DiskSearch(BreadthFirst):
         raise CampaignError(NONDETERMINISTIC_MODEL)
 
     def _path(self, number: int, rank: int, state: State) -> list[State]:
-        """Return the shortest run to `state`, which has `rank` in level `number`."""
+        """Return the shortest path to `state`, which is at position `rank` in level `number`."""
         steps = []
         for level in self._levels[number::-1]:
             rank, step = origin(level.key_at(rank))

@@ -42,7 +42,7 @@ class Engine:
 
     @property
     def grain(self) -> int:
-        """The factor by which tasks must be larger than local ones, to amortize their overhead."""
+        """How many times larger than local tasks this engine's must be, to offset its overhead."""
         return 1 if self.local else 12 if isinstance(self.executor, SparkJobs) else 2
 
 

@@ -4,10 +4,10 @@ A task reads one *chunk* (the lines that begin in a range of bytes), pairs calls
 and writes the operations by bucket.  The driver pairs the events that cross the borders of chunks.
 The byte offset of an event orders it among all others.
 
-Two questions concern the whole file: whether returns merely echo their calls, and whether the
-timestamps contradict the order of the lines.  Each chunk therefore keeps the few operations
-(*witnesses*) and events (its *outline*) that decide these questions, and the driver passes only
-those to the functions that normally see a whole history.
+Two questions concern the whole file: whether outputs merely repeat the arguments of their calls,
+and whether the timestamps contradict the order of the lines.  Each chunk therefore keeps the few
+operations (*witnesses*) and events (its *outline*) that decide these questions, and the driver
+passes only those to the functions that normally see a whole history.
 """
 
 from __future__ import annotations
@@ -177,8 +177,9 @@ def _split_boundary(
 ) -> tuple[list[PositionedEvent], list[PositionedEvent]]:
     """Split a chunk's events into those that may pair with events of other chunks, and the rest.
 
-    The first list has the events of each process up to the return of its first call, since they
-    show whether an earlier call was still open, and its last call if that does not return.
+    For each process, the first list has its events up to the return of its first call, which show
+    whether a call from an earlier chunk was still open.  It also has the process's last call, if
+    that does not return within the chunk.
     """
     border: list[PositionedEvent] = []
     inner: list[PositionedEvent] = []
@@ -222,10 +223,11 @@ def _witnesses(found: Iterable[Operation], model: Model) -> list[Operation]:
 
 
 def _outline(placed: Sequence[PositionedEvent]) -> list[PositionedEvent]:
-    """Return the few events from which `history.formats.merging` can tell if the file is sorted.
+    """Return the few events of a chunk that suffice to tell whether the file is sorted by time.
 
     They are the first and last event of each process, the latest event before each first one, the
     earliest and the latest of all, and those around the largest backward steps in time.
+    `history.formats.client_merge` evaluates them.
     """
     events = [event for _, event in placed]
     times = [event.time_ns for event in events if event.time_ns is not None]
@@ -304,7 +306,10 @@ def read_buckets(path: Path, buckets: range) -> Iterator[Operation]:
 
 
 class JoinedHistory(ParsedHistory):
-    """The summaries of all chunks of a history file, combined; `events` has only their outlines."""
+    """The combined summaries of all chunks of a history file.
+
+    `events` holds only the few events of each chunk that `_outline` has selected.
+    """
 
     def __init__(self, source: HistorySource, chunks: Sequence[tuple[range, Path]]) -> None:
         """Pair the events that cross the borders of chunks, and write them to bucket files."""

@@ -171,7 +171,7 @@ def _ambiguous_keys(keys: set[Any]) -> Iterator[str]:
 
 
 def suspicious_states(verdict: Verdict, model: Model) -> Iterator[str]:
-    """Yield a note if `step` of a user's model returns None or False, likely for IMPOSSIBLE."""
+    """Yield a warning if a user's `Model.step` returns None or False, likely meaning IMPOSSIBLE."""
     states: dict[Any, Any] = {}
     for operation in (o for part in verdict.parts for o in part.order):
         part = model.part(operation)

@@ -50,17 +50,20 @@ _KINDS = ("seen", "keys", "next")
 
 
 def key_of(rank: int, step: int = 0) -> int:
-    """Return the key of successor `step` of the state `rank`; 0 is kept for visited states."""
+    """Return the sort key for successor number `step` of the state at position `rank` in its level.
+
+    The key is never 0, which is reserved for visited states.
+    """
     return (rank + 1 << _STEP_BITS) + step
 
 
 def origin(key: int) -> tuple[int, int]:
-    """Return (rank of the parent, index of the step) from the key of a state."""
+    """Decode a state's sort key into (its parent's position in its level, successor number)."""
     return (key >> _STEP_BITS) - 1, key & (1 << _STEP_BITS) - 1
 
 
 def width_of(space: Space) -> int:
-    """Return the size in bytes of a stored state, which is at least six: a head and a tail."""
+    """Return the size in bytes of a stored state: at least 6, a 4-byte head and a 2-byte tail."""
     return max(space.width, 6)
 
 
@@ -81,7 +84,7 @@ def states_of(rows: Array) -> list[State]:
 
 
 def _middle(rows: Array) -> Array:
-    """Return a hash (FNV-1a) of the bytes between head and tail."""
+    """Return an FNV-1a hash of each row, without the row's first four and last two bytes."""
     found = np.zeros(len(rows), np.uint32)
     for column in range(4, rows.shape[1] - 2):
         found = (found ^ rows[:, column]) * np.uint32(0x01000193)
@@ -134,9 +137,7 @@ def _blocks(path: Path, width: int, heads: range) -> Iterator[Array]:
 
 
 class Successors:
-    """Collects the successors of expanded states; callers add them in the order of the states'
-    ranks.
-    """
+    """Collects the successors of a level's states; callers must add them in the level's order."""
 
     def __init__(self) -> None:
         self._ranks: list[int] = []
@@ -218,14 +219,14 @@ class Level:
             path.unlink()
 
     def pieces(self, ranks: Iterable[int] = ()) -> list[range]:
-        """Split the keys of this level into ranges whose borders are near the given `ranks`."""
+        """Split this level into ranges of keys, at about the positions given in `ranks`."""
         sample = self._keys(max(self.parts, key=lambda part: part.size))
         size = self.size
         inner = {int(sample[len(sample) * rank // size]) for rank in ranks if 0 < rank < size}
         return [range(*pair) for pair in pairwise([0, *sorted(inner), self._last_key() + 1])]
 
     def states(self, keys: range) -> tuple[int, list[State]]:
-        """Return (rank of the first state, states) for the range `keys`, in search order."""
+        """Return (position of the first state, states) for the range `keys`, in search order."""
         rank, rows, found = 0, [], []
         for part in self._filled():
             known = self._keys(part)
@@ -246,7 +247,7 @@ class Level:
         return sum(int(self._keys(part).searchsorted(key)) for part in self._filled())
 
     def key_at(self, rank: int) -> int:
-        """Return the key of the state with this rank."""
+        """Return the key of the state at position `rank` in this level."""
         return bisect_right(range(self._last_key() + 1), rank, key=self.rank_of) - 1
 
     def _last_key(self) -> int:
@@ -288,10 +289,10 @@ def new_states(
 
 
 def _near(records: Array, heads: range, seen: Iterable[Path]) -> Iterator[Array]:
-    """Yield the visited rows in `seen` that may equal or subsume one of `records`, with the key 0.
+    """Yield the visited states in the files `seen` that may equal or subsume one of `records`.
 
-    A bitmap of the heads of `records` filters out most rows much faster than a comparison would; it
-    lets a few false positives through.
+    Each is a row with the key 0.  A bitmap of the hashed first bytes of `records` filters out most
+    rows much faster than a comparison would; it lets a few false positives through.
     """
     shift = np.uint32(max(0, len(heads).bit_length() - (16 * len(records)).bit_length()))
     marks = np.zeros((len(heads) >> int(shift)) + 1, bool)

@@ -166,7 +166,7 @@ def histories(
 
 
 def _stamp(file: Path) -> str:
-    """Return a fingerprint of the file's metadata; it changes even if size and mtime are kept."""
+    """Return a text that changes whenever `file` changes: its path, size, mtime and ctime."""
     status = file.stat()
     return f"{file}, {status.st_size} bytes, at {status.st_mtime_ns} and {status.st_ctime_ns} ns"
 

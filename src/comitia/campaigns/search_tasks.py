@@ -1,4 +1,4 @@
-"""The tasks of a search on disk: `expand` a piece of the frontier, `merge` the successors."""
+"""The worker tasks of a search on disk: `expand` a part of the frontier, `merge` successors."""
 
 from __future__ import annotations
 

@@ -1,11 +1,11 @@
 """Keeps the numbering of values identical in all processes of a distributed search.
 
 A state is an integer made of the numbers that a state space assigns to values when it first sees
-them (`comitia.check.state_encoding`).  Only the driver, the *leader*, assigns numbers on its own.
-It logs each call that has assigned some, and publishes the log in *updates*. A driver that resumes
-replays these calls in order, and so does every worker, a *replica*. For a `World`, an update also
-has a delta of its caches (`comitia.check.nodes.cache_transfer`), which workers apply instead,
-because that is much faster.
+them (`comitia.check.state_encoding`).  Only the process that coordinates the search (the driver, or
+*leader*) assigns numbers on its own.  It logs each call that has assigned some, and publishes the
+log in *updates*. A driver that resumes replays these calls in order, and so does every worker, a
+*replica*. For a `World`, an update also has a delta of its caches
+(`comitia.check.nodes.cache_transfer`), which workers apply instead, because that is much faster.
 
 This requires steps to be deterministic across processes.  Each update therefore has a hash of the
 new values in their order, and a process that computes another hash aborts the search.
@@ -56,7 +56,10 @@ class _PlainStringPickler(pickle.Pickler):
 
 @dataclass(frozen=True)
 class NumberingUpdate:
-    """The calls with which the driver has numbered new values since its previous update."""
+    """The state space calls that assigned numbers to new values, for workers to replay.
+
+    An update has the calls that the driver process has made since its previous update.
+    """
 
     calls: list[tuple[Any, ...]]
     hash: int
@@ -96,7 +99,7 @@ class NumberingReplica:
         self._sources: list[NumberingCall] = []
 
     def catch_up(self, updates: int) -> Iterator[None]:
-        """Apply updates until `updates` of them are applied; yield now and then as a heartbeat."""
+        """Apply the driver's updates up to number `updates`; yield None as a regular heartbeat."""
         while self.updates < updates:
             for count, _ in enumerate(self._apply(NumberingUpdate.read(self._next_file())), 1):
                 if count % 256 == 0:

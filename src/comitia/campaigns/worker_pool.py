@@ -121,11 +121,11 @@ class WorkerPool:
             self._woken = [self._submit(TASK_TIMEOUT_S, task, arguments) for _ in range(self.slots)]
 
     def cut(self, total: int, smallest: int, largest: int, rounds: int = 2) -> list[int]:
-        """Divide `range(total)` into pieces for tasks; return their bounds, from 0 to `total`.
+        """Divide `range(total)` into one subrange per task; return the bounds, from 0 to `total`.
 
-        Each slot gets at least `rounds` pieces of at most `largest`, which shrink towards the end,
-        so that all slots finish together.  But no slot's share is cut into pieces below `smallest`,
-        scaled by the overhead of the engine.
+        Each task slot of the engine gets at least `rounds` subranges, none longer than `largest`.
+        They shrink towards the end, so that all slots finish together.  However, work is not
+        divided further than into subranges of `smallest` times `Engine.grain`.
         """
         slots, bounds = self.slots, [0]
         usual = min(largest, total // slots // rounds)
@@ -144,11 +144,11 @@ class WorkerPool:
         timeout_s: float = TASK_TIMEOUT_S,
         hopeless: Callable[[range, str], Any] | None = None,
     ) -> Generator[tuple[range, Any], None, None]:
-        """Run a task for each piece, and yield (piece, last item of its task) as tasks finish.
+        """Run a task for each range in `pieces`; yield (range, the task's last item) as tasks end.
 
-        `task(piece)` returns a generator function followed by its arguments.  A lost piece is
-        retried in halves, which need less memory.  If that does not help, `hopeless` supplies its
-        result; without `hopeless`, CampaignError is raised.
+        `task(piece)` returns a generator function followed by its arguments.  If a task dies or
+        times out, its range is retried in halves, which need less memory.  If that does not help,
+        `hopeless(piece, reason)` supplies the result; without `hopeless`, CampaignError is raised.
         """
         waiting = deque((piece, 0) for piece in pieces)
         try:

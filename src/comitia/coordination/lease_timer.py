@@ -76,7 +76,7 @@ class SingleFlight(Generic[R]):
         self._task: asyncio.Task[R] | None = None
 
     async def result(self) -> R:
-        """Return the result of the call in flight, or of a new one if there is none or it fails."""
+        """Return the result of the call in flight; start a new one if there is none or it fails."""
         if (running := self._task) is not None and not running.done():
             await asyncio.wait([running])
             if not running.cancelled() and running.exception() is None:

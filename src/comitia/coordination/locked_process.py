@@ -114,7 +114,10 @@ class LockedProcess:
         )
 
     def end(self) -> None:
-        """Terminate the command and its descendants; the `on_lost` callback, in another thread."""
+        """Terminate the command and its descendants, because the lock is lost.
+
+        This is the lock's `on_lost` callback, so it runs in another thread than `run`.
+        """
         with self._mutex:
             self._lost = True
         if self._process is None:

@@ -48,7 +48,10 @@ class LockOptions(NamedTuple):
 
     @property
     def rejoins(self) -> bool:
-        """Whether to rejoin after a loss: only memberships do, since they protect nothing."""
+        """Whether to reacquire automatically after a loss: true for memberships without `on_lost`.
+
+        That is safe because a group membership, unlike a lock, protects nothing.
+        """
         return self.kind == "member" and self.on_lost is None
 
 
@@ -158,7 +161,7 @@ class HeldLock:
             task.cancel()
 
     def _is_blocked_by(self, thread: int, task: object) -> bool:
-        """Return whether the holder cannot release the lock while `task` (or `thread`) waits."""
+        """Return whether it would deadlock if `task` (or else `thread`) waited for this holder."""
         mine, own = self._holder
         return mine == thread and not self.forked and (task is None or own in (None, task))
 
@@ -339,7 +342,11 @@ class DistributedLock:
         held._lease.on_end(held._claim, lambda: _notify(callback), urgent)
 
     def _find_held(self, task: object) -> HeldLock:
-        """Return this object's latest acquisition by `task` or this thread, or else by anyone."""
+        """Return the `HeldLock` to release: the caller's latest, or else anyone's latest.
+
+        The caller is `task`, or the current thread.  Only acquisitions through this object count.
+        Raises RuntimeError if there is none.
+        """
         here: list[HeldLock] = [each for each in list(self._runtime.held) if each._lock is self]
         if not here:
             raise RuntimeError(
@@ -444,7 +451,10 @@ class DistributedLock:
             held._rejoining = asyncio.ensure_future(self._rejoin(held))
 
     async def _rejoin(self, held: HeldLock) -> None:
-        """Acquire a lost membership again, with a new token, unless its block or session ends."""
+        """Rejoin a group after the membership was lost; retry until that succeeds.
+
+        The new membership has a new token.  The retries stop when the `with` block or session ends.
+        """
         while not self._runtime.closed:
             claim = held._claim = self._claim()
             try:

@@ -35,7 +35,7 @@ class Replicas(testing.Replicas):
                 session._wait(cluster.simulate_pause(seconds))
 
     def finish(self) -> None:
-        """Close all sessions, then replay all commands under another hash seed."""
+        """Close all sessions, then check determinism by a replay under another PYTHONHASHSEED."""
         for _, session in self._sessions:
             session.close()
         super().finish()

@@ -29,7 +29,7 @@ class Endpoint(NamedTuple):
 
     @property
     def authority_file(self) -> str | None:
-        """The path of `authority`, or None for the system's authorities."""
+        """The path of the CA certificate, or None to use the system's trust store."""
         return None if self.authority == SYSTEM else self.authority
 
     def __str__(self) -> str:
@@ -72,7 +72,10 @@ def parse_url(url: str, port: int, default_hosts: str, ttl_s: float) -> ParsedUR
 
 
 def share_credentials(servers: Sequence[Endpoint]) -> Sequence[Endpoint]:
-    """Give all `servers` the first one's user and password, unless another has its own."""
+    """Return `servers`, all with the first server's user and password.
+
+    If any other server has credentials of its own, all servers are returned unchanged.
+    """
     first, *others = servers
     if any(each.user or each.password for each in others):
         return servers

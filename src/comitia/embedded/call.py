@@ -23,7 +23,7 @@ GRACE_S = 1.0
 
 
 class CallTimeout(TimeoutError):
-    """The member reported no outcome for a call, not even a timeout, within the grace period."""
+    """A call's deadline and a grace period have passed without any answer from the member."""
 
     def __init__(self, call: PendingCall) -> None:
         super().__init__()

@@ -44,9 +44,9 @@ class OpenOptions:
 
 
 def open_access(options: OpenOptions) -> MemberAccess:
-    """Return this process's access to the data directory in `options`, creating it if needed.
+    """Return this process's `MemberAccess` for the data directory in `options`, or create one.
 
-    An existing access is restarted if the options differ.  Raises like `EmbeddedMember`.
+    An existing one is restarted if its options differ.  Raises the errors of `EmbeddedMember`.
     """
     for access in list(_all):
         if access.options.config.data == options.config.data:
@@ -135,7 +135,7 @@ class MemberAccess:
 
     @property
     def closed(self) -> bool:
-        """Whether this process has closed the access."""
+        """Whether this process has closed its access to the member."""
         return self._closed
 
     @property
@@ -144,7 +144,7 @@ class MemberAccess:
         return self._target is not None and self._target.in_member_thread
 
     def close(self, user: object) -> None:
-        """Remove `user`, and end the access if it was the last one."""
+        """Unregister `user`; after the last user, disconnect or shut down the local member."""
         self.users.discard(user)
         if not self.users:
             self.end()

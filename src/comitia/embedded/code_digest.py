@@ -40,6 +40,9 @@ def code_signature(method: ReplicatedMethod[..., Any], level: int) -> bytes:
 
 
 def signatures_differ(one: bytes, other: bytes) -> bool:
-    """Return whether two signatures have the same Python and method version, but other code."""
+    """Return whether two code signatures prove that members run different code for a method.
+
+    Signatures from different versions of Python, or of the method, prove nothing.
+    """
     (*like, mine), (*alike, theirs) = one.split(), other.split()
     return like == alike and mine != theirs

@@ -71,7 +71,10 @@ class Checkpoint:
         """The parts of the replacement object that have arrived, by index."""
 
     def read_pieces(self) -> None:
-        """Read the available pieces, and set `digest` after the last one.  Raises OSError."""
+        """Read the chunks of the serialized object that are ready, and set `digest` after the last.
+
+        Raises OSError.
+        """
         while not self.digest:
             if (piece := next(self._pieces, None)) is None:
                 if self._length:
@@ -88,7 +91,10 @@ class Checkpoint:
     def record(
         self, method: CommandMethod[..., Any], command: Command, time_ms: int, number: int
     ) -> Checkpoint | None:
-        """Record a command for replay; return this checkpoint, or None if there are too many."""
+        """Record a command that was applied after the checkpoint, so that a repair can replay it.
+
+        Returns this checkpoint, or None once the recorded commands exceed the limits for a replay.
+        """
         self.since.append((method, command, time_ms, number))
         self._size += sum(map(len, command))
         fits = len(self.since) <= MAX_REPLAY_COMMANDS and self._size <= MAX_REPLAY_BYTES
@@ -140,7 +146,10 @@ class DivergenceCheck:
                 )
 
     def answer(self, host: HostAPI, question: list[bytes]) -> bytes:
-        """Return this member's digest; if the leader chose this member, also start the repair."""
+        """Answer the leader's request for the digest of this member's object.
+
+        If the request names this member as the source of a repair, also start that repair.
+        """
         checkpoint = self._machine.checkpoint
         if checkpoint is None or b"%d" % checkpoint.number != question[1]:
             return _encode((host.id, 0, b""))

@@ -264,9 +264,10 @@ class ObjectMachine:
         return refusal
 
     def without_fields(self, command: Command, lacking: Collection[Field]) -> Command:
-        """Return `command` without the argument fields that some members are `lacking`.
+        """Return `command` without the fields in `lacking`, which older members do not know.
 
-        Raises NotExecuted if one of them has another value than its default.
+        These are fields of the objects passed as arguments.  Raises NotExecuted if such a field
+        does not have its default value.
         """
         try:
             args, kwargs = self.arguments(command)
@@ -389,7 +390,7 @@ class ObjectMachine:
         return self.mutation_check.run_query(command, partial(self.answer, command, now_ms))
 
     def answer(self, command: Command, now_ms: int = 0) -> bytes:
-        """Execute a query without the mutation check, and return its reply."""
+        """Execute a query and return its reply, without checking whether it changed the object."""
         given = partial(self.arguments, command)
         return self._call(self._functions[command[0]], given, max(now_ms, self.time_ms))
 
@@ -402,7 +403,7 @@ class ObjectMachine:
         return {}
 
     def forget(self, origin: int) -> None:
-        """Do nothing: no connection has any state here."""
+        """Do nothing, because this state machine keeps no state per client connection."""
 
     def renewed(self) -> Sequence[tuple[bytes, int, int]]:
         """Return the lock sessions that were opened or renewed since the last call."""
@@ -413,7 +414,10 @@ class ObjectMachine:
         return tuple(command[:2]) == (b"DO", b"RENEW")
 
     def expire(self, name: bytes, renewal: int) -> Command | None:
-        """Return the command that ends a session if it was not renewed again."""
+        """Return the command that ends lock session `name`, whose lease has run out.
+
+        Returns None if the session has a later renewal than `renewal`, or has ended already.
+        """
         words = self.coordination.expire(name, renewal)
         return words and [b"DO", *words]
 

@@ -94,7 +94,7 @@ class ObjectService(ReplicatedService):
         self.applied_index: AppliedIndex | None = None
 
     def is_distant(self) -> bool:
-        """Return whether the network's round trip is more than half of a batch's latency."""
+        """Return whether network round trips account for more than half of a batch's latency."""
         return 2 * self.host.round_trip_ms / 1000 > self._coalescing.latency_s
 
     def apply(self, slot: Slot, value: bytes) -> None:
@@ -105,7 +105,7 @@ class ObjectService(ReplicatedService):
 
     @property
     def usable(self) -> int:
-        """The version that all members support: at least 1, even before they have connected."""
+        """The class version that all members support: at least 1, even before they connect."""
         return max(1, super().usable)
 
     def level_command(self, level: int) -> Command:
@@ -224,7 +224,7 @@ class EmbeddedMember:
         return failure.exception() if failure is not None and failure.done() else None
 
     def _on_error(self, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
-        """Log an exception in the loop, unless it is an `Error` that the host has reported."""
+        """Log an unhandled exception of the event loop, unless `Host` has already reported it."""
         error = context.get("exception")
         if error is not self._failure or not isinstance(error, Error):
             loop.default_exception_handler(context)
@@ -328,7 +328,10 @@ class EmbeddedMember:
             self._schema.divergence.tick(host)
 
     async def _drain(self) -> None:
-        """Wait for the submitted calls, and leave all others to the next member."""
+        """Before shutdown: stop submitting calls, and wait up to DRAIN_S for the submitted ones.
+
+        Calls that were not submitted are left for the process that runs the member next.
+        """
         self._serving = False
         until_s = self._loop.time() + DRAIN_S
         while any(call.submitted for call in self._in_flight) and self._loop.time() < until_s:
@@ -381,7 +384,10 @@ class EmbeddedMember:
             self._submit_queued()
 
     def _submit_queued(self) -> None:
-        """Submit the queued queries and, if a batch is due, commands, subject to backpressure."""
+        """Submit the queued queries, and the queued commands too if their batch is due.
+
+        Calls stay queued while the service applies backpressure.
+        """
         self._waking = False  # first, so that later callers wake the loop again
         if self._queries:
             self._submit_calls(self._queries)

@@ -75,7 +75,10 @@ class MutationCheck:
             self._next_check_s = now_s + PAUSE_FACTOR * (now_s - began_s)
 
     def find_culprits(self) -> None:
-        """Check all recent queries; called after this member's object turned out to differ."""
+        """Run the recent queries again to find any that change the object.
+
+        This is called after this member's object turned out to differ from the other replicas.
+        """
         for command in list(self.recent):
             if command[0] not in self._mutating:
                 self._check(command, lambda command=command: self._machine.answer(command))  # type: ignore[misc]

@@ -74,7 +74,10 @@ class SchemaCheck:
         return {*view.voters, *view.learners} - {self._host.id}
 
     def check(self, call: PendingCall, usage: SchemaUsage) -> None:
-        """Ask the other members to deserialize `call`, whose `usage` has unconfirmed names."""
+        """Ask the other members whether they can deserialize `call`; it waits for their answers.
+
+        `usage` lists the method, classes, fields and enum members that the call uses.
+        """
         names = frozenset(usage.names)
         if names in self._waiting:
             self._waiting[names].append(call)
@@ -93,7 +96,10 @@ class SchemaCheck:
         return _encode((self._host.id, refusal, usage.unknown_fields))
 
     def _on_answers(self, names: SchemaNames, own: set[Field], answers: list[bytes]) -> None:
-        """Resubmit or refuse the waiting calls.  Older versions send empty `answers`."""
+        """Resubmit the calls that waited for these `answers`, or refuse them if a member objects.
+
+        A member with an older version of Comitia sends an empty answer.
+        """
         replies = [_decode_answer(answer) for answer in answers if answer]
         waiting = self._waiting.pop(names)
         refusals = [f"n{id} runs other code: {refusal}" for id, refusal, _ in replies if refusal]

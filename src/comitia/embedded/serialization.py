@@ -144,7 +144,7 @@ class Serializer:
         return found
 
     def may_call(self, kind: type) -> bool:
-        """Return whether `kind` is a class that may be called with arguments from saved bytes."""
+        """Return whether it is safe to call the class `kind` while deserializing a value."""
         module = kind.__module__
         return (
             (module == "builtins" and kind.__name__ in _BUILTINS)
@@ -226,7 +226,7 @@ class _Encoder:
         return [plain(value) for value in values]
 
     def _same_class(self, kind: type, values: Any) -> list[Any]:
-        """Like `plain` for each of many objects of one class, but twice as fast."""
+        """Encode many objects of the class `kind`, as `plain` would, but twice as fast."""
         refs, held, shapes, as_is = self._refs, self._held, self._shapes, self._as_is
         found = []
         for value in values:
@@ -306,7 +306,7 @@ class _Encoder:
         return parts
 
     def _row(self, value: Any, row: Sequence[Any]) -> tuple[tuple[str, ...], list[Any]]:
-        """Return the names and values of the fields that `row` holds by position."""
+        """Return (field names, values) to store for `value`, whose fields `row` lists in order."""
         kind: Any = type(value)
         kept = self._kept(value, dict(zip(fields(kind), row, strict=True)))
         return tuple(kept), list(kept.values())
@@ -324,7 +324,10 @@ class _Encoder:
         return [_MADE, _CALL, "collections:deque", [_LIST, [[_LIST, list(names)], 0]]]
 
     def _kept(self, value: Any, given: dict[str, Any]) -> dict[str, Any]:
-        """Return the `given` fields of `value`, except those that `without` omits."""
+        """Return the `given` fields of `value`, except those that `pack` was told to omit.
+
+        Raises SerializationError if an omitted field does not have its default value.
+        """
         if not self._without:
             return given
         kind: Any = type(value)
@@ -337,7 +340,10 @@ class _Encoder:
         return kept
 
     def _kept_state(self, value: Any, state: Any) -> Any:
-        """Like `_kept`, for a pickle `state` as slots, attrs and pydantic produce it."""
+        """Return the pickle `state` of `value` without the fields that `pack` was told to omit.
+
+        It understands the forms of state that classes with slots, attrs and pydantic produce.
+        """
         if not self._without:
             return state
         if isinstance(state, tuple):
@@ -356,7 +362,7 @@ _NOTE_PLACES = 3
 
 @cache
 def _is_row(kind: Any) -> bool:
-    """Return whether objects of `kind` are made from the values of their fields, by position."""
+    """Return whether `kind` is a named tuple or msgspec struct, built from positional fields."""
     if issubclass(kind, tuple):
         return getattr(getattr(kind, "__getnewargs__", None), "__module__", "") == "collections"
     return issubclass(kind, msgspec.Struct)
@@ -395,7 +401,7 @@ def _is_simple(kind: Any) -> bool:
 
 
 def _complete(value: Any) -> dict[str, Any]:
-    """Return the attributes of `value`: its fields first, with the defaults of its class."""
+    """Return all attributes of `value`, declared fields first, including defaults on the class."""
     kind: Any = type(value)
     declared = {name: getattr(value, name) for name in fields(kind) if hasattr(value, name)}
     return {**declared, **value.__dict__}
@@ -570,7 +576,7 @@ class _Decoder:
         return made
 
     def _row(self, kind: type, names: Sequence[str] | None, row: Sequence[Any]) -> dict[str, Any]:
-        """Return the fields of a `kind` whose values are in `row`."""
+        """Map the field names of `kind` to the values in `row`; by position if `names` is None."""
         return (
             fields_by_position(kind, row) if names is None else dict(zip(names, row, strict=True))
         )

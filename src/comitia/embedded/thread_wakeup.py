@@ -25,7 +25,7 @@ STREAK = 4
 
 
 class CallPace(threading.local):
-    """Per thread: when it got its last reply, and how many prompt calls it has made in a row."""
+    """Per thread: when its last reply came, and how many calls in a row came soon after a reply."""
 
     last_reply_s = -math.inf
     streak = 0
@@ -56,7 +56,7 @@ class ReplyChain:
         self._pace.last_reply_s = monotonic()
 
     def wake_next(self) -> None:
-        """Deliver the oldest answer, if there is one."""
+        """Deliver the oldest delayed reply, if any, which wakes the thread that waits for it."""
         if self.held:
             try:
                 call, reply = self.held.popleft()
@@ -65,6 +65,6 @@ class ReplyChain:
             call.complete(reply)
 
     def wake_all(self) -> None:
-        """Deliver all answers."""
+        """Deliver all delayed replies."""
         while self.held:
             self.wake_next()

@@ -65,7 +65,8 @@ async def contents(
 ) -> ClusterContents:
     """Return keys that begin with `prefix`, and all locks, from the first node that answers.
 
-    `count` is called with the number of commands sent, and with minus the number refused.
+    `count` lets the caller track the load that this causes: it is called with n when n commands are
+    sent, and with -n when the node refuses n of them.
     """
     error = "no node serves clients"
     for at in addresses:
@@ -83,7 +84,7 @@ async def contents(
 
 
 def excerpts(nodes: Iterable[str], services: Iterable[str], prefix: str) -> dict[str, Excerpt]:
-    """Return the excerpts of `services` from the first of `nodes` (HTTP addresses) that answers."""
+    """Return a sample of each service's data, from the first of `nodes` that answers over HTTP."""
     error = "no node answers"
     for at in nodes:
         try:

@@ -69,7 +69,7 @@ class Lesson:
         return {"name": self.name, "title": self.title, "scenario": self.scenario, "tasks": tasks}
 
     def reached(self, events: Iterable[TraceEvent]) -> list[int]:
-        """Return the number of the event that reached each goal, for the goals reached so far."""
+        """Return, for each task completed so far, the number of the event that completed it."""
         progress = LessonProgress(self)
         for event in events:
             progress.take(event)
@@ -81,8 +81,9 @@ class Lesson:
         return actions, moments[0]
 
     def solution(self) -> tuple[list[Action], list[int]]:
-        """Return actions that reach every goal, and the moments at which the lesson begins and the
-        goals are reached.
+        """Return actions that complete all tasks, and the moments of the run at which that happens.
+
+        The first moment is the beginning of the lesson; then follows one moment for each task.
         """
         return self._follow(len(self.tasks))
 
@@ -120,7 +121,7 @@ class LessonProgress:
         """The number of the event that reached each goal so far."""
 
     def take(self, event: TraceEvent) -> bool:
-        """Apply `event`; return whether another task begins with it."""
+        """Apply `event`; return whether it begins the lesson or completes the current task."""
         state, lesson = self.state, self.lesson
         state.take(event)
         if not self.begun:

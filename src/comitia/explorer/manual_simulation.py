@@ -216,7 +216,7 @@ class ManualSimulation(TracingCluster, Simulation):
         del self.by_process[client.process]
 
     def start_operation(self, host: Host, f: str, key: str, protocol: Protocol) -> None:
-        """Start a client that sends operation `f` to `host`, and to other hosts on a timeout."""
+        """Start a client that sends operation `f` to node `host`, and to others on a timeout."""
         client = SimulatedClient(len(self.clients) + 1)
         self.clients.append(client)
         self.by_process[client.process] = client
@@ -241,7 +241,7 @@ class ManualSimulation(TracingCluster, Simulation):
     # The enabled events, and the user's choice among them.
 
     def choices(self) -> list[EnabledEvent]:
-        """Return the possible next events, in their order if nobody interferes."""
+        """Return the events that can happen next, in the order in which they are due."""
         found = [
             choice
             for event in sorted(self.heap, key=lambda event: event[:2])
@@ -264,7 +264,10 @@ class ManualSimulation(TracingCluster, Simulation):
         return None
 
     def find_in_flight(self, message: int) -> tuple[Any, ...]:
-        """Return the event in the heap that delivers the message sent by event `message`."""
+        """Return the scheduled delivery of the message that trace event number `message` sent.
+
+        Raises ImpossibleAction if that message is not in flight.
+        """
         for event in sorted(self.heap, key=lambda event: event[:2]):
             if self.sends.get(event[1]) == message:
                 return event
@@ -305,7 +308,7 @@ class ManualSimulation(TracingCluster, Simulation):
         heapify(self.heap)
 
     def _move(self, event: tuple[Any, ...], due: int) -> tuple[Any, ...]:
-        """Move `event` to another time; return its new form in the heap."""
+        """Reschedule `event` for the time `due`, and return its new entry in the event heap."""
         moved = (due, *event[1:])
         self.heap[self.heap.index(event)] = moved
         heapify(self.heap)
@@ -393,7 +396,10 @@ class ManualSimulation(TracingCluster, Simulation):
         self.record("note", None, what="links", text=text or "every link is fine")
 
     def _apply_link_fault(self, src: NodeId, to: NodeId, before: int, sent: int) -> None:
-        """Delay, duplicate or drop the messages put on a degraded link after number `before`."""
+        """Delay, duplicate or drop the message just sent on the faulty link from `src` to `to`.
+
+        Its deliveries are the scheduled events with sequence numbers above `before`.
+        """
         how = self.degraded[src, to]
         self.carried[src, to] += 1
         for event in [event for event in self.heap if event[1] > before]:

@@ -113,7 +113,10 @@ def trace_data(header: Header, events: Sequence[TraceEvent]) -> dict[str, Any]:
 
 
 def moments(events: Sequence[TraceEvent]) -> list[int]:
-    """Return the number of the first event of each moment; moment 0 is the start of all nodes."""
+    """Return the event number at which each step of the explorer begins; step 0 starts all nodes.
+
+    A step, or *moment*, is one event with its immediate consequences.
+    """
     starting = ("start", "choose", "send")
     first = next((event.i for event in events if event.kind not in starting), len(events))
     return [0, *(e.i for e in events if e.i >= first and e.kind not in CONSEQUENCE_KINDS)]

@@ -145,7 +145,10 @@ class Session:
             del self._checkpoints[oldest]
 
     def _nearest(self, moment: int, actions: tuple[Action, ...]) -> ManualSimulation:
-        """Return a run that may be advanced: the latest cached one that leads to `moment`."""
+        """Return the latest cached run that `actions` can advance to `moment`.
+
+        The caller may modify the run.
+        """
 
         def leads(reached: int, done: tuple[Action, ...]) -> bool:
             return reached <= moment and done == tuple(a for a in actions if a.at < reached)
@@ -201,7 +204,10 @@ def _integer(text: str) -> int:
 
 
 def _links(run: ManualSimulation, sides: tuple[str, ...]) -> list[tuple[NodeId, NodeId]]:
-    """Return the directed links from the nodes of each odd side to those of the next side."""
+    """Return the directed links that `sides` names: ("1,2", "3") means from nodes 1 and 2 to 3.
+
+    `sides` may have several such pairs of senders and receivers.
+    """
     if len(sides) % 2:
         raise ImpossibleAction("name two sides, as in 1,2 3")
     ids = [[_host(run, name).id for name in side.split(",")] for side in sides]

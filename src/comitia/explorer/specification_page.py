@@ -123,7 +123,7 @@ class SpecificationPage:
     def _next(
         self, spec: Spec, state: Any, judges: Mapping[str, Callable[[Any], Any]]
     ) -> dict[str, Any]:
-        """Return the steps that are possible in `state`, or the initial states."""
+        """Describe the steps that are possible in `state`; if it is None, the initial states."""
         try:
             found = (
                 step_navigation.initial_states(spec)

@@ -18,8 +18,8 @@ from comitia.sim.host import Received
 def follow(header: Header, events: Sequence[TraceEvent]) -> tuple[Scenario, list[Action], bool]:
     """Return a scenario, actions that repeat `events`, and whether the replay was faithful.
 
-    It was if every node ends with its recorded role, epoch and leader.  Raises ValueError if the
-    recorded cluster cannot be simulated.
+    The replay is faithful if every node ends with its recorded role, epoch and leader.  Raises
+    ValueError if the recorded cluster cannot be simulated.
     """
     options = header.settings.get("options", {})
     scenario = Scenario(protocol=header.protocol, nodes=len(header.nodes), options=options)
@@ -78,7 +78,10 @@ def _actions_for(run: ManualSimulation, event: TraceEvent, op: tuple[str, str]) 
 
 
 def _sent(run: ManualSimulation, event: TraceEvent) -> int | None:
-    """Return the send event of the message in flight that best matches what `event` received."""
+    """Find the message in flight that is most like the one that the recorded `event` received.
+
+    Returns the number of the trace event that sent it, or None if no such message is in flight.
+    """
     found, wanted = [], _fields(event.what)
     for number, kind, host, src, message in (entry[1:6] for entry in run.heap):
         if kind in NETWORK_EVENTS and host.id == event.node and src == event.peer:

@@ -200,9 +200,10 @@ def _impossible_sum(sums: CounterSearch, place: int, key: Any) -> Contradiction:
 def _set(
     operations: Sequence[Operation], model: Model, key: Any, expired: Expired
 ) -> EngineResult | None:
-    """Check a set as grow-only, or else member by member; None if neither is possible.
+    """Check the history of a set; return None if it needs the general search.
 
-    Members are independent of each other unless a client reads the whole set.
+    The checker for grow-only sets is tried first.  Otherwise each member is checked separately,
+    which is possible unless a client reads the whole set.
     """
     answer = check_grow_only_set(operations, key)
     if answer is not None:

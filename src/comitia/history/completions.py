@@ -1,4 +1,4 @@
-"""Normalizes the outputs in a history, and tells real outputs from echoes of the argument.
+"""Normalizes the outputs in a history, and tells real outputs from copies of the argument.
 
 Jepsen writes every `ok` with the argument of its call, unless there is a result: `add 5` is
 completed by `add 5`.  That is an *echo*, which shows only that the operation took place.  But a
@@ -67,7 +67,7 @@ def _token(output: Any) -> Any:
 
 
 def _outcome(output: Any) -> Any:
-    """Convert the output of a cas; scripts may report a failure as the text "0" or "false"."""
+    """Return the output of a compare-and-set, with the texts "0" and "false" turned into False."""
     return False if output in ("0", b"0", "false", "False") else output
 
 
@@ -144,7 +144,11 @@ def normalize_history(
 def _parse_outputs(
     history: tuple[Operation, ...], telling: Mapping[str, OutputParser]
 ) -> tuple[Operation, ...]:
-    """Return the operations with echoes removed, drains expanded and outputs parsed."""
+    """Parse each output with the parser that `telling` has for its function.
+
+    Before that, outputs that only repeat their argument (echoes) are removed, and each `drain` is
+    replaced with single dequeues.
+    """
     for f in echoing_functions(history) & telling.keys():
         if any(_is_invalid(telling[f], o.output) for o in history if o.f == f and _has_output(o)):
             history = without_echoes(history, {f})
@@ -154,7 +158,7 @@ def _parse_outputs(
 
 
 def _values(operations: Iterable[Operation]) -> Iterator[Any]:
-    """Yield every argument, and every output that contains stored values."""
+    """Yield every operation's argument, and those outputs that show what the object stores."""
     for o in operations:
         yield o.value
         if o.f in _SHOWN:
@@ -179,7 +183,7 @@ def echoing_functions(operations: Sequence[Operation]) -> set[str]:
 def without_echoes(
     operations: Iterable[Operation], functions: Collection[str]
 ) -> tuple[Operation, ...]:
-    """Return the operations with the echoed outputs of `functions` replaced by None."""
+    """Return the operations, with None for outputs of `functions` that repeat the argument."""
     return tuple(
         [
             replace(o, output=None) if o.f in functions and o.output == o.value else o
@@ -202,10 +206,11 @@ def resolve_jepsen_echoes(operations: Iterable[Operation]) -> list[Operation]:
 
 
 def ambiguous_function(operations: Sequence[Operation], model: Model) -> str | None:
-    """Return a function whose outputs could be either real results or echoes, if there is one.
+    """Return a function whose outputs may be real results or mere copies of its arguments.
 
-    Two sums, tokens or booleans that each equal their argument are unlikely to be chance.  But a
-    server that loses data can produce them, so the checker must not assume that they are echoes.
+    Returns None if no function is ambiguous.  Two sums, tokens or booleans that each equal their
+    argument are unlikely to be chance.  But a server that loses data can produce them, so the
+    checker must not assume that they are copies (echoes).
     """
     table = _OUTPUT_PARSERS.get(type(model), {})
     for f in sorted(echoing_functions(operations)):
@@ -221,10 +226,11 @@ def ambiguous_function(operations: Sequence[Operation], model: Model) -> str | N
 def resolve_echoes(
     operations: list[Operation], model: Model, echoes: bool, told: bool | None
 ) -> list[Operation]:
-    """Return the operations without echoes; raise HistoryError if the history is ambiguous.
+    """Return the operations without the outputs that only repeat their argument (echoes).
 
-    `echoes` says that the file has Jepsen's format.  `told` is the user's `--echo` or `--no-echo`,
-    which takes precedence.
+    `echoes` says that the file has Jepsen's format, which writes such outputs.  `told` is the
+    user's `--echo` or `--no-echo`, which takes precedence.  Raises HistoryError if it is unclear
+    whether the outputs are echoes or real results.
     """
     if echoes if told is None else told:
         return resolve_jepsen_echoes(operations)
@@ -237,9 +243,10 @@ def resolve_echoes(
 
 
 def kind_of(operation: Operation, model: Model) -> tuple[object, ...]:
-    """Return the features of an operation that influence how the others are normalized.
+    """Return the features of `operation` that affect how the outputs in its history are parsed.
 
-    A part of a history that keeps two operations of each kind is normalized like the whole.
+    Operations with equal features are of one kind.  A sample with two operations of each kind is
+    normalized in the same way as the whole history.
     """
     f, value, output = operation.f, operation.value, operation.output
     if not _has_output(operation):

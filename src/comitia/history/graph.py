@@ -24,7 +24,10 @@ class Graph:
             self.edges.setdefault(source, {}).setdefault(target, why)
 
     def components(self, keep: Callable[[Any], bool]) -> list[list[int]]:
-        """Return the strongly connected components of several nodes, using edges `keep` accepts."""
+        """Return the strongly connected components that have more than one node.
+
+        Only edges whose reason satisfies `keep` count.
+        """
 
         def after(node: int) -> list[int]:
             return [to for to, why in self.edges.get(node, {}).items() if keep(why)]

@@ -69,9 +69,10 @@ def minimal_near_end(items: Sequence[T], broken: Callable[[Sequence[T]], bool]) 
 def of_register(
     moves: RegisterHistory, stuck: DeadEnd, key: Any, expired: Expired = never
 ) -> Contradiction:
-    """Return a minimal contradiction near the point where a register's sweep failed.
+    """Return a minimal set of contradicting operations in a register's incorrect history.
 
-    If time runs out, return the smallest one found until then.
+    They lie near `stuck`, where the search for a linearization failed.  If time runs out, return
+    the smallest set found until then.
     """
     operations = moves.operations
     window = Window(moves, stuck, _FIRST_EVENTS, expired)
@@ -107,23 +108,23 @@ def minimize_contradiction(
 def contradicts(
     moves: RegisterHistory, stuck: DeadEnd, events: int, expired: Expired = never
 ) -> bool:
-    """Do the last `events` calls and returns before this moment contradict each other?"""
+    """Do the last `events` calls and returns before the point `stuck` contradict each other?"""
     window = Window(moves, stuck, events, expired)
     return window.broken(window.items)
 
 
 class Window:
-    """The operations of a register near a point in time, checked apart from the rest.
+    """The operations on a register within a window of time, checked apart from the rest.
 
-    A change called before the window may or may not have happened, unless it is a blind write that
-    returns within.  The same is true of operations that return after the window, and the window may
-    begin from any state.  So if the operations of a window have no order, the history has none.
+    The window may begin with any value.  Operations that began before the window or return after it
+    may or may not have happened, except for plain writes that return within it.  So if the
+    operations of a window have no linearization, neither has the whole history.
     """
 
     def __init__(
         self, moves: RegisterHistory, stuck: DeadEnd, events: int, expired: Expired = never
     ) -> None:
-        """The window begins `events` calls and returns before the dead end `stuck`."""
+        """The window begins `events` calls and returns before `stuck`, where the search failed."""
         self.events, self._expired = events, expired
         self._moves = moves
         calls, ends = ranks(moves.operations)
@@ -147,7 +148,10 @@ class Window:
         self.items.sort(key=lambda i: (-abs(ends[i] - moment), ends[i]))
 
     def broken(self, hard: Sequence[int]) -> bool:
-        """Is it certain that `hard` has no linearization, even with all others relaxed?"""
+        """Is it certain that the operations at the indexes `hard` cannot be linearized?
+
+        All other operations are treated as if they had never returned.
+        """
         if self._expired():
             return False
         chosen = set(hard)
@@ -165,7 +169,7 @@ class Window:
 
 
 def _broken(moves: RegisterHistory, expired: Expired, hard: Sequence[int]) -> bool:
-    """Like `Window.broken`, but for the whole history."""
+    """Like `Window.broken`: is it certain that `hard` cannot be linearized in the whole history?"""
     if expired():
         return False
     less = moves.only(hard)
@@ -185,11 +189,11 @@ def _add_relaxed(less: RegisterHistory, moves: RegisterHistory, which: Iterable[
 
 
 def _that_matter(moves: RegisterHistory, hard: Sequence[int], others: Iterable[int]) -> list[int]:
-    """Return the `others` whose changes could matter to `hard` if relaxed.
+    """Return the writes and compare-and-sets in `others` that could help to explain `hard`.
 
-    Between two hard operations no sequence of relaxed ones needs two equal changes, so the oldest
-    equal ones suffice, as many as there are hard operations.  And only changes that lead to a value
-    that a hard operation must find matter.
+    The `others` are treated as if they had never returned.  One of them can help only if it leads
+    to a value that an operation in `hard` must find.  Between two hard operations no change is
+    needed twice, so of equal changes only the oldest `len(hard)` are kept.
     """
     matters = {moves.old[i] for i in hard if moves.kind[i] != WRITE}
     anything = any(moves.kind[i] == OTHER for i in hard)
@@ -264,7 +268,7 @@ def of_search(
 
 
 def bounded(expired: Expired, most: int = _POLLS_PER_CHECK) -> Expired:
-    """Return a timeout check that is true when `expired` is, and after `most` calls."""
+    """Return a timeout check like `expired` that also turns true after `most` calls."""
     looks = 0
 
     def stop() -> bool:

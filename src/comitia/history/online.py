@@ -137,7 +137,7 @@ class Online:
         return found.contradiction
 
     def _after(self, found: _ObjectState, busy: Sequence[Operation]) -> set[State]:
-        """Return the states possible after `busy`, from those possible before."""
+        """Return the states in which the object `found` can be after the operations `busy`."""
         search = Search([*found.lost, *busy], self._model, self._expired)
         bits = {operation: 1 << n for n, operation in enumerate(search.pending)}
         starts = [(state, sum(bits[o] for o in used)) for state, used in found.states]

@@ -121,7 +121,7 @@ def cut(text: str, width: int) -> str:
 
 
 class Pairs(tuple[tuple[Any, Any], ...]):
-    """An immutable map: its sorted pairs, equal to any tuple of them."""
+    """An immutable map, stored as a sorted tuple of (key, value) pairs and equal to that tuple."""
 
     __slots__ = ()
 

@@ -77,7 +77,7 @@ class Recorder:
         """The processes that have a decorated call in flight, each with a token for that call."""
 
     def note(self, type: str, process: Any, f: str, value: Any = None, key: Any = None) -> None:
-        """Record one event now, for clients that call and return in different places."""
+        """Record one call or return now, for code that cannot use a `with` block for both."""
         time_ns = None if self._clock_ns is None else self._clock_ns()
         self._note(Event(type, process, f, freeze(value), key, time_ns))
 
@@ -109,9 +109,10 @@ class Recorder:
     ) -> Callable[[Callable[P, R]], Callable[P, R]]:
         """Return a decorator that records each call of a client's function as operation `f`.
 
-        `process` returns the caller: threading.get_ident, or the name of an asyncio task.  `key`
-        and `value` extract these from the arguments; by default the key is the first argument and
-        the value the rest.  An awaited answer is recorded when it arrives.
+        `process()` identifies the caller, for example by `threading.get_ident` or by the name of an
+        asyncio task.  `key` and `value` compute the operation's key and value from the call's
+        arguments; by default the key is the first argument and the value the rest.  An awaited
+        answer is recorded when it arrives.
         """
 
         def told(args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[Any, Any]:

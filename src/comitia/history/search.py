@@ -78,7 +78,10 @@ class Search:
         return number
 
     def _step(self, state: int, kind: int) -> int:
-        """Return the number of the state after `kind`, or -1 if that is impossible."""
+        """Apply an operation of `kind` to `state`; return the next state, or -1 if impossible.
+
+        States and kinds (pairs of input and output) are given by their numbers.
+        """
         after = self._next.get((state, kind))
         if after is None:
             input, output = self._inputs[kind]
@@ -99,10 +102,11 @@ class Search:
         return None
 
     def ends(self, starts: Sequence[tuple[Any, int]]) -> set[tuple[Any, int]]:
-        """Return every (state, mask of pending operations used) that the history can end in.
+        """Return every state in which the history can end if it begins in one of `starts`.
 
-        Pending operations are used only if a returned one needs them; the caller may use
-        the others later.
+        Each state is paired with a bit mask of the pending operations (those that never returned)
+        that have taken effect.  They take effect only if a returned operation needs them; the
+        caller may use the others later.
         """
         found: set[tuple[int, int]] = set()
         roots = [(0, 0, used, self._intern_state(state)) for state, used in starts]
@@ -115,7 +119,10 @@ class Search:
         path: list[list[Operation]],
         found: set[tuple[int, int]] | None,
     ) -> bool:
-        """Search from `roots`: stop at the first linearization, or collect all ends in `found`."""
+        """Search from `roots`; return True at the first linearization, which is left in `path`.
+
+        If `found` is given, search exhaustively instead, and add every final state to it.
+        """
         seen: set[Configuration] = set()
         total = len(self.returned)
         for root in roots:

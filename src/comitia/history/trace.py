@@ -145,7 +145,8 @@ def _order(value: Any) -> bytes:
 def patch(before: Mapping[str, Any], after: Mapping[str, Any]) -> dict[str, Any]:
     """Return the attributes that a step changed, with their new values.
 
-    A log that kept its beginning is shown as the length kept, and the new entries.
+    A changed log is shown as a difference: how much of it was kept, and the new entries.  If its
+    first slot has changed, it is shown in full.
     """
     changed: dict[str, Any] = {}
     for name in sorted(after.keys() - {"id"}):

@@ -187,9 +187,9 @@ def _when(found: Contradiction) -> str:
 
 
 def _unnamed(found: Contradiction) -> str:
-    """Return one line for each of the first operations that `why` does not name.
+    """List the operations of a contradiction that its explanation does not mention, one per line.
 
-    For transactions `why` describes every step.
+    Only the first few are listed.  Transactions are left out: the explanation has all their steps.
     """
     unnamed = [o for o in found.operations if o.f != "txn"]
     if len(unnamed) <= _MAX_REASONS:

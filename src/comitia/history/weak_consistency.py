@@ -129,7 +129,10 @@ class _SequentialSearch:
     def _choices(
         self, at: tuple[int, ...], states: tuple[Any, ...]
     ) -> Iterator[tuple[Operation, tuple[tuple[int, ...], tuple[Any, ...]]]]:
-        """Yield the possible next operations by call; if a read fits, yield only that."""
+        """Yield each operation that can come next, earliest call first, with the resulting state.
+
+        If a read can come next, only that read is yielded.
+        """
         found = []
         for p, program in enumerate(self._programs):
             before, least = self._after.get(p, (p, 0))
@@ -198,7 +201,7 @@ def _guarantee(key: Any, operations: list[Operation], guarantee: str, first: Any
 
 
 def _together(key: Any, operations: list[Operation], first: Any) -> Iterator[Part]:
-    """Yield a part if each guarantee has an order of the versions, but no order satisfies all."""
+    """Yield a failed `Part` if no order of the key's versions satisfies all guarantees at once."""
     graph, _ = _versions(key, operations, tuple(ASSUMED), first)
     found = _version_cycle(key, graph, "each guarantee alone, and not all of them at once")
     if found is not None:
@@ -295,7 +298,7 @@ class _SessionConstraints:
     def _join(
         self, before: list[tuple[int, int, Operation]], version: int, o: Operation
     ) -> tuple[int, int, Operation]:
-        """Create a node that this version and all before it precede."""
+        """Add an auxiliary graph node that follows `version` and the versions in `before`."""
         node, self._fresh = self._fresh, self._fresh + 1
         self._graph.add(version, node, (o, None))
         if before:
@@ -303,7 +306,7 @@ class _SessionConstraints:
         return version, node, o
 
     def _own(self, wrote: list[tuple[int, int, Operation]], version: int, read: Operation) -> None:
-        """Add edges to the `version` that a process read from all its other earlier writes."""
+        """Require read your writes: `version`, which `read` saw, follows the writes in `wrote`."""
         at = next((i for i in range(len(wrote) - 1, -1, -1) if wrote[i][0] == version), None)
         if at is None:
             if wrote:

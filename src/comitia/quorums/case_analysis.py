@@ -1,8 +1,8 @@
-"""Helpers for analysing an expression by case distinction on one member after the other.
+"""Helpers for analysing a quorum expression by branching on whether each member is present.
 
-In most systems the remaining expressions repeat so often that, with memoization, a hundred members
-take little time.  They may not repeat if members occur in many terms, or if all have different
-votes: such a system is refused.
+Each branch leaves a simpler expression.  In most systems these expressions repeat so often that,
+with memoization, a hundred members take little time.  They may not repeat if members occur in many
+terms, or if all have different votes: such a system is refused.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ def check_sums(sums: int) -> None:
 
 
 class BoundedMemo(dict[K, V]):
-    """A memo of results by expression that raises TooComplex beyond MAX_REMAINDERS entries."""
+    """A memoization dict that raises TooComplex if it would grow beyond MAX_REMAINDERS entries."""
 
     def __setitem__(self, remainder: K, found: V) -> None:
         if len(self) >= MAX_REMAINDERS:
@@ -42,9 +42,9 @@ class BoundedMemo(dict[K, V]):
 
 @lru_cache(MAX_REMAINDERS)
 def split_on_shared_member(expression: Expression) -> tuple[int, Expression, Expression] | None:
-    """Return (member, expression if it is present, expression if it is absent).
+    """Branch on a member that occurs in several terms of `expression`; None if there is none.
 
-    The member is one that several terms name.  Returns None if there is no such member.
+    Returns (that member, the condition that remains if it is present, the one if it is absent).
     """
     member = _shared(expression)
     if member is None:

@@ -53,7 +53,7 @@ def check_overlap(
 
 
 def _needed(expression: Expression, quorum: frozenset[int]) -> frozenset[int]:
-    """Return `quorum` without members that it does not need."""
+    """Return a minimal subset of `quorum` that still satisfies `expression`."""
     for member in sorted(quorum):
         if expression.holds(quorum - {member}):
             quorum -= {member}

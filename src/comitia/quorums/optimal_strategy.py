@@ -122,7 +122,10 @@ def _by_column_generation(
 def _initial_quorums(
     members: tuple[int, ...], expression: Expression
 ) -> tuple[frozenset[int], ...]:
-    """Return evenly spread quorums: for each member, one of those that follow it in a ring."""
+    """Return a few quorums that spread the load evenly, as the start of column generation.
+
+    The members are arranged in a ring.  Each member yields the quorum nearest after it.
+    """
     found: dict[frozenset[int], None] = {}
     for start in range(len(members)):
         away = (*members[start:], *members[:start])
@@ -200,9 +203,10 @@ class _Columns:
     def wanted(
         self, goal: Goal, prices: tuple[Number, ...]
     ) -> tuple[tuple[frozenset[int], ...], tuple[frozenset[int], ...]]:
-        """Return read and write quorums that would lower the cost at `prices`, at most one each.
+        """Return at most one new read quorum and one new write quorum that would lower the cost.
 
-        `prices` belong to the rows of `program` for a goal without limits.
+        This is the pricing step of column generation.  `prices` are the dual values of the rows of
+        `program`, for a goal without limits.
         """
         found: list[tuple[frozenset[int], ...]] = []
         for kind, (quorums, expression, share) in enumerate(self.kinds):
@@ -224,8 +228,9 @@ class _Columns:
     def _cheapest(
         self, expression: Expression, costs: dict[int, Number], slowness: Fraction
     ) -> PricedQuorum:
-        """Return the cheapest quorum, whose cost is that of its members plus `slowness` times its
-        latency: for each latency, take the cheapest quorum of members that are fast enough.
+        """Return the quorum that minimises its members' `costs` plus `slowness` times its latency.
+
+        For each possible latency, this tries the cheapest quorum of the members that are that fast.
         """
         latency = {member: self.workload.profile(member).latency for member in self.members}
         best: PricedQuorum | None = None

@@ -50,7 +50,10 @@ class Token(NamedTuple):
 
 
 def parse(text: str, ids: Mapping[str, int] | None = None) -> Expression:
-    """Parse `text` into an expression; `ids` maps names to member ids, by default as `number`."""
+    """Parse `text` into an expression; `ids` maps its names to member ids.
+
+    By default the function `number` assigns the ids.
+    """
     tokens = _tokens(text)
     return _Parser(text, tokens, number(_names(tokens)) if ids is None else ids).whole()
 
@@ -61,7 +64,10 @@ def names_in(*texts: str) -> tuple[str, ...]:
 
 
 def number(names: Iterable[str]) -> dict[str, int]:
-    """Number members from 1 in natural order (n2 before n10); n1, n2, ... keep their numbers."""
+    """Map member names to ids from 1, in natural order (db2 before db10).
+
+    If all names have the form n1, n2, ..., each gets the number in its name instead.
+    """
     names = set(names)
     if all(re.fullmatch(r"n[1-9][0-9]*", name) for name in names):
         return {name: int(name[1:]) for name in sorted(names)}

@@ -36,8 +36,9 @@ def changes_in(entries: Iterable[Entry[E]], first: Slot) -> Changes[E]:
 
 
 def configuration_at(position: Slot, before: E, changes: Changes[E]) -> E:
-    """Return the configuration in use after the entry at `position`; `before` precedes all
-    `changes`.
+    """Return the configuration in effect after the log entry at `position`.
+
+    `before` is the configuration that was in effect before the first of `changes`.
     """
     found = before
     for at, configuration in changes:
@@ -47,7 +48,7 @@ def configuration_at(position: Slot, before: E, changes: Changes[E]) -> E:
 
 
 def may_be_needed(node: NodeId, committed: Slot, before: E, changes: Changes[E]) -> bool:
-    """Is `node` a voter in any configuration that may be the committed one?
+    """Is `node` a voter in the last configuration known to be committed, or in a later one?
 
     A member that left in a change not known to be committed may hold the longest log, and without
     it the change can neither commit nor disappear.  So it must still stand for election, although

@@ -42,7 +42,10 @@ class Candidate:
 
 
 def systems(kinds: Sequence[Sequence[int]]) -> Iterator[Expression]:
-    """Yield each expression over all members, once; members of one kind are interchangeable."""
+    """Yield every expression that names each member once, up to swapping equivalent members.
+
+    `kinds` lists the groups of equivalent members.
+    """
     for shape in _generate(tuple(len(kind) for kind in kinds)):
         yield _labelled(shape, [iter(kind) for kind in kinds])
 
@@ -62,10 +65,10 @@ def kinds_of(members: Iterable[int], workload: Workload) -> tuple[tuple[int, ...
 def search(
     members: Iterable[int], workload: Workload, goal: Goal, survive: int = 0
 ) -> Iterator[Candidate | None]:
-    """Visit every system once; yield it if it is better than all before, otherwise None.
+    """Evaluate each quorum system over `members`; yield it if it is the best so far, else None.
 
     Only systems whose reads and writes survive any `survive` failures count.  The caller decides
-    when to stop: each step visits one system, and flat systems come first.
+    when to stop: each step evaluates one system, and those without nested terms come first.
     """
     best: Number | None = None
     for reads in systems(kinds_of(members, workload)):
@@ -100,7 +103,10 @@ def _shapes(counts: Counts) -> tuple[Shape, ...]:
 
 
 def _generate(counts: Counts) -> Iterator[Shape]:
-    """Yield every canonical shape that uses exactly `counts`, flat ones first."""
+    """Yield every canonical expression tree with `counts[k]` leaves for members of kind k.
+
+    Trees without nested terms come first.
+    """
     if sum(counts) == 1:
         yield counts.index(1)
     for terms in _forests(counts):
@@ -118,7 +124,10 @@ def _is(shape: Shape, kind: str) -> bool:
 
 
 def _forests(counts: Counts) -> Iterator[tuple[Shape, ...]]:
-    """Yield every multiset of at least two shapes that together use exactly `counts`."""
+    """Yield every multiset of two or more expression trees with `counts[k]` leaves of kind k.
+
+    The leaves are counted over all trees of the multiset together.
+    """
     for parts in _partitions(counts, counts):
         if len(parts) < 2:
             continue
@@ -132,7 +141,10 @@ def _forests(counts: Counts) -> Iterator[tuple[Shape, ...]]:
 
 
 def _partitions(counts: Counts, largest: Counts) -> Iterator[tuple[Counts, ...]]:
-    """Yield every multiset of non-empty parts that add up to `counts`, none above `largest`."""
+    """Yield every multiset of nonzero vectors that add up to the vector `counts`.
+
+    No summand is lexicographically greater than `largest`.
+    """
     if not any(counts):
         yield ()
         return

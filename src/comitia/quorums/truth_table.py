@@ -34,7 +34,7 @@ class TruthTable:
         self.bits = self._of(expression)
 
     def _without(self, step: int) -> int:
-        """Return the table of the sets that lack the member whose bit has the value `step`."""
+        """Return the truth table of the condition "member i is absent", where `step` is 2**i."""
         bits, width = (1 << step) - 1, 2 * step
         while width < self.size:
             bits |= bits << width

@@ -61,7 +61,7 @@ class ClusterSession:
         return self.requests
 
     def check(self) -> None:
-        """Raise Lost if the session has ended.  A lease in doubt is no reason to stop waiting."""
+        """Raise Lost if the session has definitely ended, but not if a renewal is only overdue."""
         if self.lease.end_reason:
             self.lease.check("the session")
 
@@ -177,7 +177,10 @@ class ClusterBackend(LockBackend):
         await self._abandon(session)
 
     async def _abandon(self, session: ClusterSession) -> None:
-        """Close a session whose lease has ended here: the cluster keeps it through an outage."""
+        """Close on the cluster a session that this client already considers expired.
+
+        The cluster does not expire sessions during an outage, so this one may still hold its locks.
+        """
         # Give holders as much time to stop as they get when the cluster expires a session.
         await asyncio.sleep(session.lease.deadline_s + self._ttl_s / 8 - elapsed_s())
         while self._current is not None:  # until the backend is closed
@@ -204,7 +207,10 @@ class ClusterBackend(LockBackend):
     # -- waiting for grants and changes --
 
     async def _await_number(self, session: ClusterSession, request: int, above: int = 0) -> int:
-        """Wait until the cluster reports a number greater than `above` for `request`."""
+        """Wait until the cluster reports a result greater than `above` for `request`; return it.
+
+        For a lock request, the result is the fencing token.
+        """
         if (number := session.numbers.get(request, 0)) > above:
             return number  # the number arrived before anybody here waited for it
         session.check()

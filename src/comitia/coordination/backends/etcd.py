@@ -40,7 +40,7 @@ INVALID, NOT_PERMITTED, NOT_AUTHENTICATED = 3, 7, 16
 
 
 class ErrorResponse(msgspec.Struct):
-    """An error returned by etcd; only some versions repeat the message as `error`."""
+    """The JSON body of an error from etcd; only some versions repeat `message` in `error`."""
 
     message: str = ""
     error: str = ""

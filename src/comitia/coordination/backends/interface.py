@@ -35,7 +35,7 @@ class Place(NamedTuple):
 
 
 class Claim:
-    """One request for a lock or another place, from before it is sent until it is released."""
+    """One request for a lock, leadership, semaphore slot or membership, until it is released."""
 
     def __init__(self, kind: PlaceKind, name: str, size: int = 1, value: str = "") -> None:
         self.kind, self.name = kind, name
@@ -56,7 +56,7 @@ class Claim:
 
     @property
     def place(self) -> str:
-        """The name of the place on the servers; the prefix gives each kind its own namespace."""
+        """The lock's name on the servers, prefixed with its kind so that kinds do not collide."""
         return f"{self.kind}:{self.name}"
 
     def __str__(self) -> str:
@@ -90,7 +90,7 @@ class LockBackend:
         raise NotImplementedError
 
     async def holders(self, place: str) -> list[Holder]:
-        """Return the holders of `place`, oldest first."""
+        """Return the holders of the lock, election, semaphore or group `place`, oldest first."""
         raise self._unsupported("list holders")
 
     async def wait_for_change(self, place: str, seen: Sequence[Holder] | None) -> list[Holder]:
@@ -108,7 +108,7 @@ class LockBackend:
         raise self._unsupported("keep counters")
 
     async def places(self) -> list[Place]:
-        """Return all places that programs hold or wait for."""
+        """Return all locks, elections, semaphores, groups and barriers that are held or awaited."""
         raise self._unsupported("list what is held")
 
     async def close(self) -> None:

@@ -116,7 +116,7 @@ class ThreadPool:
 
 
 class ClaimState:
-    """The session and the name of the queue entry that belongs to a claim."""
+    """The state of one lock request: the name of its queue entry, and the session that owns it."""
 
     def __init__(self, leased: LeasedSession) -> None:
         self.leased, self.name = leased, secrets.token_hex(12)

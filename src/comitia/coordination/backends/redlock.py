@@ -75,7 +75,7 @@ class EvictionEnabled(Exception):
 
 
 class RedlockState:
-    """The secret value of a claim, and the tasks that acquire and renew its lock."""
+    """The state of one lock request: its random value, and the tasks that acquire and renew it."""
 
     def __init__(self, value: str) -> None:
         self.secret = f"{secrets.token_hex(20)} {value}"

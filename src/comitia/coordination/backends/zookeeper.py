@@ -67,7 +67,10 @@ class KazooLogFilter(logging.Filter):
         self.connection_error = ""
 
     def filter(self, record: logging.LogRecord) -> bool:
-        """Record both values, and let only errors through: callers get exceptions for the rest."""
+        """Note the session timeout or connection error in `record`; let only errors be logged.
+
+        Callers learn of lesser problems through exceptions.
+        """
         if isinstance(record.args, tuple) and str(record.msg).startswith("Session created"):
             self.ms = int(str(record.args[2]))
         elif record.levelno == logging.WARNING:
@@ -94,7 +97,7 @@ class ShortTimeoutHandler(SequentialThreadingHandler):  # type: ignore[misc]
         return super().create_connection(*args, timeout=min(timeout, self._min_timeout_s), **kwargs)
 
     def select(self, reading: Any, writing: Any, failing: Any, timeout: float) -> Any:
-        """Wait for sockets; shorten the timeout if there is only one, which awaits a reply."""
+        """Wait for sockets like `select`, with a short timeout when kazoo awaits a single reply."""
         if len(reading) != 1 or writing:
             return super().select(reading, writing, failing, timeout)
         found = super().select(reading, writing, failing, min(timeout, self._timeout_s))
@@ -266,7 +269,10 @@ def _end(servers: Sequence[Endpoint], session: tuple[int, bytes]) -> None:
 
 
 def _credentials(server: Endpoint) -> dict[str, Any]:
-    """Return kazoo's credential and TLS options.  A user's nodes are closed to other users."""
+    """Return kazoo's options for authentication and TLS.
+
+    If a user is given, only that user may access the znodes that the client creates.
+    """
     found: dict[str, Any] = {}
     if server.user is not None:
         found["auth_data"] = [("digest", f"{server.user}:{server.password or ''}")]

@@ -41,7 +41,7 @@ _decode = msgspec.msgpack.Decoder(ReplyFrame).decode
 
 
 class Channel:
-    """A connection to the member's process that has one user at a time."""
+    """A connection to the member's process that one thread or event loop uses at a time."""
 
     def __init__(self, directory: Path) -> None:
         """Connect to the socket in `directory`.  Raises OSError if it is closed or too busy."""

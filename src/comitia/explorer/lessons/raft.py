@@ -17,12 +17,12 @@ def ready(state: ClusterState) -> bool:
 
 
 def written_by_two(state: ClusterState) -> bool:
-    """Return whether a client learned of its write while one of three nodes is down."""
+    """Return whether a write has just been acknowledged with only two of the three nodes up."""
     return state.event.kind == "ok" and written(state) and len(state.views) == 2
 
 
 def uncommitted(state: ClusterState) -> bool:
-    """Return whether a node is alone with an uncommitted entry, 300 ms into the task or later."""
+    """Return whether only one node is up and has an uncommitted entry, after 300 ms of the task."""
     alone = len(state.views) == 1 and state.time - state.since > 300_000
     return alone and any(view["last"] > view["committed"] for view in state.views.values())
 

@@ -20,7 +20,10 @@ def _in_order(points: list[Point]) -> Order:
 
 
 def empty_moments(found: ItemHistory) -> list[Point]:
-    """Return a point for each removal that found nothing, at a time when no item need be inside."""
+    """Return a linearization point for each removal that found the container empty.
+
+    The point is the first moment after the removal's call at which the container may be empty.
+    """
     covered = IntervalUnion()
     for item in found.items:
         covered.add(*inside(item))
@@ -81,9 +84,10 @@ def queue_order(found: ItemHistory) -> Order:
 
 
 def unordered_order(found: ItemHistory) -> Order:
-    """Linearize an unordered queue's history.
+    """Return a linearization of a correct history of an unordered queue.
 
-    Each insert goes after the last empty moment before the call of its item's removal.
+    An item is inserted only after all removals that found the queue empty before the item's own
+    removal was called.
     """
     points = empty_moments(found)
     cuts = sorted(at for at, *_ in points)

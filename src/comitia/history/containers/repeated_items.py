@@ -36,7 +36,7 @@ They almost always suffice for a correct history, even with operations that neve
 
 @dataclass(frozen=True, slots=True)
 class _State:
-    """The pairs removed so far, and the earliest moment at which the last of them happened."""
+    """A state of the search: the inserts and removals linearized so far, and the time reached."""
 
     inserts: int = 0
     removals: int = 0
@@ -144,7 +144,10 @@ class _PairSearch:
         )
 
     def _sooner(self, side: list[int], one: int, other: int) -> bool:
-        """Do the operations only in mask `one` return no later than their peers only in `other`?"""
+        """Do the operations in bit mask `one` return no later than those in mask `other`?
+
+        Operations in both masks are ignored; the rest are sorted and compared pairwise.
+        """
         return one == other or all(
             mine <= others
             for mine, others in zip(
@@ -153,7 +156,7 @@ class _PairSearch:
         )
 
     def _returns(self, side: list[int], done: int) -> list[int]:
-        """Return the return ranks of the operations in mask `done`, sorted by kind and rank."""
+        """Return the return times of the operations in bit mask `done`, sorted by kind and time."""
         found = []
         while done:
             i = side[done.bit_length() - 1]
@@ -162,9 +165,11 @@ class _PairSearch:
         return [end for _, end in sorted(found)]
 
     def _open(self, side: list[int], done: int, before: int) -> tuple[list[int], int]:
-        """Return the indexes in `side` of the operations that may go next, and their deadline.
+        """Return the operations that may be linearized next, and the deadline for the next one.
 
-        An operation called after `before`, or after another had returned, may not go next.
+        `side` lists all inserts or all removals; bit mask `done` and the result refer to indexes in
+        it.  An operation may not be next if it was called after `before`, or after another
+        remaining operation had returned.
         """
         found: list[int] = []
         at = (~done & (done + 1)).bit_length() - 1  # the first one left
@@ -176,7 +181,7 @@ class _PairSearch:
         return found, before
 
     def _steps(self, state: _State) -> Iterator[Step]:
-        """Yield the pairs that may be next, the most urgent first."""
+        """Yield a step for each insert and removal that may be paired next, most urgent first."""
         ends, operations = self._ends, self._operations
         removals, last_out = self._open(self._removals, state.removals, NEVER)
         if last_out <= state.got:
@@ -212,7 +217,10 @@ class _PairSearch:
         return found
 
     def _taken(self, state: _State, insert: int | None, removal: int) -> Iterator[Step]:
-        """Yield the step for this pair, unless it makes a remaining operation miss its deadline."""
+        """Yield the search step that linearizes `insert` and `removal` next, if that is possible.
+
+        It is impossible if a remaining operation could then not take effect before its return.
+        """
         o = self._removals[removal]
         inserts, put, i = state.inserts, state.put, _NOBODY
         if insert is not None:
@@ -247,7 +255,7 @@ class _PairSearch:
 
 
 def _back(came: list[dict[_State, tuple[_State, Step]]], last: _State) -> list[Step]:
-    """Return the steps that led to `last`."""
+    """Return the search steps that led to state `last`, by following the predecessors in `came`."""
     path: list[Step] = []
     for layer in reversed(came):
         last, step = layer[last]

@@ -20,7 +20,10 @@ from comitia.history.registers.operation_kinds import Order
 
 
 def stack(found: ItemHistory) -> tuple[Any, ...] | None:
-    """Return items (or a removal that found nothing, and items) that contradict each other."""
+    """Return the items that violate last in, first out; None if the stack's history is correct.
+
+    If a removal found the stack empty although it held items, return that removal and the items.
+    """
     items = sorted((x for x in found.items if x.in_end < x.out_call), key=lambda x: x.in_end)
     return _BottomRemover(items).stuck() or false_empty(found)
 
@@ -46,7 +49,10 @@ def stack_order(found: ItemHistory) -> Order:
 
 
 class _BottomRemover:
-    """Repeatedly removes the item that can be at the bottom of the earliest group of items."""
+    """Checks a stack's history by repeatedly removing an item that can be at the stack's bottom.
+
+    It works on groups of items whose times in the stack overlap without a gap, the earliest first.
+    """
 
     def __init__(self, items: list[Item]) -> None:
         """`items` are in the order in which their inserts return."""
@@ -63,7 +69,7 @@ class _BottomRemover:
         """For each removed item: (its index, when it is pushed, when it is popped)."""
 
     def stuck(self) -> tuple[Item, ...] | None:
-        """Return a group of items of which none can be at the bottom, or None."""
+        """Return overlapping items none of which can be at the stack's bottom; None if correct."""
         items = self._items
         groups = [(0, len(items))]
         while groups:
@@ -94,7 +100,7 @@ class _BottomRemover:
         return None
 
     def _enter(self, limit: int) -> None:
-        """Make candidates of all items whose insert is called before `limit`."""
+        """Consider all items whose insert is called before `limit` for the stack's bottom."""
         while self._calls and self._items[self._calls[-1]].in_call < limit:
             i = self._calls.pop()
             self._candidates.set(i, self._items[i].out_end)
@@ -151,11 +157,11 @@ class _CoverageTree:
             self.remove(i)
 
     def remove(self, i: int) -> None:
-        """Exclude this place from all later searches."""
+        """Exclude index `i` from all later searches."""
         self.add(i, i + 1, _GONE)
 
     def add(self, low: int, high: int, amount: int) -> None:
-        """Add `amount` to every place in [low, high)."""
+        """Add `amount` to the count of every index in [low, high)."""
         if low >= high:
             return
         least, added = self._least, self._added
@@ -177,7 +183,7 @@ class _CoverageTree:
                 least[node] = min(least[2 * node], least[2 * node + 1]) + added[node]
 
     def first_zero(self, low: int, high: int) -> int:
-        """Return the first uncovered place in [low, high), or -1."""
+        """Return the first index in [low, high) that no interval covers, or -1."""
         return self._find(1, 0, self._size, low, high, 0) if low < high else -1
 
     def _find(self, node: int, start: int, end: int, low: int, high: int, above: int) -> int:

@@ -35,7 +35,7 @@ STAYS = NEVER + 1
 
 @dataclass(slots=True)
 class Item:
-    """One item, with the ranks of the call and return of its insert and of its removal."""
+    """One item of a container, with the call and return times of its insert and of its removal."""
 
     value: Any
     insert: Operation
@@ -109,7 +109,7 @@ Rule = Callable[[ItemHistory], tuple[Any, ...] | None]
 
 
 class IntervalUnion:
-    """A growing union of open intervals of ranks."""
+    """A union of open intervals with integer bounds, to which intervals can be added."""
 
     def __init__(self) -> None:
         self._ends: SortedDict[int, int] = SortedDict()
@@ -128,12 +128,12 @@ class IntervalUnion:
         ends[low] = high
 
     def first_gap(self, low: int) -> int:
-        """Return the first rank from `low` on that is followed by an uncovered moment."""
+        """Return the first integer n >= `low` such that no interval covers (n, n + 1)."""
         at = self._ends.bisect_right(low) - 1
         return low if at < 0 else max(low, self._ends.peekitem(at)[1])
 
     def has_gap(self, low: int, high: int) -> bool:
-        """Is there an uncovered moment from `low` to `high`?"""
+        """Does any point between `low` and `high` lie outside all intervals?"""
         return self.first_gap(low) < high
 
 
@@ -156,7 +156,11 @@ def check_container(
     operations: Sequence[Operation],
     key: Any,
 ) -> Order | Contradiction | None:
-    """Return a linearization, a contradiction, or None if the general search must decide."""
+    """Check the history of a queue, stack or priority queue whose items are all different.
+
+    `rule` finds violations, and `order` linearizes a history that has none.  Returns that
+    linearization, a contradiction, or None if the general search must decide.
+    """
     found = contents(operations, key)
     if found is None or isinstance(found, Contradiction):
         return found
@@ -178,8 +182,9 @@ def queue(found: ItemHistory) -> tuple[Any, ...] | None:
     """Return items and removals that violate first in, first out, or None.
 
     First in, first out: item a goes before b when its insert returns before the insert of b is
-    called, or its removal before the removal of b.  Two items that go before each other contradict.
-    Every longer cycle contains such a short one (of two pairs of intervals in order, one crosses).
+    called, or its removal before the removal of b.  Two items that each go before the other are a
+    violation.  It is enough to look for such pairs, because every longer cycle contains one: if
+    interval a precedes b and c precedes d, then a precedes d or c precedes b.
     """
     short = _assign_lost_removals(found) or _crossed(found)
     if short is not None:
@@ -244,10 +249,11 @@ def _assign_lost_removals(found: ItemHistory) -> tuple[Item, ...] | None:
 
 
 def unordered_queue(found: ItemHistory) -> tuple[Any, ...] | None:
-    """Assign the removals that never returned to items, then check as `false_empty` does.
+    """Return a removal that wrongly found the queue empty, and the items inside; or None.
 
-    The removal called first takes the remaining item inserted first: any other assignment leaves
-    items inside at the same moments or at more.
+    First, removals that never returned are assigned to items that have no removal: the earliest
+    call gets the earliest item.  Any other assignment would keep the queue non-empty for at least
+    the same moments.
     """
     staying = sorted((x for x in found.items if x.removal is None), key=lambda x: x.in_end)
     for item, (call, removal) in zip(staying, found.lost, strict=False):
@@ -267,7 +273,7 @@ def false_empty(found: ItemHistory) -> tuple[Any, ...] | None:
 
 
 def _cover(items: Sequence[Item], call: int, end: int) -> list[Item]:
-    """Return few items such that at every moment from `call` to `end` one is certainly inside."""
+    """Return a few `items` that together prove the container non-empty from `call` to `end`."""
     chosen: list[Item] = []
     at = call
     while at <= end:

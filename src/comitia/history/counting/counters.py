@@ -153,10 +153,11 @@ class CounterSearch:
         return [self._operations[i] for i in order]
 
     def _follow(self, first: int, last: int, width: int) -> tuple[list[dict[Choice, Choice]], bool]:
-        """Search through the sums from index `first` up to `last`, assuming nothing before them.
+        """Search for the additions that explain the observed sums from index `first` up to `last`.
 
-        Returns a map from each choice to its predecessor for every sum reached, and whether the
-        search was exhaustive despite the limit `width`.
+        Earlier sums are ignored.  A choice is a set of additions that makes up a sum; at most
+        `width` choices are kept per sum.  Returns, for every sum reached, a map from each choice to
+        its predecessor; and whether the search was exhaustive despite `width`.
         """
         path: list[dict[Choice, Choice]] = []
         if not self.levels:
@@ -191,11 +192,11 @@ class CounterSearch:
         return path, all_followed
 
     def _certain(self, place: int) -> int:
-        """Return the rank before which a returned addition must be part of sum `place`."""
+        """Return a time such that additions returning before it are in sum number `place`."""
         return min(self._asked[place], self._known[place])
 
     def _best(self, found: Iterable[Choice]) -> list[Choice]:
-        """Drop dominated choices, and sort the rest so that the smallest come first."""
+        """Return the sets of additions in `found` that no other set dominates, smallest first."""
         alike: dict[tuple[int, ...], list[tuple[tuple[int, ...], Choice]]] = {}
         for choice in found:
             held = sorted((self._gain[i], self._end[i]) for i in choice)
@@ -208,7 +209,10 @@ class CounterSearch:
         return sorted((c for same in alike.values() for _, c in same), key=len)
 
     def _ways(self, before: Choice, due: int, n: int, is_open: list[int]) -> Iterator[Choice]:
-        """Yield the choices for sum `n` that can follow choice `before` for the previous sum."""
+        """Yield each set of additions that explains observed sum number `n`.
+
+        The sets continue `before`, the set that was chosen for the previous sum.
+        """
         returned = self._returned[bisect_left(self._ends, due)]
         left = self._sums[n] - self._given[n] - returned - sum(self._gain[i] for i in before)
         if left < 0:
@@ -230,7 +234,7 @@ class CounterSearch:
                 yield tuple(sorted(i for i in (*before, *chosen) if self._end[i] > self._asked[n]))
 
     def _cuts(self, n: int, rest: list[int]) -> Iterator[_Cut]:
-        """Yield the moments at which the counter may have had sum `n`."""
+        """Yield the moments at which the counter may have had observed sum number `n`."""
         asked, known = self._asked[n], self._known[n]
         yield _Cut(asked, min(asked, known))
         for i in rest:
@@ -288,7 +292,10 @@ class CounterSearch:
             raise SearchTimeout(f"out of time after {self._steps} choices")
 
     def _begins(self, place: int, width: int) -> int | None:
-        """Return the index of a nearby earlier sum from which sum `place` cannot be reached."""
+        """Return the index of a nearby observed sum from which sum number `place` is unreachable.
+
+        Only earlier sums are tried.  Returns None if the search cannot prove that for any of them.
+        """
         span = 1
         while span <= 2 * place + 1:
             first = max(0, place - span)
@@ -299,10 +306,10 @@ class CounterSearch:
         return None
 
     def cause(self, place: int) -> list[Operation]:
-        """Return a small set of operations that shows why the sum at `place` is impossible.
+        """Return a few operations that show why observed sum number `place` is impossible.
 
-        The set leaves out the earlier additions that had returned or have an output: they are taken
-        as given.
+        The result leaves out the earlier additions that had returned or have an output: they are
+        taken as given.
         """
         first = self._begins(place, _INITIAL_WIDTH * _CANDIDATE_FACTOR) or 0
         first = bisect_left(self._asked, self._asked[first])  # observers called that late

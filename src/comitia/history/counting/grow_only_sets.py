@@ -77,7 +77,7 @@ class _GrowOnlyChecker:
         return self._gather() or self._chain() or self._late() or self._order()
 
     def _gather(self) -> Contradiction | None:
-        """Narrow each element's interval by its adds and membership tests."""
+        """Narrow down when each element was added; return a contradiction if one appears."""
         adds = sorted(range(len(self._operations)), key=self._calls.__getitem__)
         for i in adds:
             o = self._operations[i]
@@ -197,7 +197,10 @@ class _GrowOnlyChecker:
         return shown or element.closer != _NOBODY
 
     def _reversed(self, first: int, second: int, element: _Element | None) -> Contradiction:
-        """Explain that `second` returned before `first` was called, though `first` came first."""
+        """Return the contradiction that `first` must precede `second`, which returned earlier.
+
+        That is, `second` returned before `first` was called.
+        """
         one, two = self._operations[first], self._operations[second]
         before = f"{two} returned before {one} was called"
         if one.f in READS:
@@ -229,7 +232,7 @@ class _GrowOnlyChecker:
         return self._contradiction([*which, element.opener], why)
 
     def _redundant_adds(self, element: _Element, finder: int) -> list[int]:
-        """Return the adds that did not add the element, although they were called in time."""
+        """Return the adds that found `element` present and began before `finder` returned."""
         return [
             i
             for i in element.others

@@ -20,7 +20,10 @@ _JITTER_NS = 1_000_000
 
 
 def merged_order(events: Sequence[Event]) -> list[int] | None:
-    """Return the events' indexes by time if they were written client by client, otherwise None."""
+    """Return the events' indexes, sorted by time, if the file concatenates several histories.
+
+    Returns None if the events should stay in the order of the file.
+    """
     known = _times(events)
     if len(known) < len(events) or not _in_parts(events, known):
         return None
@@ -41,10 +44,11 @@ def first_time_reversal(events: Sequence[Event]) -> int | None:
 
 
 def first_name_collision(events: Sequence[Event]) -> int | None:
-    """Return the index of the first event far earlier than its process's previous one, or None.
+    """Return the index of the first event at which one process's time jumps far back, or None.
 
-    Joined files of several machines look like this if their clients share a name, and then neither
-    the order of the file nor the clock shows what happened.  A corrected clock jumps by less.
+    This happens when the files of several machines are concatenated and their clients share a name.
+    Neither the order of the file nor the clock then shows what happened.  A correction of the clock
+    causes a smaller jump.
     """
     times = _times(events)
     if len(times) < len(events) or not times:

@@ -171,7 +171,10 @@ def _event(entry: Any, text: str, place: int, strange: dict[str, None]) -> Event
 
 
 def _is_missed(entry: dict[Any, Any], name: Any, kind: str) -> bool:
-    """Does field `name` hold data that belongs in `value`?  The output of a write is ignored."""
+    """Does `entry` have its data in the field `name` instead of in `value`, where it belongs?
+
+    The output of a write does not count as data.
+    """
     if "value" not in entry:
         return True
     told = (

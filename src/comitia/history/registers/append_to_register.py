@@ -72,10 +72,10 @@ def _out_of_order(
     longest: Operation | None,
     key: Any,
 ) -> Contradiction | None:
-    """Return two operations whose order in time contradicts the longest list.
+    """Return a contradiction if real time conflicts with the longest list that was read; or None.
 
-    The list ranks all operations: an append comes after the reads that lack it and before those
-    that show it, and appends missing from the list come after it.
+    That list orders all operations: an append comes after the reads that lack its item and before
+    the reads that show it.  Appends whose items are missing from the list come last.
     """
     ranked = [(2 * len(read.output or ()), read) for read in reads]
     for item, append in appends.items():
@@ -95,7 +95,7 @@ def _out_of_order(
 def _reversed(
     first: Operation, second: Operation, place: dict[Any, int], longest: Operation | None, key: Any
 ) -> Contradiction:
-    """Explain that `second` returned before `first` was called, though `first` came first."""
+    """Return the contradiction that `first` must precede `second`, yet began after it returned."""
     pair = (second, first)
     if second.f in READS:
         if first.f in READS:
@@ -218,7 +218,7 @@ class _Store:
 
 
 class PrefixPrunedStore(Store):
-    """A store model that merges all values that are no prefix of any value that was read.
+    """A `Store` model that uses one state for all values that are not a prefix of a value read.
 
     The general search uses it when items are appended twice.
     Concurrent appends have as many possible results as orders, and few of these results are the

@@ -1,9 +1,10 @@
-"""A beam search for long register histories: a sweep that keeps only the best configurations.
+"""A beam search for long register histories: a `Sweep` that keeps only its best candidates.
 
-A positive answer stays sound although some are left out, since a configuration that survives to the
-end is a linearization.  If none survives and none was left out, there is no linearization.
-Otherwise either there is a contradiction nearby, which a window around that moment shows exactly,
-or the wrong configurations were left out: then the search backtracks and widens the beam.
+The candidates, called configurations, are partial linearizations.  A positive answer stays sound
+although some are left out, since a configuration that survives to the end is a linearization.  If
+none survives and none was left out, there is no linearization.  Otherwise either there is a
+contradiction nearby, which a window around that moment shows exactly, or the wrong configurations
+were left out: then the search backtracks and widens the beam.
 """
 
 from __future__ import annotations
@@ -45,7 +46,7 @@ def decide(moves: RegisterHistory, expired: Expired = never) -> Order | DeadEnd:
 
 
 def _unwritten(moves: RegisterHistory) -> DeadEnd | None:
-    """Return a dead end if an operation saw a value before any write of it was called."""
+    """Return the time at which an operation saw a value that nobody had begun to write, or None."""
     calls, ends = ranks(moves.operations)
     first: dict[Any, int] = {moves.initial: -1}
     for i, kind in enumerate(moves.kind):
@@ -58,7 +59,7 @@ def _unwritten(moves: RegisterHistory) -> DeadEnd | None:
 
 
 class BeamSearch(Sweep):
-    """A sweep that keeps at most `width` configurations."""
+    """A `Sweep` that keeps only the best `width` partial linearizations at each step."""
 
     def __init__(self, moves: RegisterHistory, expired: Expired = never) -> None:
         super().__init__(moves, expired)
@@ -71,7 +72,10 @@ class BeamSearch(Sweep):
         self.width, self._enough = _WIDTH * 3**depth, _PLACEMENTS * 3**depth
 
     def follow(self) -> Order | DeadEnd | None:
-        """Like `run`, but return None if the widest beam fails and no contradiction is nearby."""
+        """Return a linearization, the point at which none is possible, or None if undecided.
+
+        It is undecided if even the widest beam fails and no contradiction is found nearby.
+        """
         events = self._events()
         at, died_at, depth = 0, -1, 0
         while at < len(events):
@@ -123,6 +127,10 @@ class BeamSearch(Sweep):
         return nsmallest(most, found, key=self._cost)
 
     def _cost(self, c: Configuration) -> tuple[int, int]:
-        """Return a sort key: few pending operations used, then many placed but few writes."""
+        """Return the sort key that decides which configurations stay in the beam.
+
+        The best ones have used the fewest operations that never return.  Among those, the best have
+        linearized many operations but few writes.
+        """
         writes = c[1] & self._open.blind
         return c[2].bit_count(), 3 * writes.bit_count() - c[1].bit_count()

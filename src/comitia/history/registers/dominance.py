@@ -1,13 +1,15 @@
-"""Prunes the configurations of a register's sweep that another configuration dominates.
+"""Prunes the search in `sweep.py`: drops partial linearizations that another one dominates.
 
-A configuration represents all its completions: the orders of the operations still to be placed.  It
-is dominated if another kept one can imitate every completion.
+A *configuration* is a partial linearization of a register's history, and to *place* an operation is
+to append it there.  A *completion* is an order of the remaining operations.  A configuration is
+dominated if another one that is kept can imitate each of its completions.
 
-A change is *spare* if no operation can find its value any more: those that must find it are placed
-already, or will be called only after the value has certainly been overwritten.  A completion can
-leave out a spare change and keep the previous value, since only a blind write or nothing can follow
-it.  (Blind writes that the completion hides before it, or in it, are then placed openly instead.)
-So having placed a spare change is as good as not having placed it.
+A change (a write or a compare-and-set) is *spare* if no operation can find its value any more:
+those that must find it are placed already, or will be called only after the value has certainly
+been overwritten.  A completion can leave out a spare change and keep the previous value, since only
+a blind (unconditional) write or nothing can follow it.  (Blind writes that the completion hides
+before it, or in it, are then placed openly instead.) So having placed a spare change is as good as
+not having placed it.
 """
 
 from __future__ import annotations
@@ -37,7 +39,7 @@ The changes are spare once those operations are placed.
 
 @dataclass(frozen=True, slots=True)
 class SpareChanges:
-    """The open writes and compare-and-sets whose values no later call can observe."""
+    """The writes and compare-and-sets in flight whose values no later call can observe."""
 
     now: int
     opened: OpenOperations
@@ -48,7 +50,7 @@ class SpareChanges:
 
     @classmethod
     def at(cls, now: int, opened: OpenOperations, future: Lookahead) -> SpareChanges:
-        """Find the spare changes among the open ones."""
+        """Find the changes in flight at `now` whose values no later call can observe."""
         writes, changes = [], []
         for value, makers in opened.makers.items():
             if value in opened.late_swaps:
@@ -68,7 +70,7 @@ class SpareChanges:
         return cls(now, opened, future, writes, changes)
 
     def unseen(self, value: Any, done: int, settled: int) -> bool:
-        """Will `value`, which holds now, be overwritten before any operation finds it?"""
+        """Will the register's current `value` be overwritten before any operation observes it?"""
         opened, future = self.opened, self.future
         if value in opened.late_swaps:
             return False
@@ -99,9 +101,10 @@ def canonicalize(found: list[Configuration], spare: SpareChanges) -> list[Config
 def undominated(
     found: list[Configuration], opened: OpenOperations, changes: list[Change]
 ) -> list[Configuration]:
-    """Drop each configuration that another dominates.
+    """Return the configurations (partial linearizations) in `found` that no other one dominates.
 
-    Only one with the same value can do so, unless the value is UNSEEN.
+    A configuration can be dominated only by one with the same register value, unless its value is
+    UNSEEN.
     """
     distinct = {c[:4]: c for c in found}
     groups: dict[Any, list[Configuration]] = {}
@@ -117,11 +120,12 @@ def undominated(
 
 
 class _DominanceOrder:
-    """The partial order in which one configuration dominates another.
+    """Decides whether one configuration (partial linearization) makes another one redundant.
 
-    The dominating one has placed all the other's reads and compare-and-sets, and each blind write
-    that is placed or free in the other is so in it.  It has used no further pending operation, and
-    has placed no further change that is not spare.
+    A dominates B if all of this holds, in the terms of `sweep.py`: A has placed all reads and
+    compare-and-sets that B has placed.  Each blind write that is placed or free in B is placed or
+    free in A.  A has used only pending operations that B has used.  Any change that only A has
+    placed is spare.
     """
 
     def __init__(self, opened: OpenOperations, changes: list[Change]) -> None:
@@ -132,7 +136,7 @@ class _DominanceOrder:
     def maximal(
         self, group: list[Configuration], others: list[Configuration]
     ) -> list[Configuration]:
-        """Return those of `group` that neither `others` nor one of the group dominates."""
+        """Return the configurations in `group` that none in `group` or in `others` dominates."""
         changing = self._all_changes
         # Fewest pending operations used, most reads placed first: those tend to dominate.
         group.sort(key=lambda c: (c[2].bit_count(), -(c[1] & ~changing).bit_count()))
@@ -157,7 +161,11 @@ class _DominanceOrder:
         return kept
 
     def _seen_from(self, c: Configuration) -> tuple[int, int, int, int]:
-        """Return the masks (placed, placed changes not spare, placed or free, pending used)."""
+        """Return the four bit masks of operations by which `c` is compared for dominance.
+
+        They are: the placed operations; the placed changes that are not spare; the operations that
+        are placed or free; and the pending operations that were used.
+        """
         done = c[1]
         spare = 0
         for changes, waiting in self._changes:

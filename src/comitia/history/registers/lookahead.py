@@ -33,26 +33,27 @@ class Lookahead:
             self._needs[value] = [call for call, _ in found], firsts
 
     def next_write(self, value: Any, now: int) -> int:
-        """Return the rank of the next call that writes `value`."""
+        """Return the time of the first call after `now` that writes `value`."""
         times = self._writes.get(value, ())
         at = bisect_right(times, now)
         return times[at] if at < len(times) else NEVER
 
     def next_need(self, value: Any, now: int) -> int:
-        """Return the rank of the next call of an operation that must find `value`."""
+        """Return the time of the first call after `now` that must observe `value`."""
         calls, _ = self._needs.get(value, ((), ()))
         at = bisect_right(calls, now)
         return calls[at] if at < len(calls) else NEVER
 
     def must_change(self, value: Any, now: int) -> int:
-        """Return the rank by which `value`, if it holds at `now`, must have been overwritten.
+        """Return the time by which `value` must be overwritten, if the register holds it at `now`.
 
-        An operation called after `now`, unless it reads `value`, takes effect before it returns.
+        That is the earliest return of an operation that is called after `now` and is not a read of
+        `value`.
         """
         return self._returns.least(now, value)
 
     def first_need(self, value: Any, now: int) -> int:
-        """Return the earliest return of an operation called after `now` that must find `value`."""
+        """Return the earliest return time of the calls after `now` that must observe `value`."""
         calls, firsts = self._needs.get(value, ((), ()))
         at = bisect_right(calls, now)
         return firsts[at] if at < len(firsts) else NEVER

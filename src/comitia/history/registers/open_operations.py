@@ -1,4 +1,4 @@
-"""The open operations on a register at one moment of a sweep, indexed by their effect."""
+"""The operations on a register that are in flight at one moment, indexed by their effect."""
 
 from __future__ import annotations
 
@@ -104,7 +104,7 @@ class OpenOperations:
             self.blind &= ~bit
 
     def swap_mask(self) -> int:
-        """Return the mask of the open swaps."""
+        """Return the bit mask of the successful compare-and-sets that are in flight."""
         mask = 0
         for entries in self.swaps.values():
             for _, bit, _ in entries:

@@ -13,10 +13,11 @@ Trail = tuple[Any, int, int] | None
 
 
 def unroll(moves: RegisterHistory, calls: list[int], ends: list[int], trail: Trail) -> Order:
-    """Return the linearization that a trail of changes represents.
+    """Return a full linearization, given the order of the register's changes in `trail`.
 
-    Reads go where their value held while they were open.  An unobserved write goes directly before
-    a blind write that was placed while it was open, or where its own value held.
+    Each read goes to a moment between its call and its return at which the register had its value.
+    A write that nobody observed goes directly before an overlapping write in `trail`, or to a
+    moment at which the register already had its value.
     """
     changes: list[tuple[int, int]] = []
     while trail is not None:
@@ -58,7 +59,11 @@ def unroll(moves: RegisterHistory, calls: list[int], ends: list[int], trail: Tra
 
 
 def _gap(where: Any, until: list[int], call: int, values: list[Any], old: Any, kind: int) -> int:
-    """Return the first interval between changes that ends after `call` and fits the operation."""
+    """Return the index of the first value in `values` that an operation called at `call` can see.
+
+    `where` lists the candidate indexes, and `until` says when each value was overwritten.  A failed
+    compare-and-set needs a value other than `old`.
+    """
     at = bisect_right(where, call, key=until.__getitem__)
     if kind == OTHER:
         while values[where[at]] == old:

@@ -56,12 +56,12 @@ DeadEnd = tuple[int, int]
 
 
 class Sweep:
-    """Walks through a register's calls and returns, and keeps every viable configuration."""
+    """Checks a register's history in time order, keeping every viable partial linearization."""
 
     def __init__(
         self, moves: RegisterHistory, expired: Expired = never, most_steps: int | None = None
     ) -> None:
-        """The sweep raises SearchTimeout on `expired`, or after `most_steps` configurations."""
+        """The search raises SearchTimeout once `expired()` is true, or after `most_steps` steps."""
         self.moves, self._expired, self._most_steps = moves, expired, most_steps
         self.calls, self.ends = ranks(moves.operations)
         self._any_other = OTHER in moves.kind
@@ -77,9 +77,10 @@ class Sweep:
         """Whether a limit has dropped a viable configuration, so that failure proves nothing."""
 
     def begin_anywhere(self, opened: int) -> None:
-        """Start from every possible state, with the first `opened` operations open.
+        """Start the search from every possible register value, to check a window of a history.
 
-        These are changes, of which it is only known that they may still be needed.
+        The first `opened` operations count as already called.  They are writes or compare-and-sets
+        that may or may not have taken effect yet.
         """
         for i in sorted(range(len(self.calls)), key=self.calls.__getitem__)[:opened]:
             self._call(i)
@@ -100,7 +101,7 @@ class Sweep:
         return self._linearization() if stuck is None else stuck
 
     def stuck(self) -> DeadEnd | None:
-        """Like `run`, but return None instead of building a linearization."""
+        """Return the point at which no linearization is possible; None if the history has one."""
         for rank, i, returns in self._events()[self._begun :]:
             if not returns:
                 self._call(i)
@@ -133,7 +134,7 @@ class Sweep:
         self._configurations = kept
 
     def _return(self, i: int, now: int) -> bool:
-        """Keep the configurations that can place `i` by now; return whether any are left."""
+        """Process the return of operation `i` at `now`; return False if no order can explain it."""
         new, bit = self.moves.new[i], self._open.bits[i]
         kept: list[Configuration] = []
         for configuration in self._configurations:
@@ -171,7 +172,10 @@ class Sweep:
         )
 
     def _arrive(self, value: Any, done: int) -> int:
-        """Return mask `done` plus the open reads and failed compare-and-sets that fit `value`."""
+        """Return bit mask `done` plus the operations in flight that only observe and fit `value`.
+
+        These are the reads of `value`, and the failed compare-and-sets that expected another value.
+        """
         done |= self._open.reads.get(value, 0)
         for bit, other in self._open.others.items():
             if other != value:
@@ -205,7 +209,7 @@ class Sweep:
     def _extend(
         self, start: Configuration, target: int, bit: int, now: int, kept: list[Configuration]
     ) -> None:
-        """Append to `kept` each successor of `start` that places `target` last."""
+        """Append to `kept` each extension of the partial linearization `start` up to `target`."""
         kind, old, new = self.moves.kind[target], self.moves.old[target], self.moves.new[target]
         todo = deque([(start, True)])
         seen = {start[:4]}
@@ -247,9 +251,7 @@ class Sweep:
     def _steps_from(
         self, configuration: Configuration, observed: bool, target: int, now: int
     ) -> Iterator[tuple[Configuration, bool]]:
-        """Yield the configurations after one more operation, each with whether its effect was
-        observed.
-        """
+        """Yield (`configuration` plus one more change, whether that change was observed)."""
         value, done, used, free, trail = configuration
         moves = self.moves
         tried: set[Any] = set()
@@ -282,7 +284,7 @@ class Sweep:
                 yield step, arrived != done | bit
 
     def _wanted(self, value: Any, target: int, done: int) -> bool:
-        """Would an operation still to be placed see a write of `value`?"""
+        """Could an operation that is not linearized yet observe a write of `value`?"""
         moves = self.moves
         if moves.kind[target] in (READ, SWAP) and moves.old[target] == value:
             return True
@@ -303,7 +305,11 @@ class Sweep:
         return list(values)
 
     def _writer(self, value: Any, done: int, used: int, target: int) -> tuple[int, int, int] | None:
-        """Choose the next write of `value` to place: (its bit, its pending bit, its index)."""
+        """Choose the write of `value` to linearize next; return None if there is none.
+
+        The result is (its bit among the operations that return, its bit among those that never
+        return, its index).  One of the two bits is 0.
+        """
         for _, bit, i in self._open.writes.get(value, ()):
             if not done & bit and i != target:
                 return bit, 0, i

@@ -37,7 +37,7 @@ _NOBODY = -1
 
 @dataclass(slots=True)
 class _Block:
-    """A chain of clusters, bound by compare-and-sets."""
+    """A chain of values that compare-and-sets turned into one another, with their operations."""
 
     chain: list[int]
     least_end: int
@@ -55,7 +55,7 @@ def zones(moves: RegisterHistory, key: Any = None) -> Order | Contradiction | No
 
 
 class _Zones:
-    """Groups a register's operations into clusters and blocks, and orders the blocks."""
+    """Checks a register with unique values: groups operations by value, and orders the groups."""
 
     def __init__(self, moves: RegisterHistory, key: Any) -> None:
         self.key, self.moves = key, moves
@@ -92,7 +92,7 @@ class _Zones:
         return self._conflict(blocks) or self._order(blocks)
 
     def _gather(self) -> Contradiction | None:
-        """Assign every read to its cluster."""
+        """Assign every read to the write of the value that it returned."""
         moves, operations, cluster, reads = self.moves, self.operations, self.cluster, self.reads
         for i, kind in enumerate(moves.kind):
             if kind != READ:
@@ -110,7 +110,10 @@ class _Zones:
         return None
 
     def _bind(self) -> Contradiction | None:
-        """Find the writes that happened, and the cluster that each compare-and-set follows."""
+        """Find the writes that took effect, and link each compare-and-set to the value it replaced.
+
+        Returns a contradiction if that is impossible, otherwise None.
+        """
         moves, operations, writer = self.moves, self.operations, self.writer
         count = len(writer)
         self.happened = [False] * count
@@ -144,7 +147,7 @@ class _Zones:
         return self._cycle()
 
     def _proof(self, c: int) -> int:
-        """Return an operation that returned and proves that cluster `c` happened."""
+        """Return an operation that returned and proves that value number `c` was written."""
         passed = set()
         while c not in passed:
             passed.add(c)
@@ -178,7 +181,10 @@ class _Zones:
         return c == start
 
     def _block(self, head: int) -> _Block | Contradiction:
-        """Return the chain of clusters from `head`, or a contradiction if real time forbids it."""
+        """Return the chain of values that compare-and-sets made from value number `head`.
+
+        Returns a contradiction if the order of the chain conflicts with real time.
+        """
         operations = self.operations
         block = _Block([], NEVER, _NOBODY, _BEFORE_ALL, _NOBODY)
         c = head
@@ -243,7 +249,7 @@ class _Zones:
         )
 
     def _single(self, block: _Block, other: _Block) -> None:
-        """If a single operation of `block` contradicts `other`, name only that one."""
+        """Narrow `block` to a single operation, if that alone conflicts with the block `other`."""
         operations = self.operations
         for c in block.chain:
             writer = [self.writer[c]] if self.writer[c] != _NOBODY else []

@@ -103,7 +103,7 @@ def _by_kind(
 def _through(
     graph: Graph, component: list[int], kind: str, back: tuple[str, ...], expired: Expired
 ) -> list[Edge] | None:
-    """Return a short cycle made of one edge of `kind` and a path of the kinds in `back`."""
+    """Return a short cycle of one edge of `kind` and further edges of the kinds `back`; or None."""
     inside, best, tried = set(component), None, 0
     for node in component:
         for to, why in graph.edges.get(node, {}).items():
@@ -134,7 +134,10 @@ def _nonadjacent_cycles(
 
 
 def begins_and_commits(graph: Graph, transactions: int, kept: tuple[str, ...]) -> Graph:
-    """Return the order of begins (even nodes) and commits (odd ones) that dependencies require."""
+    """Return a graph that orders the transactions' begins and commits as `graph` requires.
+
+    Node 2n is the begin of transaction n, and node 2n+1 its commit.
+    """
     moments = Graph()
     for node in range(transactions):
         moments.add(2 * node, 2 * node + 1, PASS_THROUGH)

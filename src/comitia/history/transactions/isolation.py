@@ -117,10 +117,11 @@ def _time_order(found: list[Transaction], kinds: tuple[str, ...]) -> tuple[list[
 
 
 class _UnreadAppends:
-    """The transactions whose appends to a key were never read, and so follow all versions read.
+    """The transactions that appended items to one list that no read ever showed.
 
-    A transaction that read the last version precedes all of them except itself.  Auxiliary nodes
-    stand for each prefix and suffix of them, so that this takes only two edges per reader.
+    They come after every other transaction that read the list's last version.  Auxiliary graph
+    nodes stand for each prefix and suffix of these writers, so that this takes only two edges per
+    reader.
     """
 
     def __init__(self, parent: _ListChecker, writers: list[int]) -> None:
@@ -136,7 +137,7 @@ class _UnreadAppends:
                     self._graph.add(nodes[place], nodes[beside], PASS_THROUGH)
 
     def follow(self, n: int, why: Any) -> None:
-        """Add edges from `n` to all of them except `n` itself."""
+        """Add edges from transaction `n` to every writer of an unread item, except `n` itself."""
         place = self._place.get(n, len(self._first))
         if place > 0:
             self._graph.add(n, self._first[place - 1], why)
@@ -237,7 +238,8 @@ class _ListChecker:
     def _internal(self, n: int, t: Transaction) -> Iterator[Contradiction]:
         """Record a transaction's reads, which must agree with its own earlier reads and appends.
 
-        Up to `read-committed` two reads may differ, as long as both end with its own items.
+        At `read-committed` and weaker levels, two reads of a list may differ, as long as both end
+        with the transaction's own items.
         """
         known: dict[Any, tuple[Any, ...]] = {}
         own: dict[Any, tuple[Any, ...]] = {}
@@ -265,14 +267,14 @@ class _ListChecker:
                 )
 
     def _kept(self, key: Any, shown: tuple[Any, ...]) -> tuple[Any, ...]:
-        """Return `shown` without possibly aborted items, if the level allows dirty reads."""
+        """Return the list `shown`; if dirty reads are allowed, without possibly aborted items."""
         if self._committed:
             return shown
         writers = [(item, self._writer.get((key, item))) for item in shown]
         return tuple([i for i, n in writers if n is None or self.transactions[n].outcome == "ok"])
 
     def _versions(self, longest: _ListRead) -> Iterator[Contradiction]:
-        """Check that all transactions appended to this list in the order that it shows."""
+        """Yield the anomalies in a list's longest read: unknown, aborted or reordered items."""
         key, places = longest.key, dict[int, int]()
         for item in longest.shown:
             writer = self._writer.get((key, item))
@@ -332,7 +334,8 @@ class _ListChecker:
     def _known(self) -> Iterator[Dependency]:
         """Yield the dependencies that the reads prove: ww, then wr, then rw.
 
-        Between two transactions the first reason stays, the one that the fewest levels allow.
+        The order matters: the graph keeps only the first edge between two transactions, which
+        should be of the kind that the most isolation levels forbid in a cycle.
         """
         writer = self._writer
         for key, longest in self._longest.items():

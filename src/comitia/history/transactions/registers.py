@@ -31,7 +31,7 @@ def version_order_anomalies(
     kinds: tuple[str, ...],
     expired: Expired,
 ) -> Iterator[Contradiction]:
-    """Yield cycles that the level forbids, unless some order of the versions has none."""
+    """Yield the forbidden dependency cycles; nothing if some order of the writes avoids them."""
     ends = [_moment(t.operation) for t in found] + [-1] * (nodes - len(found))
     arrows, ordered = VersionOrderSearch(nodes, known, keys, kinds, ends, expired).find()
     if ordered:

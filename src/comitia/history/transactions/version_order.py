@@ -43,7 +43,7 @@ class Versions:
     """Writer -> the transactions that read its version."""
 
     def before(self, one: int, two: int) -> Iterator[Dependency]:
-        """Yield the arrows that follow if `one` wrote before `two`."""
+        """Yield the dependencies that follow if transaction `one` wrote this key before `two`."""
         value = self.writers[two]
         yield one, two, ("ww", self.key, value)
         for reader in self.readers.get(one, ()):
@@ -71,10 +71,10 @@ class VersionOrderSearch:
         self._pairs: dict[Pair, Versions] = {}
 
     def find(self) -> tuple[list[Dependency], bool]:
-        """Return the arrows of an order without a forbidden cycle, and True.
+        """Return (dependencies, True) for an order of the versions that has no forbidden cycle.
 
-        If every order has one, return arrows with a cycle, and False.  Raises SearchTimeout if
-        time runs out.
+        If every order has such a cycle, return (dependencies that contain one, False).  Raises
+        SearchTimeout if time runs out.
         """
         guessed = self._guessed(self._known)
         if self._order(guessed) is not None:
@@ -126,7 +126,10 @@ class VersionOrderSearch:
         return self._search([*arrows, *versions.before(two, one)], pairs[1:])
 
     def _ends_of(self, arrow: Dependency) -> tuple[int, int] | None:
-        """Return the two points that a dependency orders: 2n is the begin of n, 2n+1 its commit."""
+        """Return the two events that the dependency `arrow` orders; None if the level ignores it.
+
+        Event 2n is the begin of transaction n, and event 2n+1 its commit.
+        """
         one, two, (kind, *_) = arrow
         if kind == "rw":
             if not self._anti:
@@ -135,7 +138,10 @@ class VersionOrderSearch:
         return 2 * one + 1, 2 * two
 
     def _order(self, arrows: Sequence[Dependency]) -> tuple[list[int], list[set[int]]] | None:
-        """Return all begins and commits in reverse order, and their successors; None on a cycle."""
+        """Sort the transactions' begins and commits topologically, latest first; None on a cycle.
+
+        The result also has the direct successors of each begin and commit.
+        """
         after: list[set[int]] = [set() for _ in range(2 * self._count)]
         for node in range(self._count):
             after[2 * node].add(2 * node + 1)
@@ -149,7 +155,7 @@ class VersionOrderSearch:
             return None
 
     def _reached(self, arrows: Sequence[Dependency]) -> list[int] | None:
-        """Return a bit mask of all that each begin or commit precedes; None on a cycle."""
+        """Return for each begin and commit a bit mask of those it precedes; None on a cycle."""
         found = self._order(arrows)
         if found is None:
             return None
@@ -163,7 +169,7 @@ class VersionOrderSearch:
         return reached
 
     def _closes(self, reached: list[int], arrows: Sequence[Dependency]) -> bool:
-        """Would one of these arrows close a cycle?"""
+        """Would adding one of the dependencies `arrows` create a cycle?"""
         for arrow in arrows:
             moments = self._ends_of(arrow)
             if moments is not None and reached[moments[1]] >> moments[0] & 1:
@@ -171,7 +177,7 @@ class VersionOrderSearch:
         return False
 
     def _guessed(self, arrows: list[Dependency]) -> list[Dependency]:
-        """Return the arrows together with those of the most likely order of versions."""
+        """Return the dependencies `arrows`, plus those of the most likely order of the versions."""
         place = self._places(arrows)
         guessed = list(arrows)
         for versions in self._keys:
