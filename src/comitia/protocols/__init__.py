@@ -1,5 +1,5 @@
-"""The protocols, one folder for each paper; all tools use a protocol through its
-`PROTOCOL` record.
+"""The protocols, one package for each paper; all tools use a protocol through its `PROTOCOL`
+record.
 """
 
 from __future__ import annotations

@@ -40,7 +40,9 @@ class WriteRegister(Request):
 
 
 class Query(Message):
-    """Asks for the copy under `key`; `number` distinguishes this member's phases."""
+    """Phase 1: asks a replica for its copy of the register `key`.  The answer repeats `number`,
+    which identifies the sender's operation.
+    """
 
     number: int
     key: Key
@@ -62,6 +64,6 @@ class Store(Message):
 
 
 class Stored(Message):
-    """The replica holds the value that it received, or a newer one."""
+    """The answer to Store: the replica now holds the value that it received, or a newer one."""
 
     number: int

@@ -14,7 +14,9 @@ KEY = b"k"
 
 
 def racing(system: QuorumSystem, node: type[Abd] = Abd, crashes: int = 0) -> Model:
-    """Two members write one value each; no message is repeated."""
+    """Return a model in which two members write one value each, and the first then reads.  No
+    message is repeated.
+    """
     voters = tuple(system)
     first, second = voters[0], voters[-1]
 

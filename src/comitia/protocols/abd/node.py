@@ -40,7 +40,9 @@ LIFE_SHIFT = 40
 
 
 class Operation(Record):
-    """The two phases in flight for one key, and the requests that wait for the next ones."""
+    """The state of the two phases in flight for one key, and the requests queued for the next
+    operation on that key.
+    """
 
     number: int = 0
     storing: bool = False

@@ -80,7 +80,9 @@ class _Battle(NamedTuple):
 
     @property
     def key(self) -> object:
-        """Return the part of the state that determines the future."""
+        """Return a key that is equal for states with the same possible futures, so that the search
+        can merge them.
+        """
         return tuple(map(_state, self.generals)), self.in_flight, self.signed
 
 
@@ -185,9 +187,11 @@ def _oral(general: OralGeneral, traitors: Collection[NodeId]) -> list[list[Heard
 
 
 def _signed(general: General, honest: Heard, orders: Iterable[Signed]) -> list[list[Heard]]:
-    """Return the traitors' choices in SM: which message with each value a general gets first.
+    """Return the traitors' choices in SM: for each value, the messages with that value that
+    `general` could receive first.
 
-    It is one of `orders`, which the traitors can sign, or one that a loyal general sent.
+    Such a message is one of `orders`, which the traitors can sign, or one of `honest`, which loyal
+    generals sent.
     """
     choices: list[list[Heard]] = []
     for value in VALUES:
@@ -199,8 +203,10 @@ def _signed(general: General, honest: Heard, orders: Iterable[Signed]) -> list[l
 
 
 def _signable(battle: _Battle, traitors: Collection[NodeId]) -> list[Signed]:
-    """Return the orders that the coalition can sign: every order ever signed, with later signatures
-    removed and its own appended, the last one also twice.
+    """Return all signed orders that the traitors can produce.
+
+    They take either value with no signature, or with a prefix of the signatures of an order signed
+    so far, and append their own signatures in any order; the last traitor may also sign twice.
     """
     stems: set[tuple[str, tuple[NodeId, ...]]] = {(value, ()) for value in VALUES}
     for order in battle.signed:
@@ -217,7 +223,9 @@ def _signable(battle: _Battle, traitors: Collection[NodeId]) -> list[Signed]:
 
 
 def _judge(ways: list[list[_Way]]) -> tuple[str, Heard] | None:
-    """Return IC1 or IC2 and the messages that violate it in the last round; None if none can."""
+    """Return the condition ("IC1" or "IC2") that some outcome of the last round violates, and the
+    messages that lead to it; None if no outcome violates either.
+    """
     commander = next((way.general for way in ways[0] if _commands(way.general)), None)
     lieutenants = [some for some in ways if not _commands(some[0].general)]
     for some in lieutenants if commander is not None else ():
@@ -239,6 +247,8 @@ def _commands(general: General) -> bool:
 
 
 def _heard(lieutenants: list[list[_Way]], chosen: dict[NodeId, _Way]) -> Heard:
-    """Return the messages that loyal lieutenants receive, given the outcomes in `chosen`."""
+    """Return the messages that the loyal lieutenants receive in a round, if those in `chosen` have
+    the outcomes given there and each other one has its first possible outcome.
+    """
     taken = (chosen.get(some[0].general.id, some[0]) for some in lieutenants)
     return tuple(sent for way in taken for sent in way.heard)

@@ -53,7 +53,9 @@ class General(Node):
 
     @property
     def last_round(self) -> int:
-        """Round m + 1: with m traitors, any chain of m + 1 senders includes a loyal general."""
+        """The number of the last round, m + 1: with m traitors, any chain of m + 1 senders includes
+        a loyal general.
+        """
         return self.m + 1
 
     def on_start(self, out: Out) -> None:
@@ -71,7 +73,9 @@ class General(Node):
         self.end_round(out)
 
     def end_round(self, out: Out) -> None:
-        """Pass on the messages of this round and await the next, or decide."""
+        """End the current round: relay its messages and begin the next round, or, after the last
+        round, decide which order to obey.
+        """
         if self.round == self.last_round:
             self.order = self.decide()
             return
@@ -88,7 +92,9 @@ class General(Node):
         raise NotImplementedError
 
     def pass_on(self, out: Out) -> None:
-        """Send a lieutenant's messages after round `round`, unless it is the last."""
+        """As a lieutenant, relay the messages received in the round that has just ended.  Not
+        called after the last round.
+        """
         raise NotImplementedError
 
     def decide(self) -> str:

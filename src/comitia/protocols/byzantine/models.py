@@ -75,7 +75,9 @@ def _general(id: NodeId, ids: tuple[NodeId, ...], m: int, command: str) -> Node:
 
 
 def _lies(ids: tuple[NodeId, ...], m: int, traitor: NodeId) -> list[Script]:
-    """Return one client for each message that the traitor may send."""
+    """Return one client script for each message that the traitor may send; the script asks the
+    traitor to send that message.
+    """
     commander, *lieutenants = ids
     paths: list[tuple[NodeId, ...]] = [(commander,)] if traitor == commander else []
     if traitor != commander:

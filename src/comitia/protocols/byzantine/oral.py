@@ -1,7 +1,9 @@
-"""OM(m): oral messages (section 3).
+"""OM(m), the Byzantine Generals algorithm with oral (unsigned) messages (section 3).
 
-The recursion of the paper, laid out by rounds: OM(m-1) with lieutenant j in command, inside the
-instance that has come along `path`, is all that happens on paths that begin with path + (j,).
+The paper's algorithm is recursive; here it runs in rounds.  Each message carries its path: the
+generals that have relayed it.  A path identifies one recursive call.  Within the call for `path`,
+the call of OM(m-1) with lieutenant j as commander consists of all messages whose paths begin with
+path + (j,).
 """
 
 from __future__ import annotations
@@ -83,8 +85,8 @@ class OralGeneral(General):
         return tuple(j for j in self.lieutenants if j != self.id and j not in path)
 
     def pass_on(self, out: Out) -> None:
-        """Step 2 of OM(m): as commander in OM(m-1), send the values that came;
-        silence is RETREAT.
+        """Step 2 of OM(m): act as the commander in OM(m-1), and relay each value of this round to
+        the other lieutenants.  A missing value is relayed as RETREAT.
         """
         for path in self.due(self.round):
             message = Oral(self.said.get(path, RETREAT), (*path, self.id))
@@ -94,8 +96,11 @@ class OralGeneral(General):
         return self.used((self.commander,))
 
     def used(self, path: Path) -> str:
-        """Return the value that this general uses for the last general on `path`, in the instance
-        that the latter commands: step 3 of OM(m), or step 2 of OM(0) on paths of the full length.
+        """Return the value that this general obtains from the recursive call that `path`
+        identifies, whose commander is the last general on `path`.
+
+        On a path of the full length this is the value received (step 2 of OM(0)).  Otherwise it is
+        the majority of that value and the results of the nested calls (step 3 of OM(m)).
         """
         own = self.said.get(path, RETREAT)
         if len(path) == self.last_round:

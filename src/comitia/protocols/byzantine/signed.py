@@ -52,7 +52,9 @@ class SignedGeneral(General):
                     self.to_pass_on = (*self.to_pass_on, signed)
 
     def properly_signed(self, signatures: tuple[NodeId, ...]) -> bool:
-        """Is it an order of the commander, signed by enough generals for this round?"""
+        """Are `signatures` valid for this round: the commander's first, then those of other
+        generals, each once, and at least as many in all as the number of the round?
+        """
         return (
             signatures[:1] == (self.commander,)
             and len(set(signatures)) == len(signatures)

@@ -11,7 +11,7 @@ LOOK = Appearance(nodes=4, epoch="round", fields=("order",))
 
 
 def view(general: General | Traitor) -> View:
-    """Summarise the state of `general` in the terms common to all protocols."""
+    """Summarise the state of `general` in the status format that all protocols share."""
     if isinstance(general, Traitor):
         return View(role="traitor", epoch=0, leader=None, last=0, committed=0, voters=())
     facts = [("order", general.order or "-"), ("m", str(general.m))]

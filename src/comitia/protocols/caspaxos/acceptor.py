@@ -1,4 +1,8 @@
-"""The acceptor: one register per key (section 2.2), ages of proposers and erasure (section 3.1)."""
+"""The acceptor, which keeps one register per key (section 2.2).
+
+For deletion (section 3.1) it also erases registers, and stores the lowest age that it accepts from
+each proposer.  A proposer's age is a counter that it increments at each deletion.
+"""
 
 from __future__ import annotations
 

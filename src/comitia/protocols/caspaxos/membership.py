@@ -64,15 +64,19 @@ class Membership(Section):
             out.set_timer(STEP, after=self.step_ms)
 
     def fences(self, now: Configuration) -> bool:
-        """Does this acceptor refuse a member of `now` because of an attempt to remove it?"""
+        """Does this acceptor refuse the messages of some member of configuration `now`, because an
+        attempt to remove that member has fenced it?
+        """
         age = (now.version + 1) << FENCE_SHIFT
         return any(self.ages.get(member, 0) >= age for member in now.members)
 
     def lift_fences(self, out: Out) -> None:
-        """After a restart, readmit a member that an interrupted removal has left fenced.
+        """After a restart, readmit a member whose messages are still refused because its removal
+        was interrupted.
 
-        The member that ran the removal, perhaps this one, may have died before the end.  If it is
-        alive and still at work, one of the two changes has no effect.
+        This requests a change to the present members.  The member that ran the removal, perhaps
+        this one, may have died before the end.  If that member is alive and still at work, either
+        its change or this one has no effect.
         """
         now = self.current
         if self.proposes and now.prepare == now.accept and self.fences(now):
@@ -171,7 +175,9 @@ class Membership(Section):
         self.repeat(out)
 
     def repeat(self, out: Out) -> None:
-        """Send the messages of the present step, repeatedly until all have answered."""
+        """Send the messages of the current step of the membership change, and set the timer that
+        resends them.
+        """
         w = self.walk
         assert w is not None
         out.set_timer(STEP, after=self.step_ms)
@@ -235,7 +241,9 @@ class Membership(Section):
 
     @received(Keys)
     def on_keys(self, src: NodeId, message: Keys, out: Out) -> None:
-        """Gather the keys of a read quorum, which together include every acknowledged state."""
+        """Collect the keys that acceptors report, and begin to rewrite them once a read quorum has
+        reported all of its keys.  These include every key with an acknowledged state.
+        """
         w = self.walk
         if w is None or w.step != "list" or message.version != w.version:
             return
@@ -255,7 +263,9 @@ class Membership(Section):
             self.rescan(out)
 
     def rescan(self, out: Out) -> None:
-        """Rewrite every key unchanged, some at a time, so that a current quorum holds it."""
+        """Write every key again with its value unchanged, a few keys at a time, so that a quorum of
+        the current members holds each.
+        """
         w = self.walk
         assert w is not None
         if w.position == len(w.keys) and not w.asked:
@@ -294,9 +304,10 @@ class Membership(Section):
 
     @received(ListKeys)
     def on_list_keys(self, src: NodeId, message: ListKeys, out: Out) -> None:
-        """Send this acceptor's keys, split into parts by hash.
+        """Send `src` this acceptor's keys, partitioned by hash into several `Keys` messages.
 
-        A key's part does not depend on the other keys, so parts of several answers fit together.
+        The partition of a key depends only on its hash and the number of partitions, so the
+        receiver can combine messages from repeated answers.
         """
         parts = 1 << (len(self.registers) // KEYS_A_MESSAGE).bit_length()
         keys: list[list[Key]] = [[] for _ in range(parts)]

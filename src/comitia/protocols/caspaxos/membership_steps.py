@@ -85,12 +85,16 @@ class Walk(Record):
 
     @property
     def waits_for(self) -> frozenset[NodeId]:
-        """The members that must answer in the step "configure", newcomers last."""
+        """The members whose answers the step "configure" now waits for: first the members that
+        stay, and then, once all of those have answered, the new members.
+        """
         return self.joining if self.done >= self.staying else self.staying
 
     @property
     def is_agreed(self) -> bool:
-        """Is everything agreed on, so that only silent members still have to be informed?"""
+        """Has the change reached its last step, in which the final configuration is decided and
+        only has to be announced to the members that have not answered?
+        """
         return self.step == "configure" and len(self.steps) == 1
 
     @property

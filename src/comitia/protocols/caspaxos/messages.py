@@ -15,9 +15,10 @@ Transition = Callable[[bytes | None, bytes], tuple[bytes | None, object]]
 
 
 class State(Record):
-    """The state of a register: a value, and the last attempt of each proposer that it includes.
+    """The state of a register: its value, and in `marks`, for each proposer, the ballot of that
+    proposer's last change that the value includes.
 
-    The marks show a proposer that tries again whether an earlier try took effect after all, so that
+    A proposer that retries sees from `marks` whether an earlier attempt took effect after all.  So
     a change is applied once although it was sent twice.
     """
 
@@ -87,7 +88,9 @@ class Change(Request):
 
 
 class Prepare(Message):
-    """Promise `ballot` for `key`; `age` is the proposer's (section 3.1)."""
+    """Phase 1: asks an acceptor to promise `ballot` for `key`.  `age` is the proposer's age, a
+    counter by which acceptors detect messages sent before a deletion (section 3.1).
+    """
 
     key: Key
     ballot: Ballot
@@ -104,7 +107,9 @@ class Promised(Message):
 
 
 class Accept(Message):
-    """Accept `state` in `ballot`, and promise `next` already: the one-round-trip optimisation."""
+    """Phase 2: asks an acceptor to accept `state` in `ballot`, and also to promise ballot `next`,
+    so that the proposer's next change can skip phase 1 (the one-round-trip optimisation).
+    """
 
     key: Key
     ballot: Ballot
@@ -114,15 +119,17 @@ class Accept(Message):
 
 
 class Accepted(Message):
-    """Confirmation of an accept, and of the promise of its `next`."""
+    """The answer to Accept: the acceptor has accepted the state, and has promised the ballot in
+    `Accept.next`.
+    """
 
     key: Key
     ballot: Ballot
 
 
 class Conflict(Message):
-    """The acceptor refuses `ballot`: it knows a greater one, `seen`, or a later age of the
-    proposer.
+    """The acceptor refuses `ballot`: it knows a greater ballot, `seen`, or the message was sent
+    before a deletion, and so carried an outdated age of its proposer.
     """
 
     key: Key
@@ -135,8 +142,10 @@ Tombs = tuple[tuple[Key, Ballot], ...]
 
 
 class Invalidate(Message):
-    """To every proposer (section 3.1, step 2b): forget what is cached for these keys, and use only
-    higher ballots than these.  `number` distinguishes collections.
+    """Asks every proposer to drop its cached state for the deleted keys in `tombs`, and to use only
+    higher ballots than those of their tombstones (section 3.1, step 2b).
+
+    `number` identifies this run of the garbage collector.
     """
 
     number: int
@@ -146,9 +155,10 @@ class Invalidate(Message):
 
 
 class Invalidated(Message):
-    """The answer to Invalidate, done for all but the `busy` keys.
+    """The answer to Invalidate: the proposer has dropped its cached state for all keys except the
+    `busy` ones, for which it has a change in flight.
 
-    Earlier messages of this proposer have an age below `age`.
+    `age` is the proposer's new age; its earlier messages carry a lower one.
     """
 
     number: int
@@ -157,7 +167,9 @@ class Invalidated(Message):
 
 
 class RefuseYounger(Message):
-    """To every acceptor (step 2c): refuse messages of proposers below these ages."""
+    """Asks every acceptor to refuse each proposer's messages that carry a lower age than the one in
+    `ages`, since they were sent before a deletion (section 3.1, step 2c).
+    """
 
     number: int
     ages: tuple[tuple[NodeId, Age], ...]
@@ -170,7 +182,9 @@ class AgesKept(Message):
 
 
 class Erase(Message):
-    """To every acceptor (step 2d): forget each key that holds the tombstone of its ballot."""
+    """Asks every acceptor to erase each key in `tombs` that still holds the tombstone of the ballot
+    given with it (section 3.1, step 2d).
+    """
 
     number: int
     tombs: Tombs
@@ -184,7 +198,10 @@ class Erased(Message):
 
 
 class Fence(Message):
-    """Before `node` is removed: refuse its proposer below `age`, in case it is not dead."""
+    """Asks an acceptor to refuse the messages of proposer `node` that carry an age below `age`.
+
+    It is sent before `node` is removed from the cluster, in case `node` is still running.
+    """
 
     version: int
     node: NodeId
@@ -213,7 +230,9 @@ class ListKeys(Message):
 
 
 class Keys(Message):
-    """Part `part` of `parts` of an acceptor's keys."""
+    """The answer to ListKeys, split into `parts` messages: this one, number `part`, carries some of
+    the acceptor's keys.
+    """
 
     version: int
     part: int
@@ -222,8 +241,9 @@ class Keys(Message):
 
 
 class Done(Message):
-    """A `Fence`, a `Join` or a `Configure` of `version` was carried out; `round` is the proposer's
-    counter, so that newcomers start above it.
+    """The sender has carried out the `Fence`, `Join` or `Configure` of configuration `version`.
+
+    `round` is the sender's ballot counter; new members start their counters above it.
     """
 
     version: int

@@ -18,7 +18,9 @@ KEY = b"k"
 
 
 class Rival(CasPaxos):
-    """A proposer that is not an acceptor, and skips no ballots when it retries."""
+    """A proposer of a model: it is not also an acceptor, and when it retries it takes the next
+    ballot instead of jumping ahead.
+    """
 
     leap = 0
 
@@ -34,7 +36,9 @@ def changing(
     one_round_trip: bool,
     breaks: str = "",
 ) -> Model:
-    """Return a model with one proposer for each script in `commands`, which it runs in order."""
+    """Return a model with one proposer for each sequence in `commands`; each proposer applies its
+    commands to the same key, in order.
+    """
     acceptors = tuple(system)
     first = max(acceptors) + 1
 
@@ -65,7 +69,9 @@ def changing(
 
 
 def _renamed(proposer: Rival, new: Rename) -> dict[str, Any]:
-    """Rename acceptors for symmetry reduction: they are interchangeable in threshold quorums."""
+    """Return the attributes of `proposer` with the acceptors' ids mapped by `new`, for symmetry
+    reduction.  Acceptors are interchangeable if quorums depend only on their number.
+    """
     operations = (
         (
             key,

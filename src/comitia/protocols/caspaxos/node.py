@@ -1,4 +1,6 @@
-"""A member: it combines the sections and determines their order in each turn."""
+"""A member: it combines the mixins that implement the protocol's parts, and calls them in order at
+the end of each event-loop turn.
+"""
 
 from __future__ import annotations
 

@@ -9,9 +9,10 @@ WAITING, PREPARING, ACCEPTING = "waiting", "preparing", "accepting"
 
 
 class Identity(Request):
-    """The change x -> x, requested by this node itself.
+    """An internal request to write a register again with its value unchanged (the change x -> x).
 
-    `collecting`: the collector requests it, and acceptors promise no ballot beyond this one.
+    `collecting` is true if the tombstone garbage collector makes the request; then acceptors
+    promise no next ballot in advance.
     """
 
     key: bytes
@@ -19,7 +20,9 @@ class Identity(Request):
 
 
 class Claim(Request):
-    """Make `configuration` the cluster's next, if its version follows the current one's."""
+    """An internal request to make `configuration` the cluster's next configuration.  It succeeds
+    only if its version is one higher than the current version.
+    """
 
     configuration: Configuration
 
@@ -49,5 +52,5 @@ class Operation(Record):
 
     @property
     def collecting(self) -> bool:
-        """Does the collector take part?"""
+        """Does the batch include a request of the tombstone garbage collector?"""
         return any(isinstance(asked, Identity) and asked.collecting for asked in self.batch)

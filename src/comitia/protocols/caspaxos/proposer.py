@@ -57,7 +57,7 @@ class Proposer(Section):
         )
 
     def begin_fresh(self, out: Out) -> None:
-        """At the end of a turn, begin one round per key for the requests of the turn."""
+        """Start a round for each idle key that has received requests in this event-loop turn."""
         fresh, self.fresh = self.fresh, ()
         for key in fresh:
             operation = self.operations.get(key)
@@ -65,7 +65,9 @@ class Proposer(Section):
                 self.begin(key, operation, out)
 
     def begin(self, key: Key, operation: Operation, out: Out) -> None:
-        """Start a round for the queued requests; skip phase 1 where its answer is known."""
+        """Start a round for the requests queued for `key`.  Skip phase 1 if the acceptors have
+        already promised a ballot to this proposer, with its previous change.
+        """
         operation = Operation(batch=operation.queue)
         cached = self.cache.get(key)
         # The ballot leaves the cache before it is used.  If the accept is not acknowledged by a
@@ -78,11 +80,11 @@ class Proposer(Section):
             self.accept(key, operation, cached.accepted, cached.state, out)
 
     def prepare(self, key: Key, operation: Operation, out: Out) -> None:
-        """Phase 1, in a ballot never used before.
+        """Phase 1: send Prepare for `key`, in a ballot never used before.
 
-        A proposer that works in one round trip has its next ballot promised before others know of
-        this one.  A rival that used the number just above would be too late every time.  So each
-        retry skips more rounds (`leap`).
+        Each retry jumps further ahead in the ballots (`leap`).  The reason is the one-round-trip
+        optimisation: a competing proposer has its next ballot promised before others learn of its
+        current one, so a retry with the number just above would be too late every time.
         """
         self.round += 1 + self.leap * operation.tries
         ballot = Ballot(self.round, self.id)
@@ -99,13 +101,17 @@ class Proposer(Section):
         out.set_timer(_timer(key), after=self.retry_ms)
 
     def on_retry(self, key: Key, out: Out) -> None:
-        """No quorum has answered in time, or a rival has had its turn: try again."""
+        """Retry the operation on `key`: no quorum has answered in time, or the backoff after a
+        conflict has ended.
+        """
         operation = self.operations.get(key)
         if operation is not None:
             self.prepare(key, operation, out)
 
     def asked(self, message: Promised | Accepted | Conflict, *phases: str) -> Operation | None:
-        """Return the operation that `message` answers, if it is in one of these phases."""
+        """Return the operation that `message` answers; None if no operation has that key and
+        ballot, or if it is in none of `phases`.
+        """
         operation = self.operations.get(message.key)
         if operation is None or operation.ballot != message.ballot or operation.phase not in phases:
             return None
@@ -218,11 +224,12 @@ class Proposer(Section):
 
     @received(Conflict)
     def on_conflict(self, src: NodeId, message: Conflict, out: Out) -> None:
-        """Count a refusal, and try again a little later, unless a quorum answers first.
+        """Count a refusal, and retry after a short backoff, unless a quorum answers first.
 
-        One refusal already means that another proposer is ahead.  The members that have not
-        answered may be dead.  If one of three members were, two proposers that refused each other
-        would both wait for it until `retry_ms` had passed, and serve no client meanwhile.
+        One refusal already means that another proposer is ahead, and the members that have not
+        answered may be dead.  With one of three members dead, two proposers that refused each other
+        would otherwise both wait for the dead member until `retry_ms` had passed, and serve no
+        client meanwhile.
         """
         self.round = max(self.round, message.seen.round)  # fast-forward (section 2.1)
         if (operation := self.asked(message, PREPARING, ACCEPTING)) is None:
@@ -243,7 +250,8 @@ class Proposer(Section):
     def restart_rounds(self, out: Out) -> None:
         """Forget all answers counted so far, and restart the operations in flight with phase 1.
 
-        A collection in flight ends, since new members would not know of it.
+        A garbage collection of tombstones that is in flight is abandoned, since new members would
+        not know of it.
         """
         self.cache, self.collection = Table(), None
         for key, operation in self.operations.items():

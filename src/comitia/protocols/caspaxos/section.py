@@ -1,4 +1,6 @@
-"""The methods by which sections call each other, grouped by the file that implements them."""
+"""Declares the methods by which the protocol's mixins (`Section` subclasses) call each other,
+grouped by the file that implements them.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +13,9 @@ from comitia.protocols.caspaxos.state import Member
 
 
 class Section(Member, ABC):
-    """The base of every section: sections share the state, and none imports another."""
+    """The base of the mixins that each implement one part of the protocol.  They share the node's
+    state, and call each other through the methods declared here instead of importing each other.
+    """
 
     # proposer.py
 
@@ -25,7 +29,7 @@ class Section(Member, ABC):
 
     @abstractmethod
     def restart_rounds(self, out: Out) -> None:
-        """Forget all answers counted so far."""
+        """Forget all answers counted so far, and restart the operations in flight with phase 1."""
 
     # tombstone_gc.py
 
@@ -45,7 +49,9 @@ class Section(Member, ABC):
 
     @abstractmethod
     def claim(self, value: bytes | None, wanted: Configuration) -> tuple[bytes | None, object]:
-        """The change function of the configuration's register."""
+        """The change function of the register that stores the configuration: replace `value` by
+        `wanted` if that is the next version.  Return the new value and the resulting configuration.
+        """
 
     @abstractmethod
     def on_claimed(self, wanted: Configuration, now: Configuration, out: Out) -> None:

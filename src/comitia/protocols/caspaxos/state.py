@@ -24,8 +24,8 @@ CONFIGURATION_KEY: Final = b""
 
 
 class Cached(Record):
-    """The last state that this proposer wrote, and the next ballot, which a read
-    quorum promised it.
+    """What a proposer caches to skip phase 1 for a key: the last state that it wrote, and its next
+    ballot, which a read quorum has already promised.
     """
 
     ballot: Ballot
@@ -34,7 +34,9 @@ class Cached(Record):
 
 
 class Collection(Record):
-    """The keys being erased, and the members that have answered in the present step."""
+    """One run of the tombstone garbage collector: the keys being erased, and the members that have
+    answered in the current step.
+    """
 
     number: int
     keys: frozenset[Key]

@@ -41,7 +41,7 @@ class Collector(Section):
             self.waiting = self.waiting.append((key,))
 
     def collect_later(self, out: Out) -> None:
-        """At the end of a turn, start the collection timer if there are tombstones."""
+        """At the end of an event-loop turn, start the collection timer if there are tombstones."""
         if self.garbage and not self.collecting:
             self.collecting = True
             out.set_timer(COLLECT, after=self.collect_ms)
@@ -86,7 +86,9 @@ class Collector(Section):
             self.step_a(replace(c, votes=(*votes, tomb)), out)
 
     def on_vote(self, src: NodeId, key: Key, ballot: Ballot, out: Out) -> None:
-        """Count a late acceptance of a tombstone: a collection needs every acceptor."""
+        """Record that `src` has accepted a tombstone, even after a quorum has: garbage collection
+        needs the acceptance of every acceptor.
+        """
         if (c := self.collection) and c.step == "a":
             votes = tuple(
                 (k, b, who | {src} if (k, b) == (key, ballot) else who) for k, b, who in c.votes
@@ -107,7 +109,9 @@ class Collector(Section):
         self.collection = c
 
     def at_step(self, number: int, step: str) -> Collection | None:
-        """Return collection `number` if it is at `step`; otherwise the answer is too late."""
+        """Return the garbage collection in flight if it has this `number` and is at `step`;
+        otherwise None, which means that an answer has come too late.
+        """
         c = self.collection
         return c if c is not None and (c.number, c.step) == (number, step) else None
 
@@ -115,8 +119,9 @@ class Collector(Section):
     def on_invalidate(self, src: NodeId, message: Invalidate, out: Out) -> None:
         """Step (b), at each proposer: drop the cached promises and increment the age.
 
-        A key is busy while the outcome of a change to it is open: erasing the register would remove
-        the change's mark, and the change could be applied twice.
+        A key is reported as busy while the outcome of a change to it is unknown.  Erasing its
+        register would remove the record of that change (`State.marks`), and the change could be
+        applied twice.
         """
         number, tombs = message.number, message.tombs
         if message.version not in (-1, self.version):

@@ -60,15 +60,17 @@ class Phase1a(Message):
 
 
 class Phase1b(Message):
-    """An acceptor's votes: (resource manager, ballot, value)."""
+    """An acceptor's promise of ballot `bal`, with its earlier votes, each as (resource manager,
+    ballot, value).
+    """
 
     bal: Ballot
     votes: tuple[tuple[NodeId, Ballot, str], ...]
 
 
 class Phase2a(Message):
-    """Vote for `val` in the instance of resource manager `ins`; ballot 0 belongs
-    to that manager.
+    """Asks an acceptor to vote for `val` in the Paxos instance of resource manager `ins`.  Only
+    that resource manager proposes in ballot 0.
     """
 
     ins: NodeId
@@ -88,8 +90,8 @@ class Phase2b(Message):
 
 
 class Transaction(Record, order=True):
-    """The members of the coordinator's transaction `number`; no acceptors means
-    two-phase commit.
+    """The identity and the participants of a transaction: `number` counts the transactions of
+    `coordinator`.  If `acceptors` is empty it uses two-phase commit, otherwise Paxos Commit.
     """
 
     coordinator: NodeId
@@ -108,11 +110,15 @@ class Transaction(Record, order=True):
 
 
 class Acknowledged(Message):
-    """To the coordinator: the owner of this part has committed it and needs no more answers."""
+    """From a resource manager to the coordinator: the application has committed its share of the
+    transaction, so the sender will not ask for the outcome again.
+    """
 
 
 class Of(Message):
-    """The envelope of a message in transaction `about`; a Prepare carries the manager's part."""
+    """An envelope that says to which transaction, `about`, a message belongs.  With a Prepare,
+    `part` is the receiving resource manager's share of the transaction.
+    """
 
     about: Transaction
     message: (
@@ -132,10 +138,12 @@ class Of(Message):
 
 
 class Past(Record):
-    """All transactions of `coordinator` up to `upto` are over, except those in `open`.
+    """A report that all transactions of `coordinator` with numbers up to `upto` are over, except
+    those in `open`.
 
-    A transaction is over when it was aborted, or committed and acknowledged by every manager.  So a
-    part whose manager has not learnt the outcome is aborted.
+    A transaction is over when it was aborted, or committed and acknowledged by every resource
+    manager.  So a resource manager that has not learnt the outcome of such a transaction can
+    conclude that it was aborted.
     """
 
     coordinator: NodeId
@@ -161,13 +169,17 @@ class Past(Record):
 
 
 class Over(Message):
-    """The transactions that the sender knows to be over; a receiver that knows more answers."""
+    """Reports the transactions that the sender knows to be over.  A receiver that knows of more
+    answers with its own report.
+    """
 
     past: Past
 
 
 class Start(Request):
-    """Commit a transaction with these parts, by manager; the answer is the outcome."""
+    """Commit a transaction; `parts` pairs each resource manager with its share of the work.  The
+    answer is the outcome.
+    """
 
     token: int
     parts: tuple[tuple[NodeId, bytes], ...]
@@ -180,7 +192,9 @@ class Latest(Request):
 
 
 class Task(Record):
-    """A task for the owner of a part: to "prepare", "commit" or "abort"."""
+    """An instruction to the application behind a resource manager: to "prepare", "commit" or
+    "abort" its share of a transaction.
+    """
 
     coordinator: NodeId
     number: int
@@ -194,13 +208,17 @@ class Task(Record):
 
 
 class Attend(Request):
-    """The application that owns the parts asks for its next `Task`; answered once there is one."""
+    """The application behind a resource manager asks for its next `Task`; the answer comes once
+    there is one.
+    """
 
     token: int
 
 
 class Willing(Request):
-    """The owner has prepared its part, or cannot.  There is no answer."""
+    """The application reports whether it has prepared its share of a transaction, or cannot.  There
+    is no answer.
+    """
 
     coordinator: NodeId
     number: int
@@ -208,7 +226,9 @@ class Willing(Request):
 
 
 class Finished(Request):
-    """The owner has committed or aborted its part as told.  There is no answer."""
+    """The application reports that it has committed or aborted its share of a transaction, as its
+    `Task` said.  There is no answer.
+    """
 
     coordinator: NodeId
     number: int

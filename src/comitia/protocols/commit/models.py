@@ -29,7 +29,7 @@ def decided(nodes: Nodes) -> bool:
 
 
 def voted(id: NodeId, manager: NodeId) -> ResourceManager:
-    """Return a resource manager whose vote is on disk."""
+    """Return a resource manager that has already prepared, and stored that on disk."""
     resource = ResourceManager(id, manager)
     resource.state = PREPARED
     return resource
@@ -100,7 +100,9 @@ def paxos_commit(
     system: QuorumSystem | None = None,
     breaks: str = "",
 ) -> Model:
-    """Two leaders, the second of which may take over at any time; if `both`, the first as well."""
+    """Paxos Commit with two leaders.  The second may begin a higher ballot at any time; with
+    `both`, the first may too.
+    """
     rms = tuple(range(1, managers + 1))
     accs = tuple(range(managers + 1, managers + acceptors + 1))
     leaders = (accs[-1] + 1, accs[-1] + 2)

@@ -133,7 +133,9 @@ class Leader(Sections):
             out.send(src, Commit() if self.outcome == COMMITTED else Abort())
 
     def pick(self, ins: NodeId) -> str:
-        """Return the value that instance `ins` may have chosen; aborted if it has chosen none."""
+        """Return the value to propose in the Paxos instance of resource manager `ins`: the reported
+        vote with the highest ballot, or ABORTED if no vote is reported.
+        """
         votes = [vote for _, votes in self.reports for vote in votes if vote[0] == ins]
         return max(votes, key=lambda vote: vote[1])[2] if votes else ABORTED
 

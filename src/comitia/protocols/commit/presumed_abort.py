@@ -1,11 +1,13 @@
 """When a transaction may be forgotten: the presumed abort of Mohan, Lindsay and Obermarck.
 
-The coordinator forgets an abort at once, and a commit when every manager has acknowledged that the
-owner of its part knows it.  Other members regularly ask which of its transactions are over
-(`Past`); a member that still asks about one of these has missed an abort.  So the stored
-transactions are bounded by those in flight, however long a process is away.  Parts that it had
-prepared are kept until it returns, and no new transaction that includes it can commit without its
-vote.
+The coordinator forgets an aborted transaction at once, and a committed one when every resource
+manager has acknowledged that its application knows of the commit.  Other members regularly ask the
+coordinator which of its transactions are over (`Past`).  A member that still waits for the outcome
+of such a transaction has missed an abort.
+
+So the stored transactions are bounded by those in flight, however long a process is down.  The
+transactions that it had prepared are kept until it returns, and no new transaction that includes it
+can commit without its vote.
 """
 
 from __future__ import annotations
@@ -85,10 +87,11 @@ class Ending(Seats):
                 self.tidy_later(out)  # for the acknowledgements
 
     def is_over(self, coordinator: NodeId, number: int) -> bool:
-        """Has this transaction ended for all members, even if unknown here?
+        """Is this transaction known to be over for all members, even if this member has no record
+        of it?
 
-        Then none of its roles may begin again: an acceptor without its votes would let a leader
-        abort what others committed.
+        If so, this member must not start any role in it again: an acceptor that had forgotten its
+        votes would let a leader abort a transaction that others committed.
         """
         if coordinator == self.id:
             return number <= self.begun and number not in self.mine
@@ -101,8 +104,8 @@ class Ending(Seats):
         return self.past.get(coordinator) or Past(coordinator, 0, ())
 
     def learn_past(self, src: NodeId, past: Past, out: Out) -> None:
-        """Forget transactions that another coordinator reports as over, or send `src`
-        a later report.
+        """Handle a report of which transactions are over: forget those that another coordinator
+        began.  If this member has a later report, send that to `src` instead.
         """
         coordinator = past.coordinator
         known = self.past_of(coordinator)
@@ -117,8 +120,8 @@ class Ending(Seats):
                 self.forget(coordinator, number, out)
 
     def forget(self, coordinator: NodeId, number: int, out: Out) -> None:
-        """Drop a finished transaction, except a part that its owner has not finished (see
-        `finish`).
+        """Drop the state of a transaction that is over.  The resource manager's state stays until
+        the application has finished its commit or abort (see `finish`).
         """
         for role in (MANAGER, LEADER, ACCEPTOR):
             self.drop((coordinator, number, role))
@@ -174,8 +177,11 @@ class Ending(Seats):
             self.tidy_later(out)
 
     def owed_longest(self, owed: list[int]) -> list[int]:
-        """Return the commits to send reminders for now, in turn, since one may be
-        overdue for days.
+        """Return the transactions among `owed`, commits that lack acknowledgements, for which to
+        send reminders now.
+
+        Each call returns at most REMINDED of them, round-robin, since one may stay unacknowledged
+        for days.
         """
         known = [number for number in owed if number <= self.reminding]
         found = [number for number in known if number > self.reminded] or known
@@ -191,8 +197,8 @@ class Ending(Seats):
             out.send(manager, Of(about, Commit()))
 
     def owing(self, about: Transaction) -> tuple[NodeId, ...]:
-        """Return the managers that have not acknowledged this commit of a
-        transaction begun here.
+        """Return the resource managers that have not acknowledged the commit of `about`, a
+        transaction that this member coordinates.
         """
         heard = self.acknowledged.get(about.number, frozenset())
         return tuple(manager for manager in about.managers if manager not in heard)
@@ -202,7 +208,9 @@ class Ending(Seats):
         return len(self.mine) >= MOST_OPEN
 
     def owed(self) -> str:
-        """Return the reason why this process begins no more transactions."""
+        """Return the error text for a transaction that is refused because too many are unfinished;
+        it says what the oldest one waits for.
+        """
         number, role = next(iter(self.mine.items()))
         kept = self.kept[self.id, number, role]
         names = ", ".join(f"n{id}" for id in self.owing(kept.about))

@@ -42,7 +42,9 @@ class Kept(Record):
 
 
 class Within(Out):
-    """An output that wraps an instance's messages in the envelope of its transaction."""
+    """The `Out` that one role of one transaction writes to: it wraps each message in an envelope
+    (`Of`) that names the transaction, and gives the role's timers unique names.
+    """
 
     __slots__ = ("_about", "_out", "_parts", "_role")
 
@@ -67,7 +69,7 @@ class Within(Out):
 
 
 def kept_of(about: Transaction, node: Node, finished: bool) -> Kept:
-    """Return the state of the instance `node` that must be stored."""
+    """Return the state to store on disk for `node`, which plays one role in transaction `about`."""
     match node:
         case Acceptor():
             return Kept(about, "", node.bal, tuple(vote for _, vote in node.votes.items()))
@@ -80,7 +82,7 @@ def kept_of(about: Transaction, node: Node, finished: bool) -> Kept:
 
 
 def restore(kept: Kept, node: Node) -> None:
-    """Restore the stored state of a fresh instance."""
+    """Load the stored state `kept` into `node`, a newly created object for that role."""
     match node:
         case Acceptor():
             node.bal = kept.bal
@@ -92,7 +94,9 @@ def restore(kept: Kept, node: Node) -> None:
 
 
 def timer_of(about: Transaction, role: str, timer: Timer) -> Timer:
-    """Return the name of an instance's timer within this node."""
+    """Return a name for `timer` of `role` in transaction `about` that is unique within this
+    member.
+    """
     return f"{about.coordinator} {about.number} {role} {timer}"
 
 
@@ -127,7 +131,9 @@ class Seats(Node):
         self.step(about, role, lambda node, within: node.on_message(src, message, within), out)
 
     def make(self, about: Transaction, role: str) -> Node:
-        """Return the instance for `role` in its state before the first start."""
+        """Create the node that plays `role` in transaction `about`, in its initial state and not
+        started yet.
+        """
         if role == MANAGER:
             return TransactionManager(self.id, about.managers, self.patience_ms)
         if role == RESOURCE and not about.acceptors:

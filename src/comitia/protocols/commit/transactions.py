@@ -140,7 +140,9 @@ class Transactions(Ending):
         out.set_timer(timer_of(about, role, REPEAT), after=self.repeat_ms)
 
     def finish(self, seat: Seat, out: Out) -> None:
-        """The owner knows the outcome, so the state of an ended transaction can be dropped."""
+        """Record that the application has carried out a transaction's outcome.  Acknowledge a
+        commit to the coordinator, and drop the transaction's state if it is over for all members.
+        """
         if (kept := self.kept.get(seat)) is None:
             return
         coordinator, number, _ = seat
@@ -153,7 +155,9 @@ class Transactions(Ending):
             self.forget(coordinator, number, out)
 
     def answered(self, coordinator: NodeId, number: int, willing: bool, out: Out) -> None:
-        """The owner has answered: pass the Prepare on to the resource manager."""
+        """The application has said whether it can commit: let the resource manager vote accordingly
+        on the pending Prepare.
+        """
         waiting = self.prepares.get((coordinator, number))
         kept = self.kept.get((coordinator, number, RESOURCE))
         if waiting is None or kept is None:
@@ -173,12 +177,16 @@ class Transactions(Ending):
         self.offer(out)
 
     def tasks(self) -> list[Task]:
-        """Return the unfinished tasks of the owner of the parts here."""
+        """Return the prepares, commits and aborts that this member's application has yet to carry
+        out.
+        """
         found = [Task(c, n, "prepare", part) for (c, n), (_, part) in self.prepares.items()]
         return found + [Task(c, n, do) for (c, n), do in self.ended.items()]
 
     def offer(self, out: Out) -> None:
-        """Give the owner its next task, if it waits for one with `Attend`."""
+        """Answer the application's waiting `Attend` request, if there is one, with the next task
+        that it has not received yet.
+        """
         if self.attending is None:
             return
         for task in self.tasks():
@@ -202,7 +210,9 @@ class Transactions(Ending):
         self.offer(out)
 
     def on_inner(self, src: NodeId, message: Of, out: Out) -> None:
-        """Handle a message of an unfinished transaction for one of its roles here."""
+        """Unwrap a message of an unfinished transaction, and pass it to the role that it is meant
+        for: resource manager, transaction manager, leader or acceptor.
+        """
         about, inner = message.about, message.message
         if about.coordinator != self.id:
             self.tidy_later(out)  # the state stored for it will need to be dropped one day

@@ -46,8 +46,8 @@ class ResourceManager(Sections):
 
     @fired("ask")
     def on_silence(self, out: Out) -> None:
-        """Ask for the outcome: deciding alone is forbidden, since others may have
-        received the opposite.
+        """After a timeout in the prepared state, ask the transaction manager for the outcome.
+        Deciding alone is forbidden, since others may have received the opposite outcome.
         """
         if self.state == PREPARED:
             out.send(self.manager, Inquire())

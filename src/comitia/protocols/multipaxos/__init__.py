@@ -26,9 +26,9 @@ by a lease service and the rebuilding of an acceptor whose disk was lost (Paxos 
 sessions detect commands that were proposed twice.  One commander handles a batch of slots.  A
 leader that one acceptor preempts while a majority follows it carries on, and wins the acceptor back
 with a higher ballot.  A scout asks its own acceptor last.  A change of membership needs promises
-from the new acceptors for the slots that they will decide.  The host keeps the state machine's
-snapshots, so an acceptor forgets the slots that its own snapshot covers and a majority has
-performed.
+from the new acceptors for the slots that they will decide.  The runtime (`Host`) keeps the state
+machine's snapshots, so an acceptor forgets the slots that its own snapshot covers and a majority
+has performed.
 """
 
 from __future__ import annotations

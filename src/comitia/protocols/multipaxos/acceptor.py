@@ -107,9 +107,10 @@ class Acceptor(Section):
         self.wait(out)
 
     def wait(self, out: Out, size: int = 0) -> None:
-        """Start the timer after which this member tries to lead; it is random, so few try at once.
+        """Start the election timer, after which this member tries to lead.  The timeout is random,
+        so that few members try at once.
 
-        The timeout is longer if a scout must first receive `size` bytes of accepted pvalues.
+        It is longer if phase 1 must first transfer `size` bytes of accepted pvalues.
         """
         self.patient = True
         more = size // BYTES_A_MS
@@ -117,7 +118,9 @@ class Acceptor(Section):
         out.set_timer("patience", after=(soonest, latest))
 
     def wake_acceptor(self, out: Out) -> None:
-        """After a restart, grant a full lease to the promised ballot's leader: it may hold one."""
+        """After a restart, grant a full lease to the leader of the promised ballot, since that
+        leader may still hold a lease from before the restart.
+        """
         holder = self.ballot_num.proposer
         if self.ballot_num == ZERO or holder == self.id:
             self.wait(out)

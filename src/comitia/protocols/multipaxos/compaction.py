@@ -15,8 +15,8 @@ class Compaction(Section):
     """Discards the prefix of the log, and installs snapshots."""
 
     def on_compact(self, request: Compact, out: Out) -> None:
-        """Record the host's snapshot at `request.slot`, now on disk, and discard slots that it
-        covers.
+        """Record the state machine's snapshot at `request.slot`, now on disk, and discard slots
+        that it covers.
         """
         slot = request.slot
         assert slot <= self.performed, "a snapshot of what was never delivered"
@@ -44,9 +44,10 @@ class Compaction(Section):
                 self.collect()
 
     def collect(self) -> None:
-        """Discard slots that the snapshot covers and a majority has performed.
+        """Discard the slots that the snapshot covers and that a majority has performed.
 
-        The last ones are kept for lagging replicas.
+        The most recent of these slots are kept, so that a slightly lagging replica needs no
+        snapshot.
         """
         options, log = self.options, self.accepted
         end = min(self.snapshot.slot, self.collectable)

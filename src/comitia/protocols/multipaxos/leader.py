@@ -1,10 +1,10 @@
 """Leaders: figure 7 of PMMC, and their commanders (figure 6).
 
-One commander handles all slots proposed in one turn, with one P2a to each acceptor and one answer
-from each: one round trip.  The P2a leaves before it is on this member's own disk.  This is safe for
-two reasons.  The P2a claims nothing about this member's own acceptor, which is counted only when
-its answer has passed through the disk.  And the ballot was on disk before its scout went out, so no
-restart uses it again.
+One commander handles all slots proposed in one event-loop turn, with one P2a to each acceptor and
+one answer from each: one round trip.  The P2a leaves before it is on this member's own disk.  This
+is safe for two reasons.  The P2a claims nothing about this member's own acceptor, which is counted
+only when its answer has passed through the disk.  And the ballot was on disk before its scout went
+out, so no restart uses it again.
 """
 
 from __future__ import annotations
@@ -89,7 +89,9 @@ class Leader(Section):
             self.requests += (Command(request.value),)
 
     def propose(self, out: Out) -> None:
-        """At the end of the leader's turn, propose all commands that the window allows."""
+        """At the end of the leader's event-loop turn, propose all commands that the window
+        allows.
+        """
         while commands := self.next_commands():
             first, last = self.slot_in, self.slot_in + len(commands) - 1
             p2a = P2a(self.leader_ballot_num, first, commands, self.performed, self.round)
@@ -145,11 +147,15 @@ class Leader(Section):
         return tuple(commands)
 
     def takes_effect(self, slot: Slot) -> Slot:
-        """Return the first slot of a configuration that is decided at `slot`."""
+        """Return the slot from which a new configuration applies, if the change is decided at
+        `slot`.
+        """
         return slot + self.window
 
     def tell_decided(self, out: Out) -> None:
-        """Announce decided slots if no P2a has done so, since clients wait for them."""
+        """Send the replicas a `Decision` if a heartbeat is due, or if slots were decided that no
+        P2a has announced yet: clients wait for those slots.
+        """
         if self.round_due or self.decision_due or self.told < self.performed:
             asked = self.round if self.round_due or self.decision_due else 0
             decision = Decision(self.leader_ballot_num, self.performed, asked, self.collectable)
@@ -209,7 +215,7 @@ class Leader(Section):
 
     @fired("heartbeat")
     def on_heartbeat_timer(self, out: Out) -> None:
-        """Begin a round, and repeat messages that were probably lost."""
+        """Begin a heartbeat round, and resend messages that were probably lost."""
         if not self.active:
             return
         if self.preempted > self.leader_ballot_num and self.confirmed_round() > self.preempted_in:
@@ -225,11 +231,11 @@ class Leader(Section):
             self.send_p1a(out)
 
     def repeat_lost(self, out: Out) -> None:
-        """Resend each overdue P2a to the acceptors that answered a later round without accepting
-        it.
+        """Resend each overdue P2a to the acceptors that have answered a later heartbeat without
+        accepting that P2a.
 
-        For the other acceptors it may still be in flight.  Large commands, and those queued behind
-        them, get more than one heartbeat: copies would only delay them.
+        To the other acceptors it may still be in flight.  Large commands, and those queued behind
+        them, are overdue only after several heartbeats: copies would only delay them.
         """
         a_beat = BYTES_A_MS * self.options.heartbeat_ms
         aged: list[Commander] = []
@@ -245,7 +251,9 @@ class Leader(Section):
         self.commanders = tuple(aged)
 
     def missed(self, commander: Commander) -> list[NodeId]:
-        """Return the acceptors that answered a later round without accepting `commander`'s P2a."""
+        """Return the acceptors that have probably lost the P2a of `commander`: they have answered a
+        later heartbeat without accepting it.
+        """
         return [
             acceptor
             for acceptor in self.peers

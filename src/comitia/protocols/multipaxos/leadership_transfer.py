@@ -1,4 +1,4 @@
-"""Leadership transfer: the leader asks a member to send out a scout, and gives up its lease."""
+"""Leadership transfer: the leader gives up its lease, and asks another member to start phase 1."""
 
 from __future__ import annotations
 
@@ -27,7 +27,8 @@ class LeadershipTransfer(Section):
             self.on_progress(out)
 
     def may_be_told(self, request: Transfer) -> bool:
-        """May the successor take over: is no slot in flight, and has it performed all slots?
+        """May the leader ask its successor to take over now?  It may once no slot is in flight and
+        the successor has performed all decided slots.
 
         A successor that joined recently and still lags would not know yet that it may lead.
         """

@@ -89,7 +89,8 @@ class Membership(Section):
     def end_reconfigure(self, waits: bool, reason: str, out: Out) -> None:
         """Drop the pending membership change.
 
-        It is refused if it has no slot yet; otherwise the next leader determines its outcome.
+        If it has not been proposed for a slot yet, the request is refused with `reason`.  Otherwise
+        the request gets no answer, and the next leader determines its outcome.
         """
         request, self.reconfigure, self.wanted = self.reconfigure, None, None
         if request is not None:
@@ -129,7 +130,10 @@ class Membership(Section):
             self.changed(now, out)
 
     def changed(self, now: Configuration, out: Out) -> None:
-        """Finish a change: `now` is in force, and a majority of it knows all earlier decisions."""
+        """Complete a membership change, now that configuration `now` is in force and a majority of
+        its members knows all earlier decisions: answer the request, and hand over leadership if
+        this member is no voter any more.
+        """
         request, self.reconfigure = self.reconfigure, None
         if request is not None:
             out.answer(request, None)
@@ -142,8 +146,8 @@ class Membership(Section):
     # Removed members may be the only ones that know who the new acceptors are.
 
     def tell_heirs(self, out: Out) -> None:
-        """As a removed member that hears no leader, notify the new acceptors until a quorum
-        answers.
+        """As a removed member that hears from no leader, tell the new configuration's acceptors
+        that they are acceptors now; repeat this until a quorum of them answers.
 
         The leader that completed the change may have died before it notified any of them.
         """

@@ -59,7 +59,9 @@ class PValue(Record):
 
 
 def size_of(pvalue: PValue | None) -> int:
-    """Return the size in bytes of `pvalue`, whose slot was performed."""
+    """Return the size in bytes of the command in `pvalue`.  Use it only for performed slots, whose
+    pvalues are never None.
+    """
     assert pvalue is not None, "what was performed is held until it is collected"
     return len(pvalue.command.value)
 
@@ -67,7 +69,7 @@ def size_of(pvalue: PValue | None) -> int:
 class Snapshot(Record):
     """A snapshot's metadata: it replaces all commands up to `slot`.
 
-    The host stores the state machine's data.
+    The runtime (`Host`) stores the state machine's data.
     """
 
     slot: Slot
@@ -133,7 +135,8 @@ class P2b(Message):
 
 
 class Decision(Message):
-    """Every slot up to `decided` is decided; where this ballot proposed a command, it won.
+    """The leader announces that every slot up to `decided` is decided.  For each of these slots, a
+    command proposed in `ballot_num` is the decided command.
 
     This is also the heartbeat: replicas answer every new `round`.
     """
@@ -146,9 +149,10 @@ class Decision(Message):
 
 
 class Heard(Message):
-    """The answer to heartbeat `round`: the sender knew no later ballot after the round began.
+    """The answer to heartbeat `round`: when it arrived, the sender knew no later ballot than
+    `ballot_num`.
 
-    It has performed all slots up to `performed`.
+    The sender has performed all slots up to `performed`.
     """
 
     ballot_num: Ballot
@@ -191,7 +195,8 @@ class TakeOver(Message):
 
 
 class Inherit(Message):
-    """A removed member that hears no leader notifies the receiver that it is an acceptor now.
+    """Tells the receiver that a membership change has made it an acceptor.  A removed member sends
+    this when it hears from no leader.
 
     The sender has performed all slots up to `performed`.
     """

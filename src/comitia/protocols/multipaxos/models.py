@@ -173,7 +173,9 @@ def _model(
     commands: tuple[int, int],
     member: type[MultiPaxos] = Silent,
 ) -> Model:
-    """Return the model in which only n1 and n2 try a ballot, n1 the first and n2 the second."""
+    """Return a model in which only n1 and n2 try to lead: n1 with a ballot of round 1, and n2 with
+    a ballot of round 2.
+    """
     voters = tuple(range(1, acceptors + 1))
     options = Options(reads="index", window=slots, trailing_slots=0)
     nodes: dict[NodeId, Callable[[], MultiPaxos]] = {

@@ -1,4 +1,6 @@
-"""One member: it combines the roles and sections and determines their order in each turn."""
+"""One member: it combines the mixins that implement the protocol's roles and extensions, and calls
+them in order at the end of each event-loop turn.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +26,7 @@ class MultiPaxos(
     def __init__(self, *args: Any) -> None:
         """Take the arguments of `State`: id, voters, options.
 
-        They are positional; their names may change.
+        Pass them by position, since their names may change.
         """
         super().__init__(*args)
 
@@ -45,7 +47,9 @@ class MultiPaxos(
         self.tell_decided(out)
 
     def may_wait(self, message: Message) -> bool:
-        """May the host handle `message` late?  Only a heartbeat's answer to an idle leader."""
+        """May the runtime delay `message` until this member has other input?  True only for an
+        answer to a heartbeat while this member is an idle leader.
+        """
         return (
             type(message) is Heard
             and message.performed == self.performed

@@ -8,7 +8,9 @@ from comitia.kernel import Record, choose_beat
 
 
 class Options(Record, kw_only=True):
-    """Times are in ms and sizes in bytes.  All members of a cluster should use the same options."""
+    """The protocol's options; times are in ms and sizes in bytes.  All members of a cluster should
+    use the same options.
+    """
 
     lease_ms: int = 300
     """An acceptor that hears a leader promises nothing to others for this long.

@@ -31,7 +31,9 @@ class Reads(Section):
     # The leader.
 
     def begin_lease(self, out: Out) -> None:
-        """Reset the lease and `settled` for a new ballot."""
+        """For a new ballot, drop the lease and clear `settled`: no read is served until this leader
+        has performed all earlier decisions.
+        """
         self.settled = False
         self.lease_given_up = False
         self.forget_lease()
@@ -40,13 +42,15 @@ class Reads(Section):
         self.lease_rounds, self.lease_from = (), None
 
     def measure_lease(self, out: Out) -> None:
-        """Record when a round begins: a lease may count from then."""
+        """Record the time at which a heartbeat round begins: once a majority has answered it, the
+        lease counts from that time.
+        """
         if self.options.reads == "lease":
             # Keep older rounds too: otherwise slow answers would never start a lease.
             self.lease_rounds = (*self.lease_rounds[: ROUNDS - 1], (self.round, out.now))
 
     def confirmed_round(self) -> int:
-        """Return the last round that a majority of every configuration has answered."""
+        """Return the last heartbeat round that a majority of every configuration has answered."""
         return min(map(self.round_of, self.configurations))
 
     def round_of(self, configuration: Configuration) -> int:
@@ -79,7 +83,9 @@ class Reads(Section):
         return 0 <= out.now - self.lease_from < lasts_ms * 1000
 
     def settle(self, out: Out) -> None:
-        """Check whether this leader knows every decision made before its ballot."""
+        """Set `settled` if this leader has performed every command that earlier leaders may have
+        decided; then serve the reads that waited for this.
+        """
         self.settled = self.performed >= max(self.ahead, self.pmax_last) and all(
             map(self.has_promised, self.configurations)
         )
@@ -99,14 +105,18 @@ class Reads(Section):
             out.send(asker, ReadReply(question.lifetime, question.sequence, self.performed))
 
     def begin_wanted_round(self, out: Out) -> None:
-        """At the end of the leader's turn, begin one round for all reads that wait for one."""
+        """At the end of an event-loop turn, begin one heartbeat round if reads wait for a majority
+        to confirm this leader.
+        """
         if not self.settled:
             self.settle(out)
         if self.confirming and self.confirming[-1].round > self.round:
             self.begin_round(out)
 
     def drop_confirming(self, reason: str, out: Out) -> None:
-        """Refuse this member's unconfirmed reads; other members retry with the next leader."""
+        """Drop the reads that wait for a majority to confirm this leader.  Local reads are refused
+        with `reason`; other members retry theirs with the next leader.
+        """
         waiting, self.confirming = self.confirming, ()
         for each in waiting:
             if isinstance(each.question, Read):
@@ -129,7 +139,9 @@ class Reads(Section):
             self.put_question(request)
 
     def ask_leader(self, out: Out) -> None:
-        """At the end of a non-leader's turn, send one ReadRequest for all waiting reads."""
+        """At the end of an event-loop turn, send the leader one ReadRequest for all reads that wait
+        on this member.
+        """
         leader = self.leader
         if leader is None or not self.questions:
             return
@@ -140,7 +152,9 @@ class Reads(Section):
 
     @fired("reads")
     def on_reads_timer(self, out: Out) -> None:
-        """Repeat the ReadRequest at the end of this turn: it or its reply may have been lost."""
+        """Repeat the ReadRequest at the end of this event-loop turn: it or its reply may have been
+        lost.
+        """
         self.asked_of = None
 
     def confirm_questions(self, out: Out) -> None:

@@ -1,9 +1,9 @@
 """Replicas: figure 1 of PMMC.  A replica performs the decided commands, slot by slot.
 
-`slot_in` belongs to the leader here, since the host sends clients' commands to it alone.  A leader
-announces decisions as one number: every slot up to `decided` is decided, and where its ballot
-proposed a command, that is the decision.  A replica that accepted them needs no more; another one
-asks for them.
+`slot_in` belongs to the leader here, since the runtime (`Host`) sends clients' commands to it
+alone.  A leader announces decisions as one number: every slot up to `decided` is decided, and where
+its ballot proposed a command, that is the decision.  A replica that accepted them needs no more;
+another one asks for them.
 """
 
 from __future__ import annotations
@@ -92,7 +92,9 @@ class Performer(Section):
 
     @fired("catch_up")
     def on_catch_up_timer(self, out: Out) -> None:
-        """CatchUp timed out: let the next heartbeat, or the scout, ask again."""
+        """A CatchUp request has timed out: allow a new one, which the next heartbeat or the running
+        phase 1 will trigger.
+        """
         self.catching_up = False
         if self.scouting:
             self.try_adopt(out)

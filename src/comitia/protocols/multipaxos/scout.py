@@ -22,7 +22,9 @@ class Scout(Section):
 
     @fired("patience")
     def on_patience_timer(self, out: Out) -> None:
-        """Try to lead: no leader was heard, or the scout got no majority in time."""
+        """The election timer has fired: try to lead, because no leader was heard or phase 1 got no
+        majority in time.
+        """
         self.patient = False
         if self.active:
             return
@@ -32,7 +34,10 @@ class Scout(Section):
             self.tell_heirs(out)
 
     def stand(self, given_up: Ballot, out: Out) -> None:
-        """Send out a scout with a ballot higher than all that this member has seen."""
+        """Start phase 1 (a scout, in PMMC) with a ballot higher than all that this member has seen.
+
+        `given_up` is the ballot whose leader has handed over and so waived its lease, or ZERO.
+        """
         seen = max(self.ballot_num, self.leader_ballot_num, self.preempted)
         self.step_down("a new ballot begins", out)
         self.leader_ballot_num = seen.next(self.id)
@@ -61,7 +66,9 @@ class Scout(Section):
 
     @received(P1b)
     def on_p1b(self, src: NodeId, message: P1b, out: Out) -> None:
-        """Count a promise once, for the ballot it was given to and the slots it covers."""
+        """Count an acceptor's promise for the current ballot, once, and keep for each slot the
+        reported pvalue with the highest ballot.
+        """
         if (
             message.ballot_num != self.leader_ballot_num
             or message.first > self.scout_first
@@ -93,7 +100,9 @@ class Scout(Section):
         return self.is_enough(configuration, self.promised)
 
     def is_enough(self, configuration: Configuration, promised: frozenset[NodeId]) -> bool:
-        """Do the promises of `promised` ensure that every chosen command is reported?"""
+        """Are the acceptors in `promised` a read quorum of `configuration`, so that their promises
+        report every chosen command?
+        """
         return configuration.quorum.is_read_quorum(promised)
 
     def try_adopt(self, out: Out) -> None:

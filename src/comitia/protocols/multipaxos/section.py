@@ -1,4 +1,6 @@
-"""The methods by which roles and sections call each other, grouped by the implementing file."""
+"""Declares the methods by which the protocol's mixins (`Section` subclasses) call each other,
+grouped by the file that implements them.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +12,9 @@ from comitia.protocols.multipaxos.state import State
 
 
 class Section(State, ABC):
-    """The base of every section: sections share the state, and none imports another."""
+    """The base of the mixins that each implement one part of the protocol.  They share the node's
+    state, and call each other through the methods declared here instead of importing each other.
+    """
 
     # acceptor.py
 
@@ -62,7 +66,9 @@ class Section(State, ABC):
 
     @abstractmethod
     def stand(self, given_up: Ballot, out: Out) -> None:
-        """Send out a scout with a new ballot."""
+        """Start phase 1 with a new ballot.  `given_up` is the ballot whose leader has waived its
+        lease, or ZERO.
+        """
 
     @abstractmethod
     def send_p1a(self, out: Out) -> None:
@@ -104,7 +110,9 @@ class Section(State, ABC):
 
     @abstractmethod
     def begin_lease(self, out: Out) -> None:
-        """Reset the lease and `settled` for a new ballot."""
+        """For a new ballot, drop the lease and clear `settled`: no read is served until this leader
+        has performed all earlier decisions.
+        """
 
     @abstractmethod
     def forget_lease(self) -> None:
@@ -112,21 +120,25 @@ class Section(State, ABC):
 
     @abstractmethod
     def measure_lease(self, out: Out) -> None:
-        """Record when a round begins: a lease may count from then."""
+        """Record the time at which a heartbeat round begins: once a majority has answered it, the
+        lease counts from that time.
+        """
 
     @abstractmethod
     def confirmed_round(self) -> int:
-        """Return the last round that a majority of every configuration has answered."""
+        """Return the last heartbeat round that a majority of every configuration has answered."""
 
     @abstractmethod
     def on_round(self, out: Out, before: int = 0) -> None:
-        """Renew the lease and serve waiting reads; until now a majority had answered round
-        `before`.
+        """Renew the lease and serve waiting reads, after a replica has answered a later heartbeat
+        round.  `before` is the last round that a majority had answered until now.
         """
 
     @abstractmethod
     def confirm_questions(self, out: Out) -> None:
-        """As the new leader, confirm the reads that were waiting for a leader's answer."""
+        """As the new leader, handle the local reads that were waiting for the previous leader's
+        answer.
+        """
 
     @abstractmethod
     def drop_confirming(self, reason: str, out: Out) -> None:
@@ -148,7 +160,9 @@ class Section(State, ABC):
 
     @abstractmethod
     def tell_heirs(self, out: Out) -> None:
-        """As a removed member that hears no leader, notify the new acceptors of their role."""
+        """As a removed member that hears from no leader, tell the new configuration's acceptors
+        that they are acceptors now.
+        """
 
     # leadership_transfer.py
 

@@ -46,7 +46,7 @@ class Commander(Record):
 
 
 class Confirming(Record):
-    """A read that may be answered once a majority has answered `round`."""
+    """A waiting read, which may be answered once a majority has answered heartbeat `round`."""
 
     round: int
     asker: NodeId
@@ -171,7 +171,9 @@ class State(Replica):
         return self.slot_out - 1
 
     def config_at(self, slot: Slot) -> Configuration:
-        """Return the configuration that decides `slot`; certain only below slot_out + WINDOW."""
+        """Return the configuration that decides `slot`.  From slot_out + WINDOW on, a membership
+        change that is not performed yet may still alter the result.
+        """
         for configuration in reversed(self.configurations):
             if configuration.since <= slot:
                 return configuration
@@ -179,12 +181,16 @@ class State(Replica):
 
     @property
     def audience(self) -> tuple[NodeId, ...]:
-        """All other present and future members, ascending."""
+        """The ids of all other members of the current and the upcoming configurations,
+        ascending.
+        """
         return tuple(sorted({n for c in self.electorates for n in c.members} - {self.id}))
 
     @property
     def electorates(self) -> tuple[Configuration, ...]:
-        """The configurations whose promises a leader needs: present, future and wanted ones."""
+        """The configurations whose promises a leader needs: the current one, those that are decided
+        but not in force yet, and one that is requested but not decided yet.
+        """
         return self.configurations if self.wanted is None else (*self.configurations, self.wanted)
 
     def may_lead(self) -> bool:

@@ -36,7 +36,9 @@ def _by_value(votes: Iterable[Vote]) -> dict[Value, set[NodeId]]:
 
 
 def chosen(votes: Iterable[Vote], system: QuorumSystem) -> Value | None:
-    """Return the value that `votes`, all of one round, have chosen."""
+    """Return the value that a write quorum has voted for in `votes`, which are all of one round;
+    None if there is no such value.
+    """
     for value, voters in _by_value(votes).items():
         if system.is_write_quorum(voters):
             return value
@@ -74,6 +76,8 @@ def pick(reports: frozenset[Vote], fast: QuorumSystem) -> Value | None:
 
 
 def favourite(reports: Iterable[Vote]) -> Value | None:
-    """Return the value with the most votes; it was proposed, so the coordinator may pick it."""
+    """Return the value with the most votes in `reports`, or None if there are no votes.  Some
+    proposer has proposed it, so a coordinator that is free to choose may pick it.
+    """
     by_value = _by_value(reports)
     return max(by_value, key=lambda value: len(by_value[value]), default=None)

@@ -25,10 +25,10 @@ Clients that check f + 1 equal replies are in `comitia.bft`.
 
 **Left out**: COMMITs that travel with later messages instead of their own (TOCS).
 
-**Differs**: a replica acts as the client for its host's proposals, and signs them.  Checkpoints
-compare a digest of all batches, which determine the state machine's state.  A replica that lags
-receives batches with the COMMITs that prove them, or a whole snapshot of which each piece is
-proved, instead of only the changed pages.  VIEW-CHANGE carries the batches and not only their
+**Differs**: a replica acts as the client for the commands proposed on its own node, and signs them.
+Checkpoints compare a digest of all batches, which determine the state machine's state.  A replica
+that lags receives batches with the COMMITs that prove them, or a whole snapshot of which each piece
+is proved, instead of only the changed pages.  VIEW-CHANGE carries the batches and not only their
 digests.  A primary uses the lower half of its window; if a large batch does not fit there, it
 proposes null requests up to the next checkpoint.
 """

@@ -58,7 +58,9 @@ class Authenticators(Section):
     # Which batches are committed.
 
     def hear_committed(self, src: NodeId, message: CatchUp, out: Out) -> None:
-        """Execute batches that f + 1 replicas report as committed, or that are proved."""
+        """Execute the batches in a `CatchUp` that f + 1 replicas have reported as committed, or
+        that come with a commit certificate.
+        """
         now, believed = self.executed.sequence, [members for members, _ in self.believed]
         for committed in message.committed:
             number = committed.commits[0].sequence if committed.commits else 0
@@ -79,8 +81,10 @@ class Authenticators(Section):
         self.execute_committed(out)
 
     def vote_again(self, to: NodeId, message: Status, out: Out) -> None:
-        """Repeat to `to`, which is stuck, the votes for batches that are not stable yet: perhaps
-        only this replica has executed them.
+        """Resend this replica's votes to the stuck replica `to`, for the batches above the stable
+        checkpoint that `to` has not executed.
+
+        Perhaps only this replica has executed them, so that `to` cannot get f + 1 reports.
         """
         for number, proposal in self.accepted.items():
             chosen = proposal.pre_prepare
@@ -113,7 +117,9 @@ class Authenticators(Section):
         return self.shown(vote) if chosen.sequence <= self.executed.sequence + 1 else None
 
     def commit_next(self, out: Out) -> None:
-        """A batch was executed: send the COMMIT for the next one, if it waited for that."""
+        """After a batch was executed, send the COMMIT for the next batch if it was held back
+        because that batch may end the configuration.
+        """
         proof = self.prepared.get(self.executed.sequence + 1) if self.by_macs else None
         if proof is None or not self.entered or proof.pre_prepare.view != self.view:
             return
@@ -134,11 +140,14 @@ class Authenticators(Section):
             out.send(src, replace(votes[0], replica=self.id))
 
     def stable_at(self, sequence: int) -> Stable:
-        """Return a checkpoint that is known to be stable, without the digest of its state."""
+        """Return a `Stable` for the checkpoint at `sequence`, which is known to be stable.  It has
+        no proof and no digest of the state.
+        """
         return Stable((Checkpoint(sequence, b"", self.id),) if sequence else ())
 
     def forget_prepared(self) -> None:
-        """Forget prepared batches only where a quorum reports them as stable.
+        """Forget the prepared batches up to the latest checkpoint that this replica and a quorum
+        report as stable.
 
         The next view continues from a checkpoint that f + 1 replicas call stable, and needs a
         quorum that reports all batches prepared since (`view_change_macs.py`).  A replica that

@@ -149,7 +149,9 @@ class Liar(PbftReplica):
         return batch[:-1] if self.below(2) or len(batch) < 2 else batch[::-1]
 
     def propose(self, chosen: PrePrepare, batch: Batch) -> Proposal:
-        """Return the same PRE-PREPARE for another batch."""
+        """Return a proposal with the view and sequence number of `chosen`, but for `batch`
+        instead.
+        """
         return Proposal(self.signed(replace(chosen, digest=digest(batch))), batch)
 
 
@@ -202,7 +204,9 @@ class Mouth(Out):
 
 
 class Whisper(Mouth):
-    """A twin's output: messages reach only the deceived members and the twin itself."""
+    """The output of a twin: the second replica that a Byzantine node runs under its own identity.
+    The twin's messages reach only the twin itself and the members chosen by `Liar.is_deceived`.
+    """
 
     def send(self, to: NodeId, message: Message) -> None:
         twin = self.liar.twin
@@ -219,16 +223,24 @@ class Whisper(Mouth):
         self.out.cancel_timer(TWIN + timer)
 
     def send_snapshot(self, to: NodeId, message: Message) -> None:
-        """Do nothing: a twin has no host of its own."""
+        """Do nothing: the second replica of a Byzantine node has no state machine and no
+        snapshots.
+        """
 
     def install(self, slot: Slot) -> None:
-        """Do nothing: a twin has no host of its own."""
+        """Do nothing: the second replica of a Byzantine node has no state machine and no
+        snapshots.
+        """
 
     def keep(self, slot: Slot) -> None:
-        """Do nothing: a twin has no host of its own."""
+        """Do nothing: the second replica of a Byzantine node has no state machine and no
+        snapshots.
+        """
 
     def deliver(self, slot: Slot, value: bytes) -> None:
-        """Do nothing: a twin has no host of its own."""
+        """Do nothing: the second replica of a Byzantine node has no state machine and no
+        snapshots.
+        """
 
 
 # The attacks: each returns the messages that `to` receives in place of `message`.

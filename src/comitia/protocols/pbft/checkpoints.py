@@ -1,8 +1,8 @@
 """Execution, checkpoints and garbage collection: sections 4.2 and 4.3.
 
-The host runs the state machine and supplies no digest of it.  But the batches determine its state,
-so a digest of all batches replaces one of the state; it also covers the table of executed
-timestamps.
+The runtime (`Host`) runs the state machine and supplies no digest of it.  But the batches determine
+its state, so a digest of all batches replaces one of the state; it also covers the table of
+executed timestamps.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ class Checkpoints(Section):
     """Executes batches, takes checkpoints, and discards batches that are no longer needed."""
 
     def perform(self, committed: Committed, out: Out) -> None:
-        """Execute the next batch, which `committed` proves to be the next."""
+        """Execute the batch in `committed`, a commit certificate for the next sequence number."""
         self.confirm(committed, out)
         self.unwritten += (committed,)
         epoch = self.configuration.epoch
@@ -27,7 +27,9 @@ class Checkpoints(Section):
             self.begin_configuration(out)
 
     def hand_over(self, committed: Committed, out: Out) -> None:
-        """Deliver the batch's new operations to the host, and answer the reads ordered in it."""
+        """Deliver the batch's new operations to the state machine, and answer the reads ordered in
+        it.
+        """
         slot = self.executed.slot
         executed, new = execute(self.executed, committed.batch)
         self.adopt(self.with_wishes(executed, new))
@@ -53,11 +55,11 @@ class Checkpoints(Section):
         return due or self.has_ended
 
     def keep_state(self, out: Out) -> None:
-        """Ask the host for a snapshot if enough bytes were executed since the last one, or if a
-        configuration has ended, since new members then need one.
+        """Ask the runtime (`Host`) for a snapshot if enough bytes were executed since the last one,
+        or if a configuration has ended, since new members then need one.
 
         The other replicas do so at the same checkpoint, since the executed batches determine it.
-        `snapshot_schedule.py` handles hosts that are still writing.
+        `snapshot_schedule.py` handles replicas that are still writing an earlier snapshot.
         """
         if not self.pass_moment():
             return
@@ -70,7 +72,9 @@ class Checkpoints(Section):
             out.keep(now.slot)
 
     def pass_moment(self) -> bool:
-        """If a snapshot is due at this checkpoint, record that in `moments` and return True."""
+        """Return whether a snapshot is due at this checkpoint; if so, record the checkpoint in the
+        snapshot schedule (`moments`).
+        """
         now = self.executed
         large = now.weight >= self.options.snapshot_bytes or self.has_ended
         if not large or now.slot == now.kept:
@@ -80,10 +84,11 @@ class Checkpoints(Section):
         return True
 
     def execute_again(self, out: Out) -> None:
-        """After a restart: deliver the batches in the archive.
+        """After a restart, deliver the executed batches that are stored on disk (`archive`) to the
+        state machine again.
 
-        They all come at once, and the host has time for only one snapshot: so choose
-        that one first.
+        They all come at once, so there is time to write only one of the snapshots that fall due
+        among them.  A first pass over the batches chooses that snapshot.
         """
         self.adopt(self.base)
         self.moments = begun = self.moments.after(self.base.slot)
@@ -101,8 +106,8 @@ class Checkpoints(Section):
         self.resumed = None
 
     def answer_asked(self, timestamp: int, slot: int, out: Out) -> None:
-        """Answer the reads that the empty request `timestamp` ordered: they may be served at
-        `slot`.
+        """Answer the reads that waited for this replica's empty request with `timestamp` to be
+        executed: they may be served at `slot`.
         """
         for asked, question in self.asked:
             if asked == timestamp:
@@ -143,10 +148,10 @@ class Checkpoints(Section):
             self.stabilise(message)
 
     def stabilise(self, stable: Stable) -> None:
-        """Section 4.3: discard everything up to a stable checkpoint.
+        """Section 4.3: adopt the checkpoint `stable`, and discard the proposals and votes up to it.
 
-        Only once this replica has reached it: until then it may need the batches that it holds, and
-        others repeat the proof to replicas that lag (`CatchingUp`).
+        Does nothing if this replica has not executed that far: it may still need the batches that
+        it holds, and other replicas repeat the checkpoint's proof to one that lags (`CatchingUp`).
         """
         if not self.low < stable.sequence <= self.executed.sequence:
             return

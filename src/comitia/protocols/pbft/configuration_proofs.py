@@ -23,13 +23,15 @@ class Successions(Section):
 
     @property
     def is_proved(self) -> bool:
-        """Can this replica prove its configuration to one that knows the previous one?"""
+        """Does this replica hold the signatures that prove its current configuration to a replica
+        that knows only the previous configuration?
+        """
         return len(self.lineage) >= self.configuration.epoch or self.former is None
 
     @property
     def believed(self) -> tuple[tuple[tuple[NodeId, ...], Keys], ...]:
-        """The configurations, as members and keys, in which this replica trusts f + 1 matching
-        votes: its own, and the latest one that the lineage proves.
+        """The configurations from whose members this replica trusts f + 1 matching votes, each as
+        (members, keys): its current one, and the latest proved one if that is newer.
         """
         present = self.members, self.keys
         if len(self.lineage) <= self.configuration.epoch:
@@ -44,7 +46,9 @@ class Successions(Section):
         return self.proved(epoch - 1) if 0 < epoch <= len(self.lineage) + 1 else None
 
     def proved(self, epoch: int) -> Configuration:
-        """Return configuration number `epoch`, which is the first or in the lineage."""
+        """Return configuration number `epoch`: the initial one for 0, otherwise one whose proof is
+        stored in `lineage`.
+        """
         return self.lineage[epoch - 1][0].configuration if epoch else Configuration()
 
     def is_succession(self, votes: tuple[Succession, ...], before: Configuration) -> bool:
@@ -61,7 +65,9 @@ class Successions(Section):
         )
 
     def tell_succession(self, out: Out) -> None:
-        """Broadcast a signed SUCCESSION for the current configuration, until it is proved here."""
+        """As a member of the previous configuration, broadcast a signed SUCCESSION that names the
+        current one, unless this replica already holds its proof.
+        """
         before = self.former
         if before is None or self.is_proved:
             return
@@ -89,7 +95,9 @@ class Successions(Section):
         return vote.replica in (before.members or self.founders) and self.is_signed_by(keys, vote)
 
     def send_lineage(self, src: NodeId, message: Status, out: Out) -> None:
-        """Send `src` the lineage if it may have missed changes."""
+        """Send `src` the proofs of all membership changes, if its STATUS shows an outdated
+        configuration.
+        """
         if message.view // VIEWS < min(self.configuration.epoch, len(self.lineage)):
             out.send(src, Lineage(self.lineage))
 

@@ -42,17 +42,20 @@ class Rejoining(Section):
     """Lets a replica that has lost its disk take part again, with the help of the others."""
 
     def may_enter(self, view: int) -> bool:
-        """Is `view` later than any in which this replica can have voted, or has left?"""
+        """May this replica enter `view`?  After losing its disk, it may only if `view` is later
+        than every view that it can have voted in or left before.
+        """
         if not self.forgotten:
             return True
         told = sorted(self.views_told.values())
         return len(told) >= self.quorum and view > told[self.quorum - 1]
 
     def hear_of_view(self, src: NodeId, message: Status, out: Out) -> None:
-        """Begin a new view for a replica that cannot take part in this one, and lacks nothing else.
+        """Start a view change if `src` is up to date but cannot take part in the current view.  If
+        this replica has lost its own disk, only record the view that `src` reports.
 
-        Such a replica has lost its disk, or has left this view alone.  Without it the next crash
-        would stop the others until they had found a common view.
+        `src` cannot take part if it has lost its disk, or is the only one to have left this view.
+        While it is out, the next crash would stop the others until they had found a common view.
         """
         if self.forgotten:
             if not message.forgotten and src not in self.views_told:

@@ -44,12 +44,14 @@ _decode = msgspec.msgpack.Decoder(Wish).decode
 
 
 def operation_of(wish: Wish) -> bytes:
-    """Return the operation by which a member requests `wish`."""
+    """Encode `wish`, a member's request for a membership change, as an operation for the log."""
     return WISH + _encode(wish)
 
 
 def wish_in(operation: bytes) -> Wish | None:
-    """Return the wish in `operation`, if it is a change of membership."""
+    """Decode the request for a membership change in `operation`; None if it is any other
+    operation.
+    """
     try:
         return _decode(operation.removeprefix(WISH)) if operation.startswith(WISH) else None
     except msgspec.MsgspecError:
@@ -82,7 +84,8 @@ class Membership(Section):
     def begin_configuration(self, out: Out) -> None:
         """Switch to the new configuration, discarding the old members' votes and proposals.
 
-        A replica that has lost its disk may have been in this view before: it enters a later one.
+        A replica that has lost its disk does not enter the configuration's first view, since it may
+        have voted there before the loss; it enters a later view.
         """
         self.view = self.configuration.epoch * VIEWS
         self.entered, self.new_view, self.told = not self.forgotten, None, None
@@ -128,7 +131,9 @@ class Membership(Section):
             self.guests = self.guests.set(src, message.executed)
 
     def cold(self, members: tuple[NodeId, ...]) -> tuple[NodeId, ...]:
-        """Return the newcomers that have not answered yet, or lag."""
+        """Return those of `members` that are not in the cluster yet, and have either not reported
+        their progress or lag by more than a window.
+        """
         warm = self.executed.sequence - self.options.window
         newcomers = [id for id in members if id not in self.members]
         return tuple(id for id in newcomers if self.guests.get(id, -1) < max(warm, 0))
@@ -159,7 +164,9 @@ class Membership(Section):
             out.set_timer("members", after=(PATIENCE_MS, PATIENCE_MS))
 
     def see_change_through(self, out: Out) -> None:
-        """At the end of a turn, advance the membership change that the operator requested."""
+        """At the end of an event-loop turn, advance the membership change that the operator
+        requested.
+        """
         request = self.reconfigure
         if request is None:
             return
@@ -188,7 +195,7 @@ class Membership(Section):
         self.ask_for(operation_of(wish))
 
     def has_wished(self, wish: Wish) -> bool:
-        """Is `wish` the last one that this member has made?"""
+        """Is `wish` this member's latest executed request for a membership change?"""
         return dict(self.configuration.wishes).get(self.id) == digest(wish)
 
     def end_change(self, out: Out) -> None:
@@ -197,9 +204,10 @@ class Membership(Section):
 
     @fired("members")
     def on_members_timer(self, out: Out) -> None:
-        """Time out a membership change, and withdraw a wish that no other member shares.
+        """Time out a membership change, and withdraw this member's request for it if no other
+        member has made the same request.
 
-        Otherwise a Byzantine node could support that wish long afterwards.
+        Otherwise a Byzantine node could support that request long afterwards.
         """
         request, wished = self.reconfigure, self.wished
         if request is None:

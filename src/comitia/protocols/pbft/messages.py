@@ -83,7 +83,7 @@ class PrePrepare(Message):
 
 
 class Proposal(Message):
-    """A PRE-PREPARE with its batch, m."""
+    """A PRE-PREPARE together with the batch of requests that it orders (the paper's m)."""
 
     pre_prepare: PrePrepare
     batch: Batch
@@ -143,7 +143,9 @@ class Configuration(Record):
 
 
 class Executed(Record):
-    """The state that all replicas share after executing a sequence number."""
+    """The protocol state after executing all batches up to `sequence`; it is the same on all
+    correct replicas.
+    """
 
     sequence: int = 0
     slot: int = 0
@@ -214,9 +216,9 @@ class State(Message):
 
 
 class Wish(Record):
-    """A member's request to change the membership after configuration `epoch`.
+    """A member's request to replace configuration number `epoch` by one with these `members`.
 
-    Empty `members` withdraw its earlier request.
+    With no `members`, it withdraws that member's earlier request.
     """
 
     epoch: int
@@ -305,7 +307,9 @@ class UnsignedNewView(Message):
 
 
 def carried_by(view_changes: Iterable[ViewChange | UnsignedViewChange]) -> int:
-    """Return the size of the batches in `view_changes`, which NEW-VIEW repeats."""
+    """Return the total size in bytes of the prepared batches in `view_changes`; a NEW-VIEW has to
+    carry all of them.
+    """
     return sum(weight_of(proof.batch) for each in view_changes for proof in each.prepared)
 
 
@@ -313,9 +317,9 @@ def carried_by(view_changes: Iterable[ViewChange | UnsignedViewChange]) -> int:
 
 
 class Status(Message):
-    """The sender's progress, from which others see what it lacks.
+    """STATUS: the sender's progress, from which other replicas see what it lacks.
 
-    It counts for its sender only.
+    It proves nothing about any replica but its sender.
     """
 
     view: int

@@ -81,7 +81,7 @@ class Remaining(Bounded):
         return {2: (3,), 3: (2,)}.get(self.id, ())
 
     def tell_succession(self, out: Out) -> None:
-        """Send nothing: no member is away."""
+        """Send nothing: in this model no replica misses a membership change."""
 
 
 class Traitor(Bounded):

@@ -1,9 +1,9 @@
 """The normal case: section 4.2.  The primary orders requests, and a quorum votes in two rounds.
 
-All requests of a turn go into one batch, and several batches are in flight at once.  A replica
-counts its own votes in the step that casts them, since all resulting messages wait for the disk
-together with the votes.  So a replica that learns late of a batch, together with the others' votes,
-handles all of it in one turn.
+All requests of an event-loop turn go into one batch, and several batches are in flight at once.  A
+replica counts its own votes in the step that casts them, since all resulting messages wait for the
+disk together with the votes.  So a replica that learns late of a batch, together with the others'
+votes, handles all of it in one turn.
 """
 
 from __future__ import annotations
@@ -41,7 +41,9 @@ class NormalCase(Section):
     # The primary.
 
     def order(self, out: Out) -> None:
-        """At the end of the primary's turn, send PRE-PREPAREs for the queued requests."""
+        """At the end of the primary's event-loop turn, send PRE-PREPAREs for the queued
+        requests.
+        """
         self.last = max(self.last, self.executed.sequence)
         while self.queue and self.is_primary and self.may_order():
             batch = self.next_batch()
@@ -68,9 +70,10 @@ class NormalCase(Section):
         return self.last == self.executed.sequence or not self.accepted[self.last].batch
 
     def may_order(self) -> bool:
-        """May the primary order another batch?  It uses only the window's lower half (4.3).
+        """May the primary order another batch?  It uses only the lower half of the window between
+        the water marks (section 4.3).
 
-        Other replicas may have a lower h, and would drop batches above their window.
+        Other replicas may have a lower water mark h, and would drop batches above their window.
         """
         under_way = self.last - self.executed.sequence
         room = self.last < self.low + self.options.window // 2
@@ -132,7 +135,11 @@ class NormalCase(Section):
             self.check(message.sequence, out)
 
     def may_wait(self, message: Message) -> bool:
-        """May the host handle `message` late?  Early or late votes may, and routine STATUS."""
+        """May the runtime delay `message` until this replica has other input?
+
+        True for a vote that comes too early or too late to complete a quorum, and for the STATUS of
+        a replica that is not stuck.
+        """
         if not isinstance(message, Prepare | Commit):
             return isinstance(message, Status) and not message.stuck
         number, proof = message.sequence, self.prepared.get(message.sequence)

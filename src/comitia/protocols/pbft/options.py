@@ -6,8 +6,9 @@ from comitia.kernel import Record
 
 
 class Options(Record, kw_only=True):
-    """Times are in ms and sizes in bytes.  All members must run with equal `checkpoint_every`,
-    `window`, `snapshot_bytes`, `members_ask`, `cluster`, `epoch` and, for ever, `authenticator`.
+    """The protocol's options; times are in ms and sizes in bytes.  All members must run with equal
+    `checkpoint_every`, `window`, `snapshot_bytes`, `members_ask`, `cluster`, `epoch` and, for ever,
+    `authenticator`.
     """
 
     cluster: str = "comitia"

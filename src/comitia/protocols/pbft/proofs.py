@@ -42,7 +42,9 @@ class Proofs(State):
         )
 
     def proof_of(self, votes: tuple[V, ...], needed: int) -> tuple[V, ...]:
-        """Return the `votes` to store: a certificate, or one vote if they are unsigned (MACs)."""
+        """Return those of `votes` that are worth storing: `needed` signed votes, which form a
+        certificate, or a single vote if they are unsigned (MACs) and so prove nothing to others.
+        """
         provable = not self.by_macs or all(vote.signature for vote in votes)
         return votes[: needed if provable else 1]
 
@@ -104,12 +106,13 @@ class Proofs(State):
         )
 
     def choose(self, view_changes: tuple[ViewChange, ...]) -> tuple[Stable, tuple[Batch, ...]]:
-        """Section 4.4: return checkpoint min-s and the batches of O, from min-s + 1 to max-s.
+        """Section 4.4: return the latest stable checkpoint in `view_changes` (min-s), and the
+        batches that the new view must propose again (O), for sequence numbers min-s + 1 to max-s.
 
         A batch that may have committed has prepared at a quorum, and one correct member of that
-        quorum has sent a VIEW-CHANGE here.  It reports the latest view in which a batch prepared,
-        since an earlier one may have been replaced.  Where no batch prepared, none can have
-        committed, and the null request takes the place.
+        quorum has sent one of these VIEW-CHANGEs.  For each sequence number the batch that prepared
+        in the latest view is taken, since a batch of an earlier view may have been replaced.  Where
+        no batch prepared, no batch can have committed, and the null request takes the place.
         """
         stable = max(
             (message.stable for message in view_changes), key=lambda stable: stable.sequence

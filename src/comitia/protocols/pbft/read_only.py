@@ -46,7 +46,7 @@ class ReadOnlyRequests(Section):
             self.looks += ((self.known, request),)
 
     def answer_read_only(self, out: Out) -> None:
-        """At the end of a turn, answer the reads whose batches are now executed."""
+        """At the end of an event-loop turn, answer the reads whose batches are now executed."""
         if not self.looks:
             return
         now, waiting = self.executed, []

@@ -1,7 +1,8 @@
 """Sections 4.1 and 4.5.2: requests, and how long replicas wait for them.
 
-A replica acts as the client for its host's proposals: it signs the request and sends it to all
-replicas.  Every replica that knows of a request waits for its execution, but not for ever.
+A replica acts as the client for the commands proposed on its own node: it signs the request and
+sends it to all replicas.  Every replica that knows of a request waits for its execution, but not
+for ever.
 
 **Differs** from the paper in that all replicas receive a request at first, not only the primary: if
 the primary is dead, the others have already begun to wait.
@@ -27,7 +28,11 @@ class Requests(Section):
 
     @property
     def is_full(self) -> bool:
-        """Would another request make other replicas forget this one's oldest?"""
+        """Has this replica reached its limit of own requests in flight?
+
+        Replicas remember only CLIENT_WINDOW timestamps of each client, so after one more request
+        they could mistake its oldest waiting request for an executed one.
+        """
         own = [timestamp for client, timestamp in self.waiting if client == self.id]
         return bool(own) and self.timestamp + 1 - min(own) >= CLIENT_WINDOW
 
@@ -73,7 +78,9 @@ class Requests(Section):
             self.question_due = True
 
     def send_requests(self, out: Out) -> None:
-        """At the end of a turn, send this replica's new requests, and one empty one for reads."""
+        """At the end of an event-loop turn, send this replica's new requests to the others.  If
+        reads wait, add one empty request, which gives them a position in the order.
+        """
         if self.question_due and not self.is_full:
             self.question_due = False
             self.ask_for(b"")
@@ -111,7 +118,9 @@ class Requests(Section):
         return tuple(request for _, request in sorted(self.waiting.values(), key=_arrival))
 
     def queue_again(self) -> None:
-        """In a new view, queue again the waiting requests that its first batches do not contain."""
+        """In a new view, queue the waiting requests for ordering again, except those in the batches
+        that the view has carried over.
+        """
         placed = {
             (request.client, request.timestamp)
             for _, proposal in self.accepted.items()
@@ -140,17 +149,18 @@ class Requests(Section):
     # Section 4.5.2: the timer.
 
     def patience(self, weight: int = 0) -> tuple[int, int]:
-        """Return the timeout: it doubles with each view until a batch is executed, and grows with
-        the `weight` in bytes that is in flight.
+        """Return the timeout for a request or a view change.  It doubles with each view change
+        until a batch is executed, and grows with `weight`, the bytes in flight.
         """
         doublings = min(self.failures, self.options.most_doublings)
         after = (self.options.view_change_timeout_ms << doublings) + weight // BYTES_A_MS
         return after, after
 
     def be_patient(self, out: Out) -> None:
-        """Run the timer for the request that has waited longest, and for no other.
+        """Run the view change timer for the request that has waited longest, and for no other.
 
-        If every execution restarted it, a primary could serve some clients and never the others.
+        If every executed request restarted the timer, a primary could serve some clients and never
+        the others.
         """
         if not self.entered:
             return

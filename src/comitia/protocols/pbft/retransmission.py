@@ -88,11 +88,15 @@ class CatchingUp(Section):
         return others[self.ticks // SOURCE_TICKS % len(others)]
 
     def beats(self, weight: int) -> int:
-        """Return how many ticks `weight` bytes may take to arrive."""
+        """Return how many ticks of the status timer a message of `weight` bytes may take to
+        arrive.
+        """
         return min(1 + weight // (BYTES_A_MS * self.options.status_ms), LONGEST_BEATS)
 
     def is_time(self, weight: int) -> bool:
-        """Should a message of `weight` bytes be resent at this tick?  Large ones go less often."""
+        """Should a message of `weight` bytes be resent at this tick of the status timer?  Large
+        messages are resent less often.
+        """
         return self.ticks % self.beats(weight) == 0
 
     def is_overdue(self, arrival: int, weight: int) -> bool:
@@ -127,12 +131,12 @@ class CatchingUp(Section):
                 self.send_commit(chosen, out)
 
     def remind(self, out: Out) -> None:
-        """Section 4.1: a waiting client sends its request to all replicas, and they pass it
-        to the primary.
+        """Section 4.1: resend overdue requests.  This replica's own go to all replicas; those of
+        other clients are forwarded to the primary.
 
-        They do so even if the primary sent it to them, because a Byzantine client may have sent it
-        to only some replicas.  A replica that alone has left the view has no primary for its own
-        requests, while the others continue.
+        A request is forwarded even if it came from the primary, because a Byzantine client may have
+        sent it to only some replicas.  Own requests go to all because a replica that alone has left
+        the view has no primary, while the others continue.
         """
         passes_on, told = self.entered and not self.is_primary, 0
         for arrival, request in sorted(self.waiting.values(), key=lambda item: item[0]):

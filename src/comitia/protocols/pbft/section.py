@@ -1,4 +1,6 @@
-"""The methods by which sections call each other, grouped by the file that implements them."""
+"""Declares the methods by which the protocol's mixins (`Section` subclasses) call each other,
+grouped by the file that implements them.
+"""
 
 from __future__ import annotations
 
@@ -24,19 +26,26 @@ from comitia.protocols.pbft.proofs import Proofs
 
 
 class Section(Proofs, ABC):
-    """The base of every section: sections share the state and the checks of proofs, and none
-    imports another.
+    """The base of the mixins that each implement one part of the protocol.  They share the
+    replica's state and the checks of proofs, and call each other through the methods declared here
+    instead of importing each other.
     """
 
     # requests.py
 
     @abstractmethod
     def begin_life(self, lives: int = 1) -> None:
-        """Use later timestamps than ever before, even if up to `lives` starts are forgotten."""
+        """At a start, advance the restart counter by `lives`, so that this replica's requests get
+        later timestamps than ever before.
+
+        After a lost disk `lives` is more than 1, to cover starts that are no longer on record.
+        """
 
     @abstractmethod
     def queue_again(self) -> None:
-        """In a new view, queue again the waiting requests that its first batches do not contain."""
+        """In a new view, queue the waiting requests for ordering again, except those in the batches
+        that the view has carried over.
+        """
 
     @abstractmethod
     def forget_executed(self, clients: set[NodeId]) -> None:
@@ -50,7 +59,9 @@ class Section(Proofs, ABC):
 
     @abstractmethod
     def ask_for(self, operation: bytes) -> None:
-        """Send a request as this replica's own client."""
+        """Create and sign a request for `operation` with this replica as the client, and queue it
+        for sending.
+        """
 
     # normal_case.py
 
@@ -80,21 +91,25 @@ class Section(Proofs, ABC):
 
     @abstractmethod
     def perform(self, committed: Committed, out: Out) -> None:
-        """Execute the next batch, which `committed` proves to be the next."""
+        """Execute the batch in `committed`, a commit certificate for the next sequence number."""
 
     @abstractmethod
     def execute_again(self, out: Out) -> None:
-        """After a restart: deliver the batches in the archive."""
+        """After a restart, deliver the executed batches that are stored on disk (`archive`) to the
+        state machine again.
+        """
 
     @abstractmethod
     def answer_asked(self, timestamp: int, slot: int, out: Out) -> None:
-        """Answer the reads that the empty request `timestamp` ordered: they may be served at
-        `slot`.
+        """Answer the reads that waited for this replica's empty request with `timestamp` to be
+        executed: they may be served at `slot`.
         """
 
     @abstractmethod
     def send_checkpoint(self, out: Out) -> None:
-        """Send the digest of the state that is executed here, unless it is stable."""
+        """Broadcast CHECKPOINT with the digest of the executed state, unless that checkpoint is
+        stable already.
+        """
 
     @abstractmethod
     def stabilise(self, stable: Stable) -> None:
@@ -105,7 +120,9 @@ class Section(Proofs, ABC):
     @property
     @abstractmethod
     def unproved(self) -> Slot:
-        """The slot of a snapshot that this replica has and others may still be writing; or 0."""
+        """The slot of this replica's snapshot that still lacks its proof because other replicas may
+        be writing theirs; 0 if there is no such snapshot.
+        """
 
     @abstractmethod
     def send_saved(self, out: Out) -> None:
@@ -113,7 +130,9 @@ class Section(Proofs, ABC):
 
     @abstractmethod
     def repeat_saved(self, number: int, out: Out) -> None:
-        """Repeat SAVED for an older snapshot, a different one for each `number`."""
+        """Resend the SAVED message of one of this replica's older snapshots; `number` selects it,
+        round-robin.
+        """
 
     # membership.py
 
@@ -134,14 +153,14 @@ class Section(Proofs, ABC):
     @property
     @abstractmethod
     def believed(self) -> tuple[tuple[tuple[NodeId, ...], Keys], ...]:
-        """The configurations, as members and keys, in which this replica trusts f + 1 matching
-        votes.
+        """The configurations from whose members this replica trusts f + 1 matching votes, each as
+        (members, keys).
         """
 
     @property
     @abstractmethod
     def is_proved(self) -> bool:
-        """Can this replica prove its configuration?"""
+        """Does this replica hold the signatures that prove its current configuration to others?"""
 
     @abstractmethod
     def tell_succession(self, out: Out) -> None:
@@ -206,17 +225,21 @@ class Section(Proofs, ABC):
 
     @abstractmethod
     def commit_to(self, chosen: PrePrepare) -> Commit | None:
-        """Return this replica's COMMIT for a batch that has prepared here; None while
-        it is too early.
+        """Return this replica's COMMIT for a batch that has prepared here; None if the batch may
+        end the configuration and earlier batches are not executed yet.
         """
 
     @abstractmethod
     def commit_next(self, out: Out) -> None:
-        """Send the next COMMIT, if it is no longer too early for it."""
+        """Send the COMMIT for the next batch, if it was held back until the earlier batches were
+        executed.
+        """
 
     @abstractmethod
     def hear_committed(self, src: NodeId, message: CatchUp, out: Out) -> None:
-        """Execute batches that f + 1 replicas report as committed, or that are proved."""
+        """Execute the batches in a `CatchUp` that f + 1 replicas have reported as committed, or
+        that come with a commit certificate.
+        """
 
     @abstractmethod
     def hear_stable(self, src: NodeId, message: Status, out: Out) -> None:

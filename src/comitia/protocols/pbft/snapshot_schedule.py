@@ -1,13 +1,15 @@
-"""Chooses when to take snapshots, so that hosts of different speeds take the same ones.
+"""Chooses when to take snapshots, so that replicas of different speeds take the same ones.
 
-The executed batches give all replicas the same *moments* at which a snapshot is due.  But a host
-writes one snapshot at a time, and a large one may take longer than the time to the next moment.  If
-each host took the next snapshot as soon as it was free, no two hosts might ever have the same one.
-Then none could be proved, and no log could be compacted.
+The executed batches determine the slots at which a snapshot is due, alike on all replicas; these
+slots are called *moments* here.  But a replica writes one snapshot at a time, and a large one may
+take longer than the time to the next moment.  If each replica took the next snapshot as soon as it
+was free, no two replicas might ever have the same one.  Then no snapshot could be proved by f + 1
+signatures, and no log could be compacted.
 
-So moments have ranks, like the marks of a ruler: every second one is higher than its neighbours,
-every fourth is higher than the three before it, and so on.  A host that has time for one in four,
-say, takes those that are higher than the three before.  Faster hosts take these as well.
+So each moment has a priority, its *rank*.  Ranks vary like the marks of a ruler: every second one
+is higher than its neighbours, every fourth is higher than the three before it, and so on.  A
+replica that has time for one snapshot in four, say, takes those that rank higher than the three
+before.  Faster replicas take these as well.
 
 The slots determine the rank: it is the highest power of two that has a multiple between the
 previous moment and this one.
@@ -25,7 +27,9 @@ WAIT = 32
 
 
 class Moments(Record):
-    """The recent moments at which a snapshot was due, and how many this host has time for."""
+    """The snapshot schedule of one replica: the recent slots at which a snapshot was due, each with
+    a priority (rank), and the share of these snapshots that the replica has time to write.
+    """
 
     passed: tuple[tuple[Slot, int], ...] = ()
     """The slot and the rank of each moment."""
@@ -33,23 +37,26 @@ class Moments(Record):
     """The host has time for one snapshot in this many moments."""
 
     def after(self, slot: Slot) -> Moments:
-        """Return the moments of a replica that continues from the snapshot of `slot`."""
+        """Return a new schedule for a replica that continues from the snapshot at `slot`."""
         return Moments(((slot, HIGHEST),), self.share)
 
     def then(self, before: Slot, slot: Slot) -> Moments:
-        """Return a copy with a new moment at `slot`; the previous moment was at `before`."""
+        """Return a copy that records a snapshot due at `slot`; the previous snapshot was due at
+        slot `before`.
+        """
         rank = (before ^ slot).bit_length()
         return Moments((*self.passed, (slot, rank))[-REMEMBERED:], self.share)
 
     def since(self, slot: Slot) -> int:
-        """Return how many moments have passed after the one of `slot`."""
+        """Return how many snapshots have fallen due after `slot`."""
         return sum(later > slot for later, _ in self.passed)
 
     def is_taken(self, unproved: Slot) -> bool:
-        """Does the host take a snapshot at the last moment?
+        """Should this replica take the snapshot that has just fallen due?
 
-        If `unproved` is not 0, the host has that snapshot and others may still be writing theirs:
-        for a while only a higher moment may replace it.
+        If `unproved` is not 0, it is the slot of a snapshot that this replica has and others may
+        still be writing.  For a while, only a snapshot with a higher priority (rank) may replace
+        that one.
         """
         waited = self.since(unproved) if unproved else 0
         among = max(self.share, waited + 1 if waited <= WAIT else 1)
@@ -57,13 +64,16 @@ class Moments(Record):
         return all(rank > other for _, other in self.passed[-among:-1])
 
     def written(self, slot: Slot) -> Moments:
-        """Return a copy with `share` adapted to how long the snapshot of `slot` took to write.
+        """Return a copy with `share` adapted to how long the snapshot at `slot` took to write.
 
-        The moments missed meanwhile show the host's speed; a quarter is added as a margin.
+        The number of snapshots that fell due meanwhile shows this replica's speed; a quarter is
+        added as a margin.
         """
         missed = self.since(slot)
         return Moments(self.passed, missed + missed // 4 + 1)
 
     def highest(self, after: Slot) -> Slot:
-        """Return the slot of the highest moment after `after`; 0 if there is none."""
+        """Return the slot with the highest priority (rank) among the later slots than `after` at
+        which a snapshot was due; 0 if there is no such slot.
+        """
         return max(((rank, slot) for slot, rank in self.passed if slot > after), default=(0, 0))[1]

@@ -84,9 +84,8 @@ def anything(client: NodeId, operation: bytes) -> bool:
 
 
 def is_new(latest: tuple[int, ...], timestamp: int) -> bool:
-    """Section 4.1, exactly once: was this request not executed yet?
-
-    `latest` are its client's timestamps.
+    """Is the request with `timestamp` not executed yet?  `latest` are the most recent executed
+    timestamps of its client (section 4.1, exactly once).
 
     A client may have several requests in flight, and a primary may order a later one first, so it
     is not enough to remember the highest timestamp.  A request older than all remembered ones
@@ -128,7 +127,9 @@ def execute(executed: Executed, batch: Batch) -> tuple[Executed, Batch]:
 
 
 def above(items: M, sequence: int) -> M:
-    """Return `items` without those up to `sequence`."""
+    """Return the map `items`, whose keys are sequence numbers, without the entries up to
+    `sequence`.
+    """
     for old in [number for number in items if number <= sequence]:
         items = items.delete(old)
     return items
@@ -326,7 +327,8 @@ class State(Replica):
             self.keys = self.first_keys.knowing(now.keys)
 
     def admit(self, clients: tuple[tuple[NodeId, bytes], ...]) -> None:
-        """Admit these clients as well.
+        """Add the public keys of `clients`, given as (id, key), so that their requests are
+        accepted.
 
         An existing client keeps its key, because its requests may be in flight and other replicas
         check them with that key.
@@ -366,8 +368,8 @@ class State(Replica):
         return self.height(self.checkpoint)
 
     def height(self, stable: Stable) -> int:
-        """Return the sequence number of `stable`, at least the one where this
-        configuration begins.
+        """Return the sequence number of the checkpoint `stable`, or the one at which the current
+        configuration began if that is higher.
         """
         return max(stable.sequence, self.configuration.since)
 
@@ -378,7 +380,9 @@ class State(Replica):
         return max(self.height(each.stable) for each in new_view.view_changes)
 
     def is_in_window(self, sequence: int) -> bool:
-        """Section 4.2: is h < n <= H?  The bound keeps a primary from using up the numbers."""
+        """Section 4.2: is `sequence` between the water marks, h < n <= H?  The upper bound keeps a
+        faulty primary from exhausting the sequence numbers.
+        """
         low = self.low
         return low < sequence <= low + self.options.window
 
@@ -390,14 +394,16 @@ class State(Replica):
         return NEW_VIEW_BYTES // self.quorum
 
     def has_room(self, batch: Batch, room: int) -> bool:
-        """Does `batch` fit into `room` bytes with all batches above h?  A large one fits alone."""
+        """Do `batch` and the accepted batches above the stable checkpoint together fit into `room`
+        bytes?  If there are no such batches, any batch up to LARGEST_BATCH fits.
+        """
         held = [weight_of(self.accepted[number].batch) for number in self.accepted]
         weight = weight_of(batch)
         return weight <= LARGEST_BATCH and (not held or sum(held) + weight <= room)
 
     def write_archive(self) -> None:
-        """Write the executed batches to disk together with this turn's other changes, so that they
-        cost no extra sync.
+        """Write the executed batches to disk together with this event-loop turn's other changes, so
+        that they cost no extra sync.
         """
         if self.unwritten:
             self.archive, self.unwritten = self.archive.append(self.unwritten), ()
@@ -427,11 +433,13 @@ class State(Replica):
         return self.is_signed(message)
 
     def signed(self, message: S) -> S:
-        """Return `message` with this replica's signature, if it needs one."""
+        """Return `message` with this replica's signature, or unchanged if a MAC suffices for it."""
         return message if self.by_macs and not isinstance(message, SHOWN) else self.shown(message)
 
     def shown(self, message: S) -> S:
-        """Return `message` with this replica's signature."""
+        """Return `message` with this replica's signature, even where replicas use MACs, so that it
+        can be passed on as a proof.
+        """
         return signed(message, self.keys, self.options.cluster, self.options.epoch)
 
     def is_signed(self, message: S) -> bool:

@@ -20,9 +20,9 @@ class StateTransfer(Section):
     """Proves snapshots, and installs them."""
 
     def on_compact(self, request: Compact, out: Out) -> None:
-        """Announce a snapshot that the host has written to disk.
+        """Announce a snapshot that the runtime (`Host`) has written to disk.
 
-        It replaces the previous snapshot only when it is proved.  Hosts differ in speed, and may
+        It replaces the previous snapshot only when it is proved.  Replicas differ in speed, and may
         have taken different snapshots: a lagging replica then gets the last one that all had.
         """
         if not request.trailing:
@@ -56,8 +56,10 @@ class StateTransfer(Section):
                 out.broadcast(self.members, self.signed(Saved(each[0].sequence, of, self.id)))
 
     def repeat_saved(self, number: int, out: Out) -> None:
-        """Repeat SAVED for an older snapshot, a different one for each `number`: a replica that was
-        slow or away may have one of these, and can then prove it.
+        """Resend the SAVED message of one of this replica's older snapshots; `number` selects it,
+        round-robin.
+
+        A replica that was slow or down may have that snapshot, and can then prove it.
         """
         own = self.saves.get(self.id, ())
         older = [vote for vote in own if vote.sequence < self.saved.sequence]
@@ -76,9 +78,10 @@ class StateTransfer(Section):
 
     @property
     def unproved(self) -> Slot:
-        """The slot of the offered snapshot, if enough others may still confirm it.
+        """The slot of this replica's new snapshot that still lacks its proof, if enough other
+        replicas may yet sign the same snapshot; otherwise 0.
 
-        A replica that has reported a later one, and not this, never will.
+        A replica that has reported a later snapshot, but not this one, never will sign it.
         """
         if self.offered is None:
             return 0
@@ -116,7 +119,9 @@ class StateTransfer(Section):
 
     @received(State)
     def on_state(self, src: NodeId, message: State, out: Out) -> None:
-        """Ignore a state without its snapshot: only a Byzantine node sends one."""
+        """Ignore a `State` message that arrives without its snapshot: only a Byzantine node sends
+        one.
+        """
 
     def expected(self, src: NodeId, message: Message) -> Digest | None:
         """Return the digest that the snapshot must have; None refuses the snapshot.
@@ -129,10 +134,10 @@ class StateTransfer(Section):
         return isinstance(message, State) and message.executed.slot == slot
 
     def is_vouched(self, message: State) -> bool:
-        """Have f + 1 members signed this later state?
+        """Is the state in `message` ahead of this replica's, and signed by f + 1 members?
 
-        They must belong to this replica's configuration, or to the last one it has heard of
-        (`configuration_proofs.py`).
+        The signers must belong to this replica's configuration, or to the latest one of which it
+        has a proof (`configuration_proofs.py`).
         """
         ahead = message.executed.sequence
         if ahead <= self.executed.sequence:

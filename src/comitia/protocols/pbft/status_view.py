@@ -16,7 +16,7 @@ LOOK = Appearance(
 
 
 def view(node: PbftReplica) -> View:
-    """Summarise the state of `node` in the terms common to all protocols."""
+    """Summarise the state of `node` in the status format that all protocols share."""
     role = "primary" if node.is_primary else "backup" if node.entered else "view-change"
     if node.forgotten:
         role = "rejoining"

@@ -9,8 +9,8 @@ replaced in between.
 
 The replica itself keeps no tentative state.  `executed`, with its table of clients, covers only
 committed batches, and so do checkpoints, snapshots and reads; replicas wait for a request until it
-is committed.  If another batch is committed instead, only the host's state machine, with its own
-table of clients, has to undo anything.
+is committed.  If another batch is committed instead, only the state machine, with its own table of
+clients, has to undo anything.
 
 **Differs** from the paper in that f + 1 replies for a committed batch always suffice as well, and a
 client that asks again receives them.  Otherwise a primary that excludes f correct replicas could
@@ -31,7 +31,9 @@ class TentativeExecution(Section):
     """Executes batches before they are committed."""
 
     def execute_tentatively(self, out: Out) -> None:
-        """At the end of a turn, tentatively execute the next batch if it has prepared."""
+        """At the end of an event-loop turn, tentatively execute the next batch if it has
+        prepared.
+        """
         number = self.executed.sequence + 1
         proof = self.prepared.get(number) if self.options.tentative else None
         if proof is None or self.foreseen is not None or not self.entered:

@@ -109,7 +109,9 @@ class ViewChanges(Section):
 
     @received(NewView)
     def on_new_view(self, src: NodeId, message: NewView, out: Out) -> None:
-        """Enter the view only if O follows from V: the primary's word alone does not count."""
+        """Enter the view only if the PRE-PREPAREs in NEW-VIEW (O) follow from its VIEW-CHANGEs (V):
+        the primary alone is not trusted.
+        """
         if message.view < self.view or (message.view == self.view and self.entered):
             return
         asking = message.view_changes
@@ -160,8 +162,9 @@ class ViewChanges(Section):
     ) -> None:
         """Enter this view, starting with the batches that may have committed before it.
 
-        A replica that has executed min-s uses it as its h from now on.  So a primary finds no
-        quorum for another batch at or below it, even if some replicas lag.
+        A replica that has executed up to the view's starting checkpoint (min-s) uses it as its low
+        water mark h from now on.  So a primary finds no quorum for another batch at or below that
+        checkpoint, even if some replicas lag.
         """
         self.entered, self.timed, self.awaited = True, False, None
         self.entered_at = self.ticks

@@ -98,7 +98,11 @@ class AcknowledgedViewChanges(Section):
             self.go_on(out)
 
     def is_settled(self, view: int) -> bool:
-        """Has this replica already entered or passed `view`?  STATUS informs one that missed it."""
+        """Is it pointless to handle view change messages for `view`, because this replica has
+        entered or passed it, or it belongs to another configuration?
+
+        A replica that missed the start of a view learns of it through STATUS.
+        """
         return not self.is_current(view) or view < self.view or (view == self.view and self.entered)
 
     def vouching(self, sender: NodeId, of: Digest) -> set[NodeId]:
@@ -171,10 +175,11 @@ class AcknowledgedViewChanges(Section):
     def choose_one(
         self, said: Sequence[Prepared | None], seen: Sequence[dict[Digest, int]]
     ) -> Prepared | None:
-        """Return the batch that may have committed at one sequence number, by rules A1 and A2.
+        """Return the batch that rules A1 and A2 select for one sequence number, because it may have
+        committed there; None if no batch satisfies both.
 
-        For each replica, `said` holds what prepared there, and `seen` the last view in which it
-        accepted each digest.
+        For each replica, `said` holds the batch that prepared there (P), and `seen` the last view
+        in which the replica accepted each digest (Q).
         """
         told = [proof for proof in said if proof is not None]
         for proof in sorted(told, key=_latest, reverse=True):
@@ -208,7 +213,9 @@ class AcknowledgedViewChanges(Section):
                 return
 
     def is_right(self, offer: UnsignedNewView, saying: set[NodeId]) -> bool:
-        """Does `offer`, which the members in `saying` have sent, follow from the VIEW-CHANGEs?"""
+        """Is the NEW-VIEW `offer` authentic, and do its PRE-PREPAREs follow from its VIEW-CHANGEs?
+        `saying` are the members that have sent it.
+        """
         primary, asking = self.primary_of(offer.view), offer.view_changes
         if (
             offer.replica != primary
@@ -231,7 +238,11 @@ class AcknowledgedViewChanges(Section):
         return (offer.start, offer.pre_prepares) == (start, due)
 
     def is_heard(self, message: UnsignedViewChange, saying: set[NodeId]) -> bool:
-        """Did this VIEW-CHANGE come from its sender to this replica, or to another correct one?"""
+        """Is this VIEW-CHANGE authentic: did this replica, or f + 1 others, receive it directly
+        from the replica that it names?
+
+        The members in `saying` have sent a NEW-VIEW that contains it, and so vouch for it too.
+        """
         sender, of = message.replica, digest(message)
         vouching = (self.vouching(sender, of) | saying) - {sender}
         heard = sender in saying or self.accounts.get(sender) == of

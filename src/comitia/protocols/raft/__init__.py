@@ -13,12 +13,13 @@ methods by which sections call each other.
 **Left out**: client sessions (6.3), which one module outside the protocols provides for all of
 them; witnesses.
 
-**Differs**: the host runs the state machine, so lastApplied is not kept here.  The host sends
-snapshots separately, and InstallSnapshot arrives when the last chunk is durable.  Heartbeats carry
-a round number, for reads and leases.  A follower votes for no other server until its own election
-timer fires, which takes at least the minimum election timeout of 4.2.3.  A change of several voters
-at once uses joint consensus, which the leader leaves by itself, as in etcd/raft.  Unlike there, a
-server uses a configuration as soon as it is appended (4.1), not only when it is applied.
+**Differs**: the runtime (`Host`) runs the state machine, so lastApplied is not kept here.  The
+runtime sends snapshots separately, and InstallSnapshot arrives when the last chunk is durable.
+Heartbeats carry a round number, for reads and leases.  A follower votes for no other server until
+its own election timer fires, which takes at least the minimum election timeout of 4.2.3.  A change
+of several voters at once uses joint consensus, which the leader leaves by itself, as in etcd/raft.
+Unlike there, a server uses a configuration as soon as it is appended (4.1), not only when it is
+applied.
 """
 
 from __future__ import annotations

@@ -1,4 +1,6 @@
-"""Log compaction: chapter 5.  The host writes the snapshots; this section truncates the log."""
+"""Log compaction: chapter 5.  The runtime (`Host`) writes the snapshots; this module truncates the
+log.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +21,9 @@ class Compaction(Section):
     """Discards the prefix of the log, and sends the snapshot to followers that lag behind it."""
 
     def on_compact(self, request: Compact, out: Out) -> None:
-        """Discard the log up to `request.slot`, where the host's snapshot is now on disk."""
+        """Discard the log up to `request.slot`, where the state machine's snapshot is now
+        on disk.
+        """
         slot = request.slot
         assert slot <= self.commit_index, "a snapshot of what was never delivered"
         if slot <= self.snapshot.index:
@@ -59,7 +63,9 @@ class Compaction(Section):
         self.progress = self.progress.set(peer, replace(progress, state=SNAPSHOT))
 
     def expected(self, src: NodeId, message: Message) -> bytes | None:
-        """Refuse the snapshot of an outdated leader, which would be dropped once it had arrived."""
+        """Return None, which declines the download, for a snapshot from the leader of an older
+        term: it would be dropped on arrival.  Return b"", which accepts it, for any other.
+        """
         outdated = isinstance(message, InstallSnapshot) and message.term < self.current_term
         return None if outdated else b""
 

@@ -22,7 +22,7 @@ def size_of(entry: Entry) -> int:
 class Snapshot(Record):
     """A snapshot's metadata: it replaces all entries up to `index` (figure 5.3).
 
-    The host stores the state machine's data.
+    The runtime (`Host`) stores the state machine's data.
     """
 
     index: int

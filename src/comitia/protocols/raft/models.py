@@ -167,9 +167,11 @@ def nodes_lead(nodes: Nodes, term: int) -> bool:
 
 
 def dead(server: Raft) -> dict[str, Any]:
-    """Return fixed values for irrelevant attributes, so that the checker merges more states.
+    """Return constant values for the attributes of `server` that cannot affect a model's behaviour,
+    so that the model checker merges states that differ only in them.
 
-    These matter only to reads, CheckQuorum or a full window, or are left from a former leadership.
+    These attributes matter only to reads, CheckQuorum or flow control, or are left over from a
+    former leadership.
     """
     values: dict[str, Any] = {
         "incarnation": 1,
@@ -188,7 +190,9 @@ def dead(server: Raft) -> dict[str, Any]:
 
 
 def _in_turn(terms: int, rounds: int) -> Callable[[Raft], bool]:
-    """Return a bound on states, under which n1 leads the odd terms and n2 the even ones."""
+    """Return a predicate that limits the explored states to `terms` terms and `rounds` heartbeat
+    rounds, with n1 leading the odd terms and n2 the even ones.
+    """
     return lambda server: (
         server.current_term <= terms
         and server.round <= rounds

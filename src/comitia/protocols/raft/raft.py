@@ -1,4 +1,6 @@
-"""A Raft server: it combines the sections and determines their order in each turn."""
+"""A Raft server: it combines the mixins that implement the protocol's parts, and calls them in
+order at the end of each event-loop turn.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +34,9 @@ class Raft(Election, Replication, Compaction, Membership, Reads, LeadershipTrans
             self.ask(out)
 
     def may_wait(self, message: Message) -> bool:
-        """May the host handle `message` late?  Only a heartbeat's answer to an idle leader."""
+        """May the runtime delay `message` until this server has other input?  True only for an
+        answer to a heartbeat while this server is an idle leader.
+        """
         return (
             type(message) is AppendEntriesResponse
             and message.match_index == self.commit_index == self.log.last

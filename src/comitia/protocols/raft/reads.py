@@ -51,7 +51,9 @@ class Reads(Section):
     # The leader.
 
     def confirm(self, question: Read | Asked, out: Out) -> None:
-        """Answer a read at once under a lease, otherwise when a quorum has answered a new round."""
+        """Answer a read at once under a lease, otherwise when a quorum has answered a new heartbeat
+        round.
+        """
         read_index = max(self.commit_index, self.term_start)
         if self.knows_commits and self.has_lease(out.now):
             self.serve(question, read_index, out)
@@ -69,12 +71,14 @@ class Reads(Section):
         return self.commit_index >= self.term_start
 
     def begin_wanted_round(self, out: Out) -> None:
-        """At the end of the leader's turn, begin a heartbeat round if reads wait for one."""
+        """At the end of the leader's event-loop turn, begin a heartbeat round if reads wait for
+        one.
+        """
         if self.confirming and self.confirming[-1].round > self.round:
             self.begin_round(out)
 
     def confirmed_round(self) -> int:
-        """Return the latest round that a quorum, including the leader, has answered."""
+        """Return the latest heartbeat round that a quorum, including the leader, has answered."""
         progress, own, latest = self.progress, self.id, self.round
         return self.configuration.reached(
             lambda voter: latest if voter == own else progress[voter].round
@@ -101,7 +105,9 @@ class Reads(Section):
             out.send(question.src, answer)
 
     def drop_confirming(self, reason: str, out: Out) -> None:
-        """Refuse this member's unconfirmed reads; other members retry with the next leader."""
+        """Drop the reads that wait for a quorum to confirm this leader.  Local reads are refused
+        with `reason`; other members retry theirs with the next leader.
+        """
         waiting, self.confirming = self.confirming, ()
         for dropped in waiting:
             if isinstance(dropped.question, Read):
@@ -116,7 +122,9 @@ class Reads(Section):
     # Leases.
 
     def measure_lease(self, out: Out) -> None:
-        """Record when a heartbeat round begins, before it is sent: a lease may count from then."""
+        """Record when a heartbeat round begins, before it is sent: once a quorum has answered it,
+        the lease counts from that time.
+        """
         if self.options.reads == "lease":
             # Keep older rounds too: otherwise slow answers would never start a lease.
             self.rounds = (*self.rounds[: ROUNDS - 1], (self.round, out.now))
@@ -131,7 +139,9 @@ class Reads(Section):
     # The other members.
 
     def ask(self, out: Out) -> None:
-        """At the end of a turn, send the leader one ReadIndex for all reads of the turn."""
+        """At the end of an event-loop turn, send the leader one ReadIndex for all reads of the
+        turn.
+        """
         if self.sequence > self.sequence_sent and self.leader_id is not None:
             self.sequence_sent = self.sequence
             question = ReadIndex(self.current_term, self.incarnation, self.sequence)
@@ -140,7 +150,9 @@ class Reads(Section):
 
     @fired("ask")
     def on_ask_timeout(self, out: Out) -> None:
-        """Repeat the ReadIndex at the end of this turn: it or its response may have been lost."""
+        """Repeat the ReadIndex at the end of this event-loop turn: it or its response may have been
+        lost.
+        """
         if self.questions:
             self.sequence_sent = self.questions[0][0] - 1
 

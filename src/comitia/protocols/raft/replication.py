@@ -1,9 +1,9 @@
 """Log replication: section 3.5, the commit rule of 3.6.2, pipelining and batching of 10.2.
 
-At the end of a turn the leader sends each follower one AppendEntries with all proposals of the
-turn.  The leader's entries may be sent before they are on its own disk (`send_early`, section
-10.2.1): they claim nothing about the leader's disk, and the leader counts its own copy only when it
-receives a message to itself, which waits for the disk.  Heartbeats repair losses: like any
+At the end of an event-loop turn the leader sends each follower one AppendEntries with all proposals
+of the turn.  The leader's entries may be sent before they are on its own disk (`send_early`,
+section 10.2.1): they claim nothing about the leader's disk, and the leader counts its own copy only
+when it receives a message to itself, which waits for the disk.  Heartbeats repair losses: like any
 AppendEntries they carry `prev_log_index`, and a follower that lacks an entry reports it.
 """
 
@@ -30,7 +30,9 @@ the leader prepares a whole window for it.
 
 
 def last_at_most(log: Log[Entry], index: int, term: int) -> int:
-    """Return the last position up to `index` whose term is at most `term`; `log.first` if none."""
+    """Return the last log index up to `index` whose entry has a term of at most `term`; `log.first`
+    if there is no such entry.
+    """
     return max(log.first, min(index, log.last_at_most(term, lambda entry: entry.term)))
 
 
@@ -58,14 +60,16 @@ class Replication(Section):
             self.adopt_configurations(self.log.last - 1)
 
     def begin_round(self, out: Out) -> None:
-        """Begin a round of heartbeats: every follower gets a message in this turn and answers."""
+        """Begin a round of heartbeats: every follower gets a message in this event-loop turn and
+        answers.
+        """
         self.round += 1
         self.round_due = True
         self.measure_lease(out)
         self.on_round(out)  # a leader alone in its cluster is a quorum
 
     def replicate(self, out: Out) -> None:
-        """At the end of the leader's turn, send entries and heartbeats to every peer."""
+        """At the end of the leader's event-loop turn, send entries and heartbeats to every peer."""
         for peer in self.peers:
             self.replicate_to(peer, self.progress[peer], out)
         self.round_due = False
@@ -163,8 +167,8 @@ class Replication(Section):
     def answering(
         self, src: NodeId, message: AppendEntriesResponse | AppendEntriesConflict, out: Out
     ) -> Progress | None:
-        """Record an answer of `src` and return its progress, or None if the answer is to be
-        ignored.
+        """Record that follower `src` has answered, and return its `Progress`; None if the answer
+        must be ignored.
         """
         if self.role != LEADER:
             return None

@@ -1,4 +1,6 @@
-"""The methods by which sections call each other, grouped by the file that implements them."""
+"""Declares the methods by which the protocol's mixins (`Section` subclasses) call each other,
+grouped by the file that implements them.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +15,9 @@ from comitia.quorums.reconfiguration import Changes
 
 
 class Section(State, ABC):
-    """The base of every section: sections share the state, and none imports another."""
+    """The base of the mixins that each implement one part of the protocol.  They share the node's
+    state, and call each other through the methods declared here instead of importing each other.
+    """
 
     # election.py
 
@@ -81,7 +85,9 @@ class Section(State, ABC):
 
     @abstractmethod
     def measure_lease(self, out: Out) -> None:
-        """Record when a heartbeat round begins: a lease may count from then."""
+        """Record when a heartbeat round begins: once a quorum has answered it, the lease counts
+        from that time.
+        """
 
     @abstractmethod
     def on_round(self, out: Out) -> None:

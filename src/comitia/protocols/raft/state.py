@@ -37,7 +37,9 @@ class Asked(Record):
 
 
 class Confirming(Record):
-    """A read that may be served up to `read_index` once a quorum has answered `round`."""
+    """A waiting read, which may be served at `read_index` once a quorum has answered heartbeat
+    `round`.
+    """
 
     round: int
     read_index: int
@@ -47,7 +49,8 @@ class Confirming(Record):
 class State(Replica):
     """A server's state, under the paper's names.
 
-    The host keeps lastApplied: it receives every committed entry in the step that commits it.
+    The runtime (`Host`) keeps lastApplied: it receives every committed entry in the step that
+    commits it.
     """
 
     stable: ClassVar[tuple[str, ...]] = (

@@ -16,7 +16,7 @@ LOOK = Appearance(
 
 
 def view(server: Raft) -> View:
-    """Summarise the state of `server` in the terms common to all protocols."""
+    """Summarise the state of `server` in the status format that all protocols share."""
     members = server.configuration
     facts = [("snapshot", str(server.snapshot.index)), ("voted for", name(server.voted_for))]
     if members.joint:

@@ -6,27 +6,33 @@ from comitia.kernel import Message
 
 
 class Lock(Message):
-    """SET lock value NX PX ttl: `attempt` and the client replace the random value."""
+    """Asks a master for the lock, like `SET lock value NX PX ttl`.  The sender's id and `attempt`
+    stand for the unique random value.
+    """
 
     attempt: int
 
 
 class Locked(Message):
-    """The lock was free, and the client has it now; the master's counter shows `count`."""
+    """The answer to Lock: the lock was free, and the client has it now.  `count` is the master's
+    counter of fencing tokens.
+    """
 
     attempt: int
     count: int
 
 
 class Count(Message):
-    """Raise the counter to `token`, if it is lower and the sender still holds the lock."""
+    """Asks a master to raise its counter of fencing tokens to `token`, if the counter is lower and
+    the sender still holds the lock.
+    """
 
     attempt: int
     token: int
 
 
 class Counted(Message):
-    """The counter is at least the token."""
+    """The answer to Count: the master's counter is now at least the requested fencing token."""
 
     attempt: int
 

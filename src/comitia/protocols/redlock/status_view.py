@@ -13,7 +13,7 @@ LOOK = Appearance(
 
 
 def view(node: Master | Client | Resource) -> View:
-    """Summarise the state of `node` in the terms common to all protocols."""
+    """Summarise the state of `node` in the status format that all protocols share."""
     if isinstance(node, Master):
         role, shown, facts = "master", node.count, (("holder", str(node.holder[0] or "nobody")),)
     elif isinstance(node, Client):

@@ -9,7 +9,7 @@ LOOK = Appearance(nodes=2, epoch="", fields=("received", "decision"))
 
 
 def view(general: General) -> View:
-    """Summarise the state of `general` in the terms common to all protocols."""
+    """Summarise the state of `general` in the status format that all protocols share."""
     due = awaited(general.handshake, general.first)
     return View(
         role=general.decision or "waiting",

@@ -14,9 +14,9 @@ so there is no election, only a change of view.  The log carries no terms: the v
 was last normal (`last_normal_view`) decides which of two logs is right.  And a new primary takes
 over the best log instead of overwriting others with its own.
 
-**Left out**: witnesses and batching by the protocol (sections 6.1 and 6.2; the host batches), the
-client-table (it is part of the replicated state machine, for all protocols), application-level
-state transfer by Merkle trees (section 5.1; the host streams whole checkpoints).
+**Left out**: witnesses and batching by the protocol (sections 6.1 and 6.2; the runtime batches),
+the client-table (it is part of the replicated state machine, for all protocols), application-level
+state transfer by Merkle trees (section 5.1; the runtime streams whole checkpoints).
 
 **Differs**: the state is on disk by default, and the view always is (see `recovery.py` for why the
 paper's diskless recovery is wrong); state transfer drops no op before it has the replacement (see

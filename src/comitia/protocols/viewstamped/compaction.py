@@ -11,7 +11,9 @@ class Compaction(Section):
     """Discards the prefix of the log, and installs checkpoints."""
 
     def on_compact(self, request: Compact, out: Out) -> None:
-        """Section 5.1: record the host's checkpoint, and discard the ops that it covers."""
+        """Section 5.1: record the state machine's checkpoint, and discard the ops that it
+        covers.
+        """
         slot = request.slot
         if not self.checkpoint.op_number < slot <= self.executed:
             return  # outdated, or from a state machine that is ahead of this restarted replica

@@ -81,9 +81,11 @@ class Membership(Section):
             out.broadcast((*everybody, self.id), EpochStarted(group.epoch))
 
     def recall_group(self, members: tuple[NodeId, ...]) -> None:
-        """Restore an earlier group when its RECONFIGURATION is executed again after a restart.
+        """Add the replica group with `members` to `groups` if it is missing, when its
+        RECONFIGURATION is executed again after a restart.
 
-        A replica that lost its log lost the older group too, and a checkpoint may need it.
+        A replica that lost its log lost its record of that group too, and a checkpoint may need the
+        record.
         """
         before = tuple(g for g in self.groups if g.since < self.executed)
         later = self.groups[len(before) :]
@@ -114,8 +116,9 @@ class Membership(Section):
     def on_hand_on_timer(self, out: Out) -> None:
         """Section 7.1.2: repeat STARTEPOCH until a quorum of the new group has started.
 
-        A replaced replica does so because no other replica may know of the epoch.  So does the
-        replica that received the request, because an answer may be lost.
+        A replaced replica repeats it because it may be the only one that knows of the new epoch.
+        The replica that received the reconfiguration request repeats it because an answer may be
+        lost.
         """
         owes = self.reconfigure is not None or not self.is_member
         if owes and not self.quorum.is_write_quorum(self.started):

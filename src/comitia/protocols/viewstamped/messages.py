@@ -41,7 +41,7 @@ def size_of(op: Op) -> int:
 class Checkpoint(Record):
     """A checkpoint's metadata: it replaces all ops up to `op_number` (section 5.1).
 
-    The host stores the state machine's data.
+    The runtime (`Host`) stores the state machine's data.
     """
 
     op_number: int
@@ -76,7 +76,9 @@ class Commit(Message):
 
 
 class CommitOk(Message):
-    """The sender was still in `view` after its primary began `round` (for reads, section 6.3)."""
+    """The answer to COMMIT: the sender was still in `view` after its primary began heartbeat
+    `round`.  Reads rely on this (section 6.3).
+    """
 
     view: View
     op_number: int
@@ -112,7 +114,9 @@ class StartViewChange(Message):
 
 
 class DoViewChange(Message):
-    """DOVIEWCHANGE: the log after `base`, the sender's commit-number (section 5.3)."""
+    """DOVIEWCHANGE: gives the new primary the sender's log after op-number `base`, which is the
+    sender's commit-number (section 5.3).
+    """
 
     view: View
     last_normal_view: View
@@ -121,7 +125,9 @@ class DoViewChange(Message):
 
 
 class StartView(Message):
-    """STARTVIEW: the new log after `base`."""
+    """STARTVIEW: the new primary announces `view`, with the ops of its log after op-number
+    `base`.
+    """
 
     view: View
     base: int
@@ -143,7 +149,9 @@ class Recovery(Message):
 
 
 class RecoveryResponse(Message):
-    """RECOVERYRESPONSE.  Only the primary gives the length of the log; others send -1."""
+    """RECOVERYRESPONSE: the sender's view, in answer to RECOVERY.  The primary also gives the
+    length of its log in `op_number`; other replicas send -1.
+    """
 
     view: View
     nonce: int
@@ -170,7 +178,9 @@ class NewState(Message):
 
 
 class CommittedState(Message):
-    """Committed ops after `base`: a NEWSTATE too long for one message, or from a view change.
+    """An answer to GETSTATE that carries only committed ops, those after op-number `base`.  It
+    replaces NEWSTATE if that would be too long for one message, or if the sender is not normal in
+    the requested view or a later one.
 
     Committed ops are the same in every view, so any replica may take them at any time.
     """
@@ -190,7 +200,9 @@ class InstallCheckpoint(Message):
 
 
 class ReadRequest(Message):
-    """Asks which op to execute before serving a read; (`lifetime`, `sequence`) is never reused."""
+    """Asks the primary up to which op-number the sender must execute before it serves a read.  The
+    pair (`lifetime`, `sequence`) identifies the request, and is never reused.
+    """
 
     view: View
     lifetime: int

@@ -73,7 +73,9 @@ class Forgetful(Impatient):
 
 
 class Dropping(Impatient):
-    """A replica that hears of a later view and drops uncommitted ops before it has newer ones."""
+    """A faulty replica that follows the paper: when it learns of a later view, it drops its
+    uncommitted ops before it has received that view's log.
+    """
 
     def transfer_to(self, view: View, of: NodeId, out: Out) -> None:
         super().transfer_to(view, of, out)

@@ -1,9 +1,9 @@
 """Normal operation: section 4.1.  The primary orders the ops, and the backups take them in order.
 
-One PREPARE carries all proposals of a turn.  It leaves before they are on the primary's own disk.
-This is safe: a PREPARE promises nothing about the primary's log, and the primary counts itself only
-by a PREPAREOK to itself, which waits for the disk.  A primary that restarts begins the next view
-instead of continuing its own, so it cannot give the same number to another op.
+One PREPARE carries all proposals of an event-loop turn.  It leaves before they are on the primary's
+own disk.  This is safe: a PREPARE promises nothing about the primary's log, and the primary counts
+itself only by a PREPAREOK to itself, which waits for the disk.  A primary that restarts begins the
+next view instead of continuing its own, so it cannot give the same number to another op.
 """
 
 from __future__ import annotations
@@ -62,7 +62,7 @@ class NormalOperation(Section):
         return last is not None and bool(last.members)
 
     def prepare(self, out: Out) -> None:
-        """Steps 2 and 3: send all proposals of this turn in one PREPARE."""
+        """Steps 2 and 3: send all proposals of this event-loop turn in one PREPARE."""
         if not self.is_primary:
             self.proposed = ()
             return
@@ -209,7 +209,9 @@ class NormalOperation(Section):
     # All replicas.
 
     def execute(self, commit_number: int, out: Out) -> None:
-        """Deliver to the host, in order, all ops up to `commit_number` that it does not have."""
+        """Deliver to the state machine, in order, all ops up to `commit_number` that are not
+        executed yet.
+        """
         assert commit_number <= self.op_number, (commit_number, self.op_number)
         self.commit_number = max(self.commit_number, commit_number)
         while self.executed < self.commit_number:

@@ -64,19 +64,20 @@ class RecoveryProtocol(Section):
     def may_take_state(self, view: View) -> bool:
         """May this recovering replica accept ops from `view`?
 
-        Until it has found the view to recover into, only from a later epoch: it has promised
-        nothing there.
+        Once it has found the view to recover into, it accepts ops from that view and later ones.
+        Before that it accepts only ops of a later epoch, in which it cannot have promised anything.
         """
         if self.recover_into is not None:
             return view >= self.recover_into
         return view.epoch > self.group.epoch
 
     def holds_enough(self, view: View, op_number: int) -> bool:
-        """Does the log of `view` up to `op_number` hold all that this replica may have promised?
+        """Does the log of `view` up to `op_number` include every op that this replica may have
+        acknowledged before it lost its log?
 
-        In the view of the primary that answered, this is its whole log at that moment, since every
-        op that this replica acknowledged came from there.  Other replicas formed any later view,
-        which holds all they need.
+        In the view of the primary that answered RECOVERY, that takes the primary's whole log at the
+        time of its answer, since every op that this replica acknowledged came from there.  Any
+        later view was formed without this replica, so its log suffices at any length.
         """
         assert self.recover_into is not None
         return view > self.recover_into or op_number >= self.recover_until

@@ -1,4 +1,6 @@
-"""The methods by which sections call each other, grouped by the file that implements them."""
+"""Declares the methods by which the protocol's mixins (`Section` subclasses) call each other,
+grouped by the file that implements them.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +12,9 @@ from comitia.protocols.viewstamped.state import State
 
 
 class Section(State, ABC):
-    """The base of every section: sections share the state, and none imports another."""
+    """The base of the mixins that each implement one part of the protocol.  They share the node's
+    state, and call each other through the methods declared here instead of importing each other.
+    """
 
     # normal_operation.py
 
@@ -38,7 +42,9 @@ class Section(State, ABC):
 
     @abstractmethod
     def hear(self, out: Out) -> None:
-        """Restart the timeout after hearing from the primary; on the primary, from a quorum."""
+        """Restart the timer that detects a failed primary.  A backup does so when it hears from the
+        primary, and the primary when it hears from a quorum.
+        """
 
     @abstractmethod
     def timeout(self) -> tuple[int, int]:
@@ -46,7 +52,9 @@ class Section(State, ABC):
 
     @abstractmethod
     def start_view_change(self, view: View, given_up: View | None, out: Out) -> None:
-        """Leave this view for `view`; `given_up` is the view whose own primary asks for it."""
+        """Leave the current view for `view`.  `given_up` is the view whose own primary has asked
+        for this change, if any.
+        """
 
     @abstractmethod
     def start_view(self, out: Out) -> None:
@@ -54,7 +62,9 @@ class Section(State, ABC):
 
     @abstractmethod
     def follow(self, view: View, base: int, ops: tuple[Op, ...], src: NodeId, out: Out) -> None:
-        """Become normal in `view`, whose log equals this one up to `base` and then holds `ops`."""
+        """Enter `view` as a backup with status normal.  The view's log equals this replica's up to
+        op-number `base`, and continues with `ops`.
+        """
 
     # recovery.py
 
@@ -64,7 +74,9 @@ class Section(State, ABC):
 
     @abstractmethod
     def holds_enough(self, view: View, op_number: int) -> bool:
-        """Does `view`'s log up to `op_number` hold all ops that this replica may have promised?"""
+        """Does the log of `view` up to `op_number` include every op that this replica may have
+        acknowledged before it lost its log?
+        """
 
     # state_transfer.py
 
@@ -92,7 +104,9 @@ class Section(State, ABC):
 
     @abstractmethod
     def next_round(self, out: Out) -> int:
-        """Begin a round, for reads and leases, and return its number."""
+        """Begin a heartbeat round, by which the primary confirms reads and renews its lease; return
+        the round's number.
+        """
 
     # membership.py
 
@@ -110,7 +124,9 @@ class Section(State, ABC):
 
     @abstractmethod
     def recall_group(self, members: tuple[NodeId, ...]) -> None:
-        """Restore an earlier group when its RECONFIGURATION is executed again after a restart."""
+        """Add the replica group with `members` to `groups` if it is missing, when its
+        RECONFIGURATION is executed again after a restart.
+        """
 
     @abstractmethod
     def begin_epoch(self, out: Out) -> None:
@@ -120,4 +136,6 @@ class Section(State, ABC):
 
     @abstractmethod
     def leave_normal(self, reason: str, out: Out) -> None:
-        """Drop the state that only a normal replica, or the primary of its view, may have."""
+        """Drop the state that only a primary or a replica with status normal may have, and refuse
+        the waiting requests with `reason`.
+        """

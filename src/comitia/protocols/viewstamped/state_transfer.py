@@ -53,9 +53,11 @@ class StateTransfer(Section):
 
     @fired("transfer")
     def on_transfer_timer(self, out: Out) -> None:
-        """GETSTATE timed out: ask another replica.
+        """GETSTATE timed out: in a state transfer, ask another replica; as the primary of a new
+        view, try again to start it.
 
-        Outside state transfer and view changes, the next message shows what is missing.
+        Otherwise nothing is repeated: the next message from the primary shows which ops are still
+        missing.
         """
         self.asked = False
         if self.status == STATE_TRANSFER and self.others:

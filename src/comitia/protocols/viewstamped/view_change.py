@@ -27,7 +27,9 @@ class ViewChange(Section):
     # Detecting that the primary has failed.
 
     def hear(self, out: Out) -> None:
-        """Restart the timeout after hearing from the primary; on the primary, from a quorum."""
+        """Restart the timer that detects a failed primary.  A backup does so when it hears from the
+        primary, and the primary when it hears from a quorum.
+        """
         low = self.options.view_change_timeout_ms
         self.loyal = True
         self.agreed = frozenset()
@@ -36,7 +38,9 @@ class ViewChange(Section):
 
     @fired("silence")
     def on_silence(self, out: Out) -> None:
-        """The primary was silent for a timeout: clear `loyal`, and start the view change timer."""
+        """The primary was silent for a whole timeout: allow this replica to join view changes again
+        (clear `loyal`), and start the view change timer.
+        """
         self.loyal = False
         if self.is_member and self.status == NORMAL:
             out.set_timer("view-change", after=(1, self.options.view_change_timeout_ms))
@@ -71,11 +75,12 @@ class ViewChange(Section):
 
     @received(AskToLeave)
     def on_ask_to_leave(self, src: NodeId, message: AskToLeave, out: Out) -> None:
-        """Agree unless this replica still hears its primary and knows of no later view that
-        started.
+        """Agree to a view change if this replica no longer hears from its primary, or if the sender
+        is in a later view that has started.
 
-        A view that has started ends all before it: the primary of an older one may still be heard
-        but commits nothing more, and a replica that waited for it could deny the others a quorum.
+        A view that has started ends all earlier views.  The primary of an earlier view may still be
+        heard but commits nothing more, and a replica that waited for that primary could deny the
+        others a quorum.
         """
         if not self.loyal or (message.started and message.view > self.view):
             out.send(src, AgreeToLeave(message.view))
@@ -112,7 +117,9 @@ class ViewChange(Section):
         self.send_view_change(out)
 
     def send_view_change(self, out: Out) -> None:
-        """Send this replica's part in the view change, and repeat it until the view has started."""
+        """Send this replica's view change messages, and repeat them until the new view has
+        started.
+        """
         assert self.status == VIEW_CHANGE
         again = 2 * self.options.commit_ms + self.carrying_ms()
         out.set_timer("resend", after=(again, again))
@@ -122,7 +129,9 @@ class ViewChange(Section):
 
     @received(StartViewChange)
     def on_start_view_change(self, src: NodeId, message: StartViewChange, out: Out) -> None:
-        """Steps 1 and 2: join the view change, and answer once f others have."""
+        """Steps 1 and 2: join the view change, and send DOVIEWCHANGE once f other replicas have
+        joined.
+        """
         if message.view > self.view:
             # Other replicas' view changes must not depose a living primary: see `loyal`.
             if self.loyal and message.given_up != self.view and not self.is_primary:
@@ -150,7 +159,8 @@ class ViewChange(Section):
     def on_do_view_change(self, src: NodeId, message: DoViewChange, out: Out) -> None:
         """Step 3: collect a DOVIEWCHANGE as the new primary.
 
-        The sender has counted a quorum that left the old view, so `loyal` is ignored.
+        The sender has counted a quorum that left the old view, so this replica takes part even if
+        it still hears from the old primary (`loyal`).
         """
         if message.view > self.view:
             self.start_view_change(message.view, None, out)
@@ -219,7 +229,9 @@ class ViewChange(Section):
             self.execute(min(message.commit_number, self.op_number), out)
 
     def follow(self, view: View, base: int, ops: tuple[Op, ...], src: NodeId, out: Out) -> None:
-        """Become normal in `view`, whose log equals this one up to `base` and then holds `ops`."""
+        """Enter `view` as a backup with status normal.  The view's log equals this replica's up to
+        op-number `base`, and continues with `ops`.
+        """
         assert base <= self.commit_number <= base + len(ops), "a committed op is in no log"
         assert self.primary_of(view) != self.id, "followed a view of its own"
         self.leave_normal("the primary was replaced", out)

@@ -1,4 +1,6 @@
-"""One replica: it combines the sections and determines their order in each turn."""
+"""One replica: it combines the mixins that implement the protocol's parts, and calls them in order
+at the end of each event-loop turn.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +34,7 @@ class ViewstampedReplica(
     def __init__(self, *args: Any) -> None:
         """Take the arguments of `State`: id, members, options.
 
-        They are positional; their names may change.
+        Pass them by position, since their names may change.
         """
         super().__init__(*args)
 
@@ -63,7 +65,9 @@ class ViewstampedReplica(
             self.start_view_change(self.next_view(), self.view, out)
 
     def on_turn(self, out: Out) -> None:
-        """Send at most one PREPARE, one round for reads and one ReadRequest per turn."""
+        """Send at most one PREPARE, one heartbeat round for reads and one ReadRequest per
+        event-loop turn.
+        """
         self.prepare(out)
         if self.round_due and self.is_primary:
             self.tell_commit(out)
@@ -71,7 +75,9 @@ class ViewstampedReplica(
             self.send_question(out)
 
     def may_wait(self, message: Message) -> bool:
-        """May the host handle `message` late?  Only the answer to an idle primary's COMMIT."""
+        """May the runtime delay `message` until this replica has other input?  True only for an
+        answer to COMMIT while this replica is an idle primary.
+        """
         return (
             type(message) is m.CommitOk
             and message.op_number == self.commit_number == self.op_number
@@ -82,7 +88,9 @@ class ViewstampedReplica(
         )
 
     def leave_normal(self, reason: str, out: Out) -> None:
-        """Drop the state that only this view's primary or a normal replica may have."""
+        """Drop the state that only a primary or a replica with status normal may have, and refuse
+        the waiting requests with `reason`.
+        """
         self.drop_reads(reason, out)
         self.end_reconfigure(reason, out)
         for op in self.proposed:

@@ -17,8 +17,8 @@ history a quorum takes over (f.a); these are two numbers.  A new leader appends 
 to commit the history it found: the acknowledgement of NEWLEADER commits it.
 
 **Left out**: the primary's execution of requests (the papers' primary broadcasts state changes; the
-host here broadcasts commands and every state machine executes them), ZooKeeper's local reads and
-its sessions (the host provides them for all protocols), hierarchical quorums, read-only mode.
+runtime here broadcasts commands and every state machine executes them), ZooKeeper's local reads and
+its sessions (the runtime provides them for all protocols), hierarchical quorums, read-only mode.
 
 **Differs**: f.p is stored together with the leader of that epoch, so that a follower that restarts
 may promise the same epoch again to the same leader, and to no other; a leader that finds a better

@@ -1,8 +1,8 @@
 """Phase 3, broadcast (Medeiros, algorithm 3; DSN 2011, section 4).
 
-The primary assigns the next zxids to all proposals of a turn and sends each follower one PROPOSE
-with them.  A follower logs it and acknowledges.  Transactions that a quorum has logged are
-committed, in order.
+The primary assigns the next zxids to all proposals of an event-loop turn and sends each follower
+one PROPOSE with them.  A follower logs it and acknowledges.  Transactions that a quorum has logged
+are committed, in order.
 
 The papers' channels are FIFO and lose nothing without breaking.  Here channels may lose messages.
 So a PROPOSE names its predecessor, a PING names the last transaction that the leader has sent, and
@@ -61,7 +61,7 @@ class Broadcast(Section):
             self.adopt_configurations(self.history.last - 1)
 
     def replicate(self, out: Out) -> None:
-        """At the end of the leader's turn, send proposals and commits to every peer."""
+        """At the end of the leader's event-loop turn, send proposals and commits to every peer."""
         history = self.history
         last = history.last
         for peer, learner in self.peers():
@@ -116,8 +116,9 @@ class Broadcast(Section):
     def advance(self, out: Out) -> None:
         """Commit the transactions that a quorum has on disk.
 
-        Every server counted here has taken over this epoch's history, so all histories agree up to
-        that slot.  The first time that a quorum has it, the leader is established.
+        Every server counted here has adopted this epoch's history, so their histories agree up to
+        the committed slot.  When a quorum first has the epoch's initial history, the leader is
+        established.
         """
         slot = self.configuration.reached(self.acked_by)
         if slot < self.initial:
@@ -215,7 +216,9 @@ class Broadcast(Section):
                 self.repeat_synchronisation(peer, learner, out)
 
     def repeat_synchronisation(self, peer: NodeId, learner: Learner, out: Out) -> None:
-        """Repeat NEWLEADER to a follower that does not yet take part in the rounds of pings."""
+        """Resend NEWLEADER, if it was sent before, and a ping to a follower that has not
+        acknowledged the leader yet.
+        """
         if learner.told and learner.next > self.history.first:  # otherwise it receives a snapshot
             self.send_new_leader(peer, learner.next - 1, out)
         self.learners = self.learners.set(peer, replace(learner, complained=False))

@@ -11,7 +11,9 @@ class Compaction(Section):
     """Discards the prefix of the history."""
 
     def on_compact(self, request: Compact, out: Out) -> None:
-        """Discard the history up to `request.slot`, where the host's snapshot is now on disk."""
+        """Discard the history up to `request.slot`, where the state machine's snapshot is now on
+        disk.
+        """
         slot = request.slot
         if not self.snapshot.slot < slot <= self.committed:
             return

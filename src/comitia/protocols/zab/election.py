@@ -37,7 +37,9 @@ class Election(Section):
         return Vote(self.current_epoch, self.last_zxid, voter, self.id)
 
     def leave_phase(self, reason: str, out: Out) -> None:
-        """Drop the state of following the previous leader, or of having been the leader."""
+        """Stop leading or following: cancel the timers, refuse the waiting requests with `reason`,
+        and drop the state of that role.
+        """
         for timer in ("ping", "quorum", "patience", "resend", "notify", "settle"):
             out.cancel_timer(timer)
         self.end_transfer(reason, out)
@@ -68,7 +70,9 @@ class Election(Section):
             self.be_patient(out)
 
     def tell_vote(self, out: Out) -> None:
-        """Broadcast this server's vote periodically: some may not be looking or reachable yet."""
+        """Broadcast this server's vote, and set a timer to repeat it: other servers may not be in
+        the election or reachable yet.
+        """
         self.received = self.received.set(self.id, self.vote)
         self.referred = frozenset()
         # The candidate may not be a voter as far as this server knows, and still need this vote.
@@ -118,19 +122,21 @@ class Election(Section):
             self.on_vote(src, message, out)
 
     def look_on(self, out: Out) -> None:
-        """Resume the election round: the chosen leader votes for a better server and will not lead.
+        """Return to the current election round, because the server that this one chose as leader
+        votes for a better server and will not lead.
 
-        This server may have decided too early: where electorates differ, all servers that it knows
-        may agree before those that it does not know have voted.
+        This server may have decided too early: if servers know different configurations, all voters
+        that this one knows may agree before the others have voted.
         """
         self.leave_phase("the leader votes for another", out)
         self.begin_to_look(out)
 
     def on_follower(self, src: NodeId, message: Notification, out: Out) -> None:
-        """Contact the leader that `src` follows, or count its vote if it follows this server.
+        """Handle a notification from `src`, which already follows a leader: contact that leader,
+        or, if it is this server, count the vote of `src`.
 
-        Two servers that follow each other by mistake would forward the notification for ever.  So
-        this server asks each leader once until it sends its vote to all again.
+        Two servers that follow each other by mistake would refer this server back and forth for
+        ever.  So it contacts each leader only once between two broadcasts of its vote.
         """
         leader = message.vote.leader
         if self.role != LOOKING:
@@ -144,7 +150,8 @@ class Election(Section):
             self.count_votes(out)
 
     def second(self, src: NodeId, message: Notification, out: Out) -> None:
-        """As a non-voter, echo any vote that is not worse than this server's own history.
+        """As a non-voter, support the vote of `src` by sending the same vote back, unless this
+        server's own history is better than the candidate's.
 
         An observer, or a server that was told to leave, may be a voter without knowing it.
         """
@@ -227,7 +234,9 @@ class Election(Section):
     # Timeouts.
 
     def be_patient(self, out: Out) -> None:
-        """Restart the timeout of phases 1 and 2; in phase 0, the timeout that clears `vain`."""
+        """Restart the timeout of phases 1 and 2.  In phase 0, the same timer ends the exclusion of
+        servers that have just failed to lead (`vain`).
+        """
         out.set_timer("patience", after=(self.options.timeout_ms,) * 2)
 
     @fired("patience")
@@ -240,8 +249,8 @@ class Election(Section):
             self.tell_vote(out)
 
     def hear(self, out: Out) -> None:
-        """Set `loyal` for one timeout: the leader learns that this server follows, and relies on
-        it.
+        """Accept no other leader's epoch for one timeout (set `loyal`).  The leader is about to
+        learn that this server follows it, and bases its lease on that.
         """
         self.loyal = True
         self.vain = frozenset()

@@ -44,7 +44,7 @@ def size_of(txn: Txn) -> int:
 class Snapshot(Record):
     """A snapshot's metadata: it replaces all transactions up to `slot`.
 
-    The host stores the state machine's data.
+    The runtime (`Host`) stores the state machine's data.
     """
 
     slot: Slot
@@ -68,7 +68,9 @@ class Vote(Record, order=True):
 
 
 class Notification(Message):
-    """The sender's state and its vote in `round`; only servers that look for a leader vote."""
+    """A message of Fast Leader Election: the sender's state (looking, following or leading), and
+    its vote in election `round`.  A sender that is not looking names its leader instead of a vote.
+    """
 
     round: int
     vote: Vote
@@ -79,20 +81,27 @@ class Notification(Message):
 
 
 class CEpoch(Message):
-    """CEPOCH(f.p): from a follower to the leader that it chose."""
+    """CEPOCH(f.p): a follower tells the leader that it has chosen which epoch it accepted last."""
 
     accepted_epoch: int
     accepted_leader: NodeId
 
 
 class NewEpoch(Message):
-    """NEWEPOCH(e'): accept no leader of an earlier epoch."""
+    """NEWEPOCH(e'): the prospective leader proposes `epoch`; a follower that accepts it follows no
+    leader of an earlier epoch any more.
+    """
 
     epoch: int
 
 
 class AckE(Message):
-    """ACK-E(f.a, h_f), with the last zxid in place of the history h_f: it shows which is best."""
+    """ACK-E(f.a, h_f): a follower accepts the new epoch, and reports its current epoch and its last
+    zxid.
+
+    The zxid replaces the paper's whole history h_f: it suffices to show whose history is most
+    recent.
+    """
 
     epoch: int
     current_epoch: int
@@ -103,14 +112,18 @@ class AckE(Message):
 
 
 class SyncPoint(Message):
-    """The sender's history (or what it has received of the leader's) ends with `zxid`."""
+    """Tells the leader where to resume synchronisation: the follower's history, or the part that it
+    has received of the leader's, ends with `zxid`.
+    """
 
     epoch: int
     zxid: Zxid
 
 
 class Trunc(Message):
-    """TRUNC: leave out the transactions after `zxid`, and report where your history ends then."""
+    """TRUNC: tells a follower to drop its transactions after `zxid`, and to report where its
+    history then ends.
+    """
 
     epoch: int
     zxid: Zxid
@@ -165,7 +178,9 @@ class CommitLd(Message):
 
 
 class Proposal(Message):
-    """PROPOSE: like DIFF, for this epoch; every transaction up to `committed` is committed."""
+    """PROPOSE: the leader's new transactions `txns` of this epoch, which follow the transaction
+    `base_zxid` at slot `base`.  Every transaction up to slot `committed` is committed.
+    """
 
     epoch: int
     base: Slot
@@ -175,7 +190,9 @@ class Proposal(Message):
 
 
 class Ack(Message):
-    """ACK: this server has the history up to `slot` on disk; also answers `round` of the pings."""
+    """ACK: the sender has the history up to `slot` on disk.  It also answers the leader's ping
+    number `round`.
+    """
 
     epoch: int
     slot: Slot

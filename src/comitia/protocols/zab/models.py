@@ -36,7 +36,9 @@ SUCCEEDED = "the second leader leads, and a value is committed"
 
 
 class OracleServer(ZabServer):
-    """A server whose phase 0 is an oracle: it may name any of `leaders`."""
+    """A server of a model, without Fast Leader Election: phase 0 may name any of `leaders` as the
+    leader.
+    """
 
     leaders: tuple[NodeId, ...] = ()
     looked = 0
@@ -61,7 +63,7 @@ class OracleServer(ZabServer):
             super().on_timer(timer, out)
 
     def on_quorum_timer(self, out: Out) -> None:
-        """A leader may give up at any time, too."""
+        """Step down and return to phase 0: in a model, a leader may do so at any time."""
         self.look(out)
 
     def on_ping_timer(self, out: Out) -> None:
@@ -105,9 +107,10 @@ def recovery(crashes: int = 0) -> Model:
 
 
 class InTurn(OracleServer):
-    """A server whose oracle names two leaders in turn; each leads the epoch that equals its id.
+    """A server of a model with a fixed order of leaders: its first election names server `first`,
+    and its second election the next server.  Each leads the epoch that equals its id.
 
-    After a crash the oracle names the second.
+    After a crash, the election names the second of these leaders.
     """
 
     first = 1
@@ -137,7 +140,9 @@ class Survivor(OracleServer):
 
 
 def past(nodes: Nodes) -> Iterator[ZabServer]:
-    """Yield the states of the survivors after each phase of epoch 1."""
+    """Yield the states that the `Survivor` servers among `nodes` had after each phase of epoch 1,
+    which ended before the model starts.
+    """
     survivors = [node for node in nodes.values() if isinstance(node, Survivor)]
     earlier = [ZabServer(node.id, tuple(nodes), OPTIONS) for node in survivors]
     for phase in (("accepted_epoch", "accepted_leader"), ("current_epoch",), ("history",)):
@@ -148,7 +153,7 @@ def past(nodes: Nodes) -> Iterator[ZabServer]:
 
 
 class Second(InTurn):
-    """A server that starts the model after epoch 1."""
+    """A server that starts the model after epoch 1, so that its first election names n2."""
 
     first = 2
 
@@ -215,9 +220,11 @@ def in_turn(servers: dict[NodeId, type[InTurn]], txns: int, crashes: int) -> Mod
 
 
 def dead(server: ZabServer) -> dict[str, Any]:
-    """Return fixed values for irrelevant attributes, so that the checker merges more states.
+    """Return constant values for the attributes of `server` that cannot affect a model's behaviour,
+    so that the model checker merges states that differ only in them.
 
-    These matter only to pings or a full window, or are left from a leader's earlier phase.
+    These attributes matter only to pings or flow control, or are left over from a leader's earlier
+    phase.
     """
     values: dict[str, Any] = {
         "active": frozenset(),
@@ -238,7 +245,9 @@ def dead(server: ZabServer) -> dict[str, Any]:
 def model(
     servers: dict[NodeId, type[OracleServer]], leaders: tuple[NodeId, ...], of: Model
 ) -> Model:
-    """Return the model `of` with `servers`, which each choose a leader once, for one new epoch."""
+    """Return a copy of the model `of` whose nodes are `servers`.  Each server chooses one of
+    `leaders` once, and at most one new epoch begins.
+    """
     voters = tuple(servers)
 
     def make(id: NodeId) -> OracleServer:

@@ -8,7 +8,9 @@ from comitia.kernel import Record, choose_beat
 
 
 class Options(Record, kw_only=True):
-    """Times are in ms and sizes in bytes.  All members of a cluster should use the same options."""
+    """The protocol's options; times are in ms and sizes in bytes.  All members of a cluster should
+    use the same options.
+    """
 
     timeout_ms: int = 300
     """A follower that hears from no leader for this long looks for another; a leader that a quorum

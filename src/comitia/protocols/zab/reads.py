@@ -30,9 +30,10 @@ class Reads(Section):
     """Decides when a read may be served."""
 
     def begin_round(self, out: Out) -> None:
-        """Ping every server that has acknowledged the leader.
+        """Begin a round of pings: ping every server that has acknowledged the leader.
 
-        The ping may leave early: it claims nothing about this server's disk.
+        A ping may be sent before the disk is synced, since it claims nothing about this server's
+        disk.
         """
         self.ping_round += 1
         # Keep older rounds too: otherwise slow answers would never start a lease.
@@ -95,7 +96,9 @@ class Reads(Section):
             self.waiting = (*self.waiting, Waiting(self.ping_round + 1, slot, who, question))
 
     def begin_wanted_round(self, out: Out) -> None:
-        """At the end of the leader's turn, begin a round of pings if reads wait for one."""
+        """At the end of the leader's event-loop turn, begin a round of pings if reads wait
+        for one.
+        """
         if self.waiting and self.waiting[-1].round > self.ping_round:
             self.begin_round(out)
 

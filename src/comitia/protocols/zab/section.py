@@ -1,4 +1,6 @@
-"""The methods by which phases and sections call each other, grouped by the implementing file."""
+"""Declares the methods by which the protocol's mixins (`Section` subclasses) call each other,
+grouped by the file that implements them.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +13,9 @@ from comitia.protocols.zab.state import Learner, State
 
 
 class Section(State, ABC):
-    """The base of every phase and section: they share the state, and none imports another."""
+    """The base of the mixins that each implement one part of the protocol.  They share the node's
+    state, and call each other through the methods declared here instead of importing each other.
+    """
 
     # election.py
 
@@ -41,8 +45,8 @@ class Section(State, ABC):
 
     @abstractmethod
     def hear(self, out: Out) -> None:
-        """Set `loyal` for one timeout: the leader learns that this server follows, and relies on
-        it.
+        """Accept no other leader's epoch for one timeout (set `loyal`).  The leader is about to
+        learn that this server follows it, and bases its lease on that.
         """
 
     # discovery.py

@@ -50,7 +50,7 @@ class Learner(Record):
 
 
 class Waiting(Record):
-    """A read that may be served up to `slot` once a quorum has answered `round`."""
+    """A waiting read, which may be served at `slot` once a quorum has answered ping `round`."""
 
     round: int
     slot: Slot
@@ -59,7 +59,9 @@ class Waiting(Record):
 
 
 def joined(log: Log[Txn], base: Slot, txns: tuple[Txn, ...]) -> Log[Txn]:
-    """Return `log` with `txns` after slot `base`, keeping the part that is equal."""
+    """Return `log` with `txns` in the slots after `base`.  Transactions that `log` already has
+    stay; from the first difference on, `txns` replace the rest of `log`.
+    """
     known = min(log.last - base, len(txns))
     while known > 0 and log[base + known].zxid != txns[known - 1].zxid:
         known -= 1
@@ -159,7 +161,9 @@ class State(Replica):
 
     @property
     def is_synchronised(self) -> bool:
-        """Has this server taken over the history of the epoch that it leads or follows in?"""
+        """Has this server completed phase 2 for its current leader's epoch, and so adopted that
+        epoch's history?
+        """
         return self.epoch == self.current_epoch and self.epoch != 0
 
     @property
@@ -176,7 +180,9 @@ class State(Replica):
         return self.role == FOLLOWING and src == self.leader_id and epoch == self.epoch
 
     def received_history(self) -> Log[Txn]:
-        """Return the received part of the history to take over."""
+        """Return the leader's history as far as it has been received during synchronisation; this
+        server's own history if nothing has arrived yet.
+        """
         return self.history if self.incoming is None else self.incoming
 
     def peers(self) -> list[tuple[NodeId, Learner]]:

@@ -17,7 +17,7 @@ LOOK = Appearance(
 
 
 def view(server: ZabServer) -> View:
-    """Summarise the state of `server` in the terms common to all protocols."""
+    """Summarise the state of `server` in the status format that all protocols share."""
     members = server.configuration
     facts = [
         ("phase", phase(server)),

@@ -55,7 +55,8 @@ class Synchronisation(Section):
             self.synchronise(peer, zxid, out)
 
     def synchronise(self, peer: NodeId, zxid: Zxid, out: Out) -> None:
-        """Find where the histories diverge; `stream` sends the rest at the end of the turn.
+        """Begin to synchronise follower `peer`, whose history ends with `zxid`: find where that
+        history diverges from the leader's.  `stream` then sends the missing transactions.
 
         From now on `peer` receives every proposal, long before it acknowledges the new leader.
         """
@@ -88,9 +89,11 @@ class Synchronisation(Section):
 
     @received(SyncPoint)
     def on_sync_point(self, src: NodeId, message: SyncPoint, out: Out) -> None:
-        """Restart the synchronisation of `src`, which answers TRUNC or SNAP or reports a gap.
+        """Restart the synchronisation of follower `src` from the zxid that it reports, after TRUNC,
+        after SNAP or because it found a gap.
 
-        Many messages in flight may cause the same report, so only the first after each ping counts.
+        Many messages in flight may cause the same report, so only the first report after each ping
+        counts.
         """
         if self.role != LEADING or message.epoch != self.epoch:
             return
@@ -129,7 +132,9 @@ class Synchronisation(Section):
             self.learners = self.learners.set(peer, learner)
 
     def send_new_leader(self, peer: NodeId, slot: Slot, out: Out) -> None:
-        """Step l.2.1: NEWLEADER(e', I_e'), which for a latecomer includes later proposals."""
+        """Step l.2.1: send `peer` NEWLEADER(e', I_e') for the history up to `slot`.  For a follower
+        that joins late, this history includes proposals of the new epoch.
+        """
         assert slot >= self.initial
         out.send(peer, NewLeader(self.epoch, slot, self.history[slot].zxid))
 
@@ -174,7 +179,9 @@ class Synchronisation(Section):
 
     @received(Trunc)
     def on_trunc(self, src: NodeId, message: Trunc, out: Out) -> None:
-        """Truncate the history in memory only: the rest may be needed if this leader fails."""
+        """Drop the transactions after the zxid in TRUNC, but only from a copy of the history in
+        memory: they may be needed again if this leader fails.
+        """
         if not self.is_from_leader(src, message.epoch) or self.is_synchronised:
             return
         self.be_patient(out)
@@ -193,7 +200,9 @@ class Synchronisation(Section):
         self.receive(message, out)
 
     def receive(self, message: Diff | Proposal, out: Out) -> None:
-        """Append the new transactions, if both histories are equal up to `base`."""
+        """Add the transactions of `message` to the history being received from the leader.  If they
+        do not continue that history, tell the leader where it ends instead.
+        """
         log, base = self.received_history(), message.base
         if not log.first <= base <= log.last or log[base].zxid != message.base_zxid:
             self.say_where(out)
@@ -205,7 +214,9 @@ class Synchronisation(Section):
         out.send(self.leader_id, Got(self.epoch, self.incoming.last))
 
     def expected(self, src: NodeId, message: Message) -> bytes | None:
-        """Refuse the snapshot of an outdated leader, which would be dropped once it had arrived."""
+        """Return None, which declines the download, for a snapshot from the leader of an older
+        epoch: it would be dropped on arrival.  Return b"", which accepts it, for any other.
+        """
         outdated = isinstance(message, Snap) and message.epoch < self.accepted_epoch
         return None if outdated else b""
 

@@ -1,4 +1,6 @@
-"""A ZAB server: it combines the phases and sections and determines their order in each turn."""
+"""A ZAB server: it combines the mixins that implement the protocol's phases and extensions, and
+calls them in order at the end of each event-loop turn.
+"""
 
 from __future__ import annotations
 
@@ -44,7 +46,9 @@ class ZabServer(
             self.replicate(out)
 
     def may_wait(self, message: Message) -> bool:
-        """May the host handle `message` late?  Only the answer to an idle leader's ping."""
+        """May the runtime delay `message` until this server has other input?  True only for an
+        answer to a ping while this server is an idle leader.
+        """
         return (
             type(message) is Ack
             and message.slot == self.committed == self.history.last

@@ -24,7 +24,9 @@ from comitia.protocols.commit.consus.status_view import LOOK, view
 
 
 def ask(token: int, verb: str, key: str, value: bytes) -> Request:
-    """Return a transaction for the simulator; every third write also changes one shared key."""
+    """Return the transaction that a simulated client sends to read, write or delete `key`.  Every
+    third write or delete also writes a key that all clients share.
+    """
     if verb == "read":
         return Get(token, key.encode())
     shared = ((b"shared", value),) if token % 3 == 0 else ()

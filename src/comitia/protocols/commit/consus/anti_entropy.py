@@ -1,7 +1,8 @@
-"""Anti-entropy: data centres exchange the outcomes that they missed, and forget those all know.
+"""Anti-entropy: data centres send each other the transaction outcomes that they have missed, and
+forget the outcomes that all centres know.
 
-Any centre that knows an outcome passes it on, so a home may stay away for good.  While one centre
-is away, the others keep the record of every transaction for it.
+Any centre that knows an outcome passes it on, so the centre that began the transaction may stay
+down for ever.  While one centre is down, the others keep the record of every transaction for it.
 """
 
 from __future__ import annotations

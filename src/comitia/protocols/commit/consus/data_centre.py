@@ -58,7 +58,9 @@ class Consus(CatchingUp):
     def begin(
         self, request: Request, reads: Reads, writes: Writes, result: bytes | None, out: Out
     ) -> None:
-        """Start a transaction at its home, which sends it to others only if its own vote is yes."""
+        """Start a transaction in this data centre, which becomes its home.  The other centres
+        receive the transaction only if this centre votes yes; otherwise `request` is refused.
+        """
         versions = {key: self.version(key) for key, _ in writes} | dict(reads)
         execution = Execution(self.id, self.begun + 1, tuple(sorted(versions.items())), writes)
         if len(self.open) + len(self.ended) >= MOST_OPEN:
@@ -73,7 +75,9 @@ class Consus(CatchingUp):
             self.see(execution, out)
 
     def owed(self) -> str:
-        """Return the reason why this centre begins no more transactions."""
+        """Return the error text for a transaction that is refused because too many are unfinished;
+        it says what those wait for.
+        """
         unaware = {centre for name in self.ended for centre in self.unaware(name)}
         whom = ", ".join(f"n{centre}" for centre in sorted(unaware)) or "votes"
         return f"{len(self.open) + len(self.ended)} transactions wait for {whom}"
@@ -81,7 +85,9 @@ class Consus(CatchingUp):
     # Ballot 0: every centre votes, and accepts the votes of all.
 
     def can(self, execution: Execution) -> bool:
-        """May this centre vote yes: are the versions read current here, and the keys unlocked?"""
+        """May this centre vote yes on `execution`: are the versions that it read still current
+        here, and are its keys free of conflicting locks?
+        """
         return all(self.version(key) == version for key, version in execution.reads) and not any(
             execution.overwrites(kept.execution) or kept.execution.overwrites(execution)
             for _, kept in self.open.items()
@@ -107,7 +113,9 @@ class Consus(CatchingUp):
         self.hear(src, message.execution.name, ZERO, (vote,), out)
 
     def accept(self, kept: Kept, ballot: Ballot, votes: Votes, out: Out) -> None:
-        """Phase 2b; accepting implies a promise."""
+        """Phase 2b: accept `votes` in `ballot`, which implies a promise of that ballot, and inform
+        the other centres.
+        """
         name = kept.execution.name
         self.open = self.open.set(name, replace(kept, promised=ballot, last=ballot, votes=votes))
         out.broadcast(self.others, Accepted(kept.execution, ballot, votes))
@@ -154,7 +162,9 @@ class Consus(CatchingUp):
         out.broadcast(self.others, TakeOver(kept.execution, ballot))
 
     def promise(self, kept: Kept, ballot: Ballot, out: Out) -> None:
-        """Accept nothing below `ballot` any more, and give its owner time to finish."""
+        """Promise to accept nothing below `ballot` for this transaction, and restart the takeover
+        timer, so that the ballot's proposer has time to finish.
+        """
         name = kept.execution.name
         self.open = self.open.set(name, replace(kept, promised=ballot))
         self.promises = self.promises.delete(name)
@@ -184,7 +194,9 @@ class Consus(CatchingUp):
             self.accept(kept, ballot, votes, out)
 
     def pick(self, reports: list[tuple[Ballot, Votes]]) -> Votes:
-        """Return for each centre the vote of the highest ballot in `reports`, or else no."""
+        """Return the votes to propose in phase 2a: for each centre, its vote from the highest
+        ballot in `reports`, or a vote of no if none is reported.
+        """
         known = dict(vote for _, votes in sorted(reports) for vote in votes)
         return tuple((centre, known.get(centre, False)) for centre in sorted(self.voters))
 

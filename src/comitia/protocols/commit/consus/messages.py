@@ -16,7 +16,7 @@ Votes = tuple[tuple[NodeId, bool], ...]
 
 
 class Execution(Record):
-    """The record of a transaction, as its home has run it.
+    """The reads and writes of a transaction, as recorded by its home: the data centre that ran it.
 
     `reads` includes the keys in `writes`: a write creates the version after the one that was read.
     """
@@ -37,9 +37,11 @@ class Execution(Record):
 
 
 class Vote(Message):
-    """The sender's vote, which it has accepted itself.
+    """The sender's vote on a transaction; the sender, as an acceptor, has already accepted this
+    vote.
 
-    The home's yes is the first wide-area delay, and the votes of the others are the second.
+    Of a commit's three wide-area message delays, the yes of the centre that ran the transaction is
+    the first, and the votes of the other centres are the second.
     """
 
     execution: Execution
@@ -47,7 +49,9 @@ class Vote(Message):
 
 
 class Accepted(Message):
-    """The third delay: all votes that the sender has accepted in `ballot`."""
+    """Phase 2b: all votes that the sender has accepted in `ballot`.  This is the third wide-area
+    message delay of a commit.
+    """
 
     execution: Execution
     ballot: Ballot
@@ -71,7 +75,9 @@ class Promised(Message):
 
 
 class Proposal(Message):
-    """Phase 2a: a vote for every centre; no for those that no promise has reported."""
+    """Phase 2a: proposes a vote for every centre.  A centre whose vote no promise has reported gets
+    a vote of no.
+    """
 
     execution: Execution
     ballot: Ballot
@@ -86,7 +92,9 @@ class Ended(Message):
 
 
 class Knows(Message):
-    """The transactions whose outcomes the sender knows; `asks` requests the receiver's report."""
+    """Lists the transactions whose outcomes the sender knows.  If `asks` is true, the receiver
+    answers with its own list.
+    """
 
     past: tuple[Past, ...]
     asks: bool
@@ -103,7 +111,9 @@ class Look(Request):
 
 
 class Transact(Request):
-    """Commit `writes` if `reads` are still current; a refusal means an abort."""
+    """Commit `writes` if the versions in `reads` are still current.  If the request is refused, the
+    transaction was aborted.
+    """
 
     token: int
     reads: Reads

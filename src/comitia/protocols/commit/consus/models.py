@@ -14,7 +14,9 @@ from comitia.protocols.commit.consus.state import TIDY, timer_of
 
 
 class Modelled(Consus):
-    """A centre that never forgets, and that always votes no if it `refuses`."""
+    """A data centre of a model: it never discards finished transactions, and it always votes no if
+    `refuses` is true.
+    """
 
     def __init__(self, id: NodeId, voters: tuple[NodeId, ...], refuses: bool) -> None:
         super().__init__(id, voters)
@@ -41,7 +43,9 @@ def ended(nodes: Nodes) -> bool:
 def world(
     centres: int, clients: tuple[Script, ...], taker: NodeId, refuser: NodeId = 0, **more: Any
 ) -> Model:
-    """Return a model in which each home begins one transaction, and `taker` may take over once."""
+    """Return a model in which each data centre begins at most one transaction.  Centre `taker` may
+    take a transaction over with one higher ballot, and centre `refuser` always votes no.
+    """
     ids = tuple(range(1, centres + 1))
 
     def within(node: Consus) -> bool:

@@ -72,7 +72,9 @@ class State(Sections):
         return self.data.get(key, ABSENT)[0]
 
     def knows(self, name: Name) -> bool:
-        """Is the outcome of this transaction known here, or was it before it was forgotten?"""
+        """Has this centre learnt the outcome of transaction `name`, even if it has discarded the
+        record since?
+        """
         return name[0] in self.past and self.past[name[0]].holds(name[1])
 
     def end(self, execution: Execution, committed: bool, out: Out) -> None:
@@ -107,5 +109,5 @@ class State(Sections):
 
 
 def timer_of(name: Name) -> str:
-    """Return the timer after which a centre takes this transaction over."""
+    """Return the name of the timer whose expiry makes a centre take transaction `name` over."""
     return f"{name[0]}.{name[1]}"
