@@ -53,6 +53,11 @@ def test_only_a_long_turn_makes_the_peers_wait(monkeypatch):
     assert long and not any(short)
 
 
+@pytest.mark.parametrize("package", ["bft", "frontends", "machines", "wire"])
+def test_long_work_for_clients_makes_the_peers_wait(package):
+    assert signs_of_life(lambda: in_module(f"comitia.{package}.any")(0.1))[0]
+
+
 @pytest.mark.parametrize(
     ("outer", "inner"), [(MACHINE, LINKS), (in_module("comitia.protocols.any"), MACHINE)]
 )

@@ -26,7 +26,8 @@ HUNG_S = 60.0
 """After this much processor time in one pass the notifications stop, so the peers elect a leader.
 """
 
-_APPLICATION = ("comitia.machines.", "comitia.frontends.", "comitia.wire.")
+_APPLICATION = ("comitia.bft.", "comitia.frontends.", "comitia.machines.", "comitia.wire.")
+"""The packages that work for clients: state machines, front ends and the PBFT replica's service."""
 
 
 class HeartbeatWatchdog:
@@ -65,7 +66,7 @@ class HeartbeatWatchdog:
 
 
 def _in_application(frame: FrameType) -> bool:
-    """Return whether `frame` runs a state machine or a front end, and no consensus protocol.
+    """Return whether `frame` runs in an `_APPLICATION` package, and no consensus protocol.
 
     Protocol code anywhere on the stack makes the answer False.
     """
