@@ -31,7 +31,7 @@ def test_a_snapshot_shows_the_moment_when_it_was_begun(monkeypatch):
     stock = Stock()
     stock.left = {f"chair {number}": number for number in range(1000)}
     machine, restored = ObjectMachine(stock), ObjectMachine(Stock())
-    machine.copies = True
+    machine.can_fork = True
     begun, before = machine.snapshot(), machine.digest()
     stock.left.clear()
     restored.restore(piece for piece in wait(begun) if piece)

@@ -415,7 +415,7 @@ def test_where_nobody_tells_what_was_filled_all_are_tried(
     stage: Stage, connect: Callable[[], Peer]
 ) -> None:
     room = stage.front.door.blocked
-    room._telling, room._pause_s = None, 0.01  # as behind a gateway, which keeps no state
+    room._db_events, room._pause_s = None, 0.01  # as behind a gateway, which keeps no state
     one, other = connect(), connect()
     assert one.call(b"BLPOP k 0.02\r\n") == b"*-1\r\n"
     one.socket.sendall(b"BLPOP k 0\r\n")
