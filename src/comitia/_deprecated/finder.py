@@ -23,14 +23,18 @@ _ROOT = "comitia."
 _NOW_PACKAGES = {old for old, new in MODULES.items() if new.startswith(f"{old}.")}
 """Modules that have moved into a package of their old name."""
 
-_WITH_OLD_NAMES = {name.rpartition(".")[0] for name in NAMES} | _NOW_PACKAGES
-"""Existing modules that need a `__getattr__` for the old names of their members."""
+_WITH_OLD_NAMES = (
+    {name.rpartition(".")[0] for name in NAMES}
+    | ({old.rpartition(".")[0] for old in MODULES} - MODULES.keys())
+    | _NOW_PACKAGES
+)
+"""Existing modules that need a `__getattr__` for the old names of their members and submodules."""
 
 
 def install() -> None:
-    """Put the hook before Python's own finders."""
-    if not any(isinstance(each, AliasFinder) for each in sys.meta_path):
-        sys.meta_path.insert(0, AliasFinder())
+    """Put the hook before all other finders; it replaces that of an earlier import of Comitia."""
+    others = [each for each in sys.meta_path if type(each).__module__ != __name__]
+    sys.meta_path[:] = [AliasFinder(), *others]
 
 
 def warn(old: str, new: str) -> None:
@@ -67,18 +71,26 @@ def _in_star_import() -> bool:
 class AliasFinder:
     """Finds the modules that have moved, and those whose members were renamed."""
 
+    def __init__(self) -> None:
+        self._searching: set[str] = set()  # Python holds its import lock while it calls a finder
+
     def find_spec(
         self, name: str, path: Sequence[str] | None, target: ModuleType | None = None
     ) -> ModuleSpec | None:
         """Return the spec of a module that has aliases; None leaves it to the other finders."""
-        if not name.startswith(_ROOT):
+        if not name.startswith(_ROOT) or name in self._searching:
             return None
         module = name.removeprefix(_ROOT)
         if module in _WITH_OLD_NAMES:
-            for finder in sys.meta_path:
-                if finder is not self and (spec := finder.find_spec(name, path, target)):
-                    spec.loader = _GetattrLoader(spec.loader)
-                    return spec
+            self._searching.add(name)  # another hook may ask all finders too, and so this one
+            try:
+                for finder in sys.meta_path:
+                    find = getattr(finder, "find_spec", None)  # hooks for Python 2 lack it
+                    if find and (spec := find(name, path, target)):
+                        spec.loader = _GetattrLoader(spec.loader)
+                        return spec
+            finally:
+                self._searching.remove(name)
         if module in MODULES:
             return ModuleSpec(name, _ProxyLoader(), is_package=True)
         return None
@@ -88,16 +100,40 @@ class _ProxyLoader(Loader):
     """Loads a module under its old name."""
 
     def create_module(self, spec: ModuleSpec) -> ModuleType:
-        return _Proxy(spec.name)
+        proxy = _Proxy(spec.name)
+        proxy.__path__ = []  # with the real path, Python would load submodules a second time
+        return proxy
 
     def exec_module(self, module: ModuleType) -> None:
         old = module.__name__.removeprefix(_ROOT)
         _current(module)
+        parent, _, child = module.__name__.rpartition(".")
+        package = sys.modules[parent]
+        if type(package) is ModuleType and child in vars(package):
+            package.__class__ = _GuardedPackage
         if not any(each.startswith(f"{old}.") for each in MODULES):  # one warning for each import
             warn(_ROOT + old, _ROOT + MODULES[old])
 
 
-class _Proxy(ModuleType):
+class _PicklableModule(ModuleType):
+    """A module that is pickled by name; cloudpickle does that by itself only for plain modules."""
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return import_module, (self.__name__,)
+
+
+class _GuardedPackage(_PicklableModule):
+    """A package that has a function with the old name of a submodule, such as `raft.view`.
+
+    Python binds each submodule that it loads in its package, which would replace the function.
+    """
+
+    def __setattr__(self, name: str, value: object) -> None:
+        if not (isinstance(value, _Proxy) and name in vars(self)):
+            super().__setattr__(name, value)
+
+
+class _Proxy(_PicklableModule):
     """A module under its old name: it reads and writes the attributes of the current module."""
 
     def __getattr__(self, name: str) -> Any:
@@ -174,6 +210,8 @@ def _resolve(module: str, name: str) -> Any:
         ]
     old = f"{module}.{name}"
     new = NAMES.get(old)
+    if new is None and old in MODULES:  # a package used to import this submodule for the program
+        return import_module(_ROOT + old)
     if new is None and module in _NOW_PACKAGES and not _is_submodule_or_special(module, name):
         successor = MODULES[module]
         new = NAMES.get(f"{successor}.{name}")
