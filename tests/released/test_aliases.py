@@ -196,3 +196,7 @@ def test_an_attribute_that_a_constructor_sets_has_its_old_name() -> None:
     service = ReplicatedService(Redis())
     with pytest.warns(DeprecationWarning, match="ReplicatedService.inquiries"):
         assert service.inquiries is service.peer_queries
+
+
+def test_a_class_lacks_the_old_name_of_an_attribute_that_only_its_constructor_sets() -> None:
+    assert not hasattr(ReplicatedService, "inquiries")

@@ -127,7 +127,9 @@ class _Alias:
         self._warn()
         if instance is not None and self._target in getattr(instance, "__dict__", ()):
             return vars(instance)[self._target]
-        member = vars(self._owner)[self._target]
+        member = vars(self._owner).get(self._target, _MISSING)
+        if member is _MISSING:  # only a constructor sets it
+            raise AttributeError(f"{self._owner.__name__} has no attribute {self._target!r}")
         return member.__get__(instance, cls) if hasattr(member, "__get__") else member
 
     def __set__(self, instance: object, value: object) -> None:
