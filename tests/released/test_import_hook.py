@@ -103,3 +103,14 @@ import pytest
 pytest.register_assert_rewrite("comitia.service")
 """)
     run("import comitia, pytest; raise SystemExit(pytest.main(['test_old.py']))", tmp_path)
+
+
+def test_a_module_that_was_loaded_without_the_hook_gets_its_old_names() -> None:
+    run("""
+import sys
+from comitia._deprecated import finder
+del sys.meta_path[0]
+import comitia.kernel
+finder.install()
+from comitia.kernel import Look
+""")

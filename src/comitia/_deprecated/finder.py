@@ -35,6 +35,9 @@ def install() -> None:
     """Put the hook before all other finders; it replaces that of an earlier import of Comitia."""
     others = [each for each in sys.meta_path if type(each).__module__ != __name__]
     sys.meta_path[:] = [AliasFinder(), *others]
+    for name in _WITH_OLD_NAMES:
+        if module := sys.modules.get(_ROOT + name):  # another finder or thread came first
+            _add_old_names(module)
 
 
 def warn(old: str, new: str) -> None:
@@ -85,8 +88,8 @@ class AliasFinder:
             self._searching.add(name)  # another hook may ask all finders too, and so this one
             try:
                 for finder in sys.meta_path:
-                    find = getattr(finder, "find_spec", None)  # hooks for Python 2 lack it
-                    if find and (spec := find(name, path, target)):
+                    modern = hasattr(finder, "find_spec")  # Python 3.11 allows `find_module` too
+                    if modern and (spec := finder.find_spec(name, path, target)):
                         spec.loader = _GetattrLoader(spec.loader)
                         return spec
             finally:
@@ -163,7 +166,7 @@ def _current(proxy: ModuleType) -> ModuleType:
 
 
 class _GetattrLoader(Loader):
-    """Gives a new module a `__getattr__` for old names, and has its ordinary loader execute it.
+    """Has the ordinary loader execute a module, and gives it a `__getattr__` for old names.
 
     In the module's source, a `__getattr__` would hide every misspelt import from mypy.
     """
@@ -180,11 +183,15 @@ class _GetattrLoader(Loader):
     def exec_module(self, module: ModuleType) -> None:
         assert module.__spec__ is not None and self._loader is not None
         module.__loader__ = module.__spec__.loader = self._loader
-        name = module.__name__.removeprefix(_ROOT)
-        vars(module)["__getattr__"] = partial(_resolve, name)
         self._loader.exec_module(module)
-        if "__all__" in vars(module):  # so that `import *` binds the old names as well
-            vars(module)["__all__"] = [*module.__all__, *_old_names(name)]
+        _add_old_names(module)
+
+
+def _add_old_names(module: ModuleType) -> None:
+    name = module.__name__.removeprefix(_ROOT)
+    vars(module).setdefault("__getattr__", partial(_resolve, name))
+    if "__all__" in vars(module):  # so that `import *` binds the old names as well
+        vars(module)["__all__"] = list(dict.fromkeys([*module.__all__, *_old_names(name)]))
 
 
 def _public_names(module: ModuleType) -> list[str]:
