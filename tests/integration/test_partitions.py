@@ -37,7 +37,7 @@ class Links:
 
     def heal(self) -> None:
         """Every link works again, and what was held back arrives."""
-        self._do(self._relay.mend)
+        self._do(self._relay.heal)
 
     def close(self) -> None:
         """Break every connection."""

@@ -39,7 +39,7 @@ class SlowRelay(PartitionProxy):
         while data := await reader.read(1 << 14):
             free_s = max(free_s, now_s()) + len(data) / BYTES_A_S
             await asyncio.sleep(free_s - now_s())
-            await self._passable(way)
+            await self._wait_until_open(way)
             writer.write(data)
             await writer.drain()
         raise ConnectionResetError

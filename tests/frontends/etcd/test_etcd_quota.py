@@ -8,6 +8,7 @@ from etcd_cluster import Failed, Stage, until
 
 from comitia.machines.etcd.machine import Etcd, encode
 from comitia.machines.redis import Redis
+from comitia.node.transport.peer_status import MemoryReport
 from comitia.service import quota as quotas
 from comitia.system.memory_limit import LEAST_PART
 
@@ -191,9 +192,9 @@ def test_the_least_memory_and_the_least_setting_of_any_member_count(tmp_path):
     with Stage(tmp_path, 3) as stage:
         small = stage.members[3].server
         small.quotas.stop()
-        small.application.memory = quotas.Memory(LEAST_PART * QUOTA, {}, ())
+        small.application.memory = MemoryReport(LEAST_PART * QUOTA, {}, ())
         until(lambda: quota_of(stage).limit == QUOTA, "the quota of the smallest member")
-        small.application.memory = quotas.Memory(1 << 40, {"etcd": QUOTA // 2}, ())
+        small.application.memory = MemoryReport(1 << 40, {"etcd": QUOTA // 2}, ())
         until(lambda: quota_of(stage).limit == QUOTA // 2, "the setting of another member")
         fill(stage.client())
         assert stage.client(2).refusal("Put", key=b"a") == NO_SPACE
