@@ -16,7 +16,7 @@ import pytest
 from click.testing import CliRunner
 
 from comitia import campaigns, protocols
-from comitia.campaigns import CampaignError, disk_search, level_files
+from comitia.campaigns import CampaignError, disk_backed_search, level_files
 from comitia.campaigns import search_tasks as steps
 from comitia.campaigns.engines import Engine
 from comitia.campaigns.shared_numbering import NumberingLeader, NumberingReplica, frozen_numbering
@@ -33,8 +33,8 @@ slow = pytest.mark.slow
 @pytest.fixture
 def divided(monkeypatch):
     """Let workers handle all but the smallest levels, in many pieces and parts."""
-    monkeypatch.setattr(disk_search, "MAX_LOCAL_LEVEL", 5)
-    monkeypatch.setattr(disk_search, "MIN_TASK_STATES", 4)
+    monkeypatch.setattr(disk_backed_search, "MAX_LOCAL_LEVEL", 5)
+    monkeypatch.setattr(disk_backed_search, "MIN_TASK_STATES", 4)
     monkeypatch.setattr(level_files, "BLOCK", 20)
     monkeypatch.setattr("os.fsync", lambda descriptor: None)
     yield
@@ -116,7 +116,7 @@ def test_a_search_that_is_interrupted_again_and_again_ends_with_the_same_counts(
 CUBE = """
 import os, time
 from comitia.check import System
-from comitia.campaigns import disk_search as searching
+from comitia.campaigns import disk_backed_search as searching
 
 searching.ALONE = 60
 
@@ -165,8 +165,10 @@ def cube(size):
 
 def print_peaks(*sizes):
     """Print the most memory that the search of each cube takes; this needs a process of its own."""
-    disk_search.MAX_LOCAL_LEVEL, disk_search.MAX_MERGE_SUCCESSORS = 5, 512
-    level_files.BLOCK = disk_search.MIN_TASK_STATES = disk_search.MAX_TASK_STATES = 128
+    disk_backed_search.MAX_LOCAL_LEVEL, disk_backed_search.MAX_MERGE_SUCCESSORS = 5, 512
+    level_files.BLOCK = disk_backed_search.MIN_TASK_STATES = disk_backed_search.MAX_TASK_STATES = (
+        128
+    )
     os.fsync = lambda descriptor: None
     # pathlib interns each file name, so Python renews its table of all interned strings now and
     # then: two megabytes, at a moment that depends on all that the process has done before.
@@ -316,7 +318,7 @@ def test_pieces_cover_the_work_and_shrink_towards_its_end(total, slots):
 
 
 def test_a_search_does_not_hold_while_a_dead_end_is_undecided(tmp_path, monkeypatch):
-    monkeypatch.setattr(disk_search, "MAX_TERMINATION_STATES", 10)
+    monkeypatch.setattr(disk_backed_search, "MAX_TERMINATION_STATES", 10)
     report = campaigns.search(partial(grid, 3), tmp_path)
     assert (report.outcome, "needs `ends`" in report.cut) == ("cut", True)
 

@@ -17,7 +17,7 @@ import pytest
 from engines import local_dask
 
 from comitia import campaigns
-from comitia.campaigns import CampaignError, disk_search, engines, worker_pool
+from comitia.campaigns import CampaignError, disk_backed_search, engines, worker_pool
 from comitia.campaigns.history_verification import VerifyOptions, verify_file
 from comitia.check import Limits, breadth_first
 from comitia.history import Register
@@ -104,7 +104,7 @@ def test_a_stopped_driver_and_a_worker_killed_in_a_task_leave_no_gap(on, tokens,
 
 @pytest.mark.parametrize("line", ["commit two_phase", "paxos quorums_that_miss"])
 def test_a_resumed_search_has_the_report_of_one_process(on, line, tmp_path, monkeypatch):
-    monkeypatch.setattr(disk_search, "MAX_LOCAL_LEVEL", 100)
+    monkeypatch.setattr(disk_backed_search, "MAX_LOCAL_LEVEL", 100)
     search = partial(campaigns.search, model(line), tmp_path, on=on, jobs=1)
     assert search(Limits(depth=7)).cut
     assert facts(search()) == facts(breadth_first(model(line)()))

@@ -15,7 +15,7 @@ from comitia import campaigns
 from comitia.campaigns import (
     CampaignError,
     Unsplittable,
-    parallel_verification,
+    parallel_history_check,
     partitioned_history_check,
 )
 from comitia.campaigns.history_verification import VerifyOptions, make_model, verify_file
@@ -260,19 +260,19 @@ def test_the_command_explains_what_it_cannot_split(options, said, tmp_path, monk
 def test_a_file_is_as_large_as_its_unpacked_lines(pack, size, large, tmp_path, monkeypatch):
     (tmp_path / "h").write_bytes(pack(b"\n" * size))
     monkeypatch.setattr(
-        parallel_verification,
+        parallel_history_check,
         "free_memory",
-        lambda: 5000 * parallel_verification.MEMORY_PER_FILE_BYTE,
+        lambda: 5000 * parallel_history_check.MEMORY_PER_FILE_BYTE,
     )
-    assert parallel_verification.too_large(str(tmp_path / "h")) is large
+    assert parallel_history_check.too_large(str(tmp_path / "h")) is large
 
 
 @pytest.mark.slow
 def test_a_file_beyond_the_memory_is_split_without_being_asked(tmp_path, monkeypatch):
     path, page = write_history(tmp_path / "h", registers(2, 300, wrong=9)), tmp_path / "page.html"
     expected = as_a_whole(path, how())[1]
-    monkeypatch.setattr(parallel_verification, "free_memory", lambda: path.stat().st_size)
-    monkeypatch.setattr(parallel_verification, "verify_file", None)  # nothing is judged as a whole
+    monkeypatch.setattr(parallel_history_check, "free_memory", lambda: path.stat().st_size)
+    monkeypatch.setattr(parallel_history_check, "verify_file", None)  # nothing is judged as a whole
     result = CliRunner().invoke(command, ["verify", str(path), "--jobs", "1", "--html", str(page)])
     assert (result.exit_code, expected in result.output) == (1, True), result.output
     assert "not linearizable: key 9" in page.read_text()

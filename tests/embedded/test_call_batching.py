@@ -9,7 +9,7 @@ from stock import Stock
 
 import comitia
 from comitia.embedded.proxy import access_to
-from comitia.service.batching.rounds import CallerRounds
+from comitia.service.batching.group_commit import CallerRounds
 
 
 def test_who_was_answered_may_ask_again_before_the_next_round():

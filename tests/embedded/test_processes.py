@@ -28,7 +28,7 @@ import comitia
 from comitia.coordination.backends.embedded import EmbeddedClient
 from comitia.coordination.backends.redis_client import NoAnswer
 from comitia.embedded import call as asking
-from comitia.embedded import call_routing, thread_wakeup
+from comitia.embedded import call_routing, chained_wakeup
 from comitia.embedded.call import PendingCall
 from comitia.embedded.ipc import client as attached
 from comitia.embedded.ipc import server
@@ -350,7 +350,7 @@ def test_threads_that_got_their_answers_together_call_again_together(clerk, monk
 @pytest.fixture
 def looping(monkeypatch):
     """Every thread seems to call in a loop."""
-    monkeypatch.setattr(thread_wakeup, "STREAK", 0)
+    monkeypatch.setattr(chained_wakeup, "STREAK", 0)
 
 
 @pytest.mark.parametrize("end", ["another call", "the connection's end"])
@@ -379,15 +379,15 @@ def test_a_thread_that_leaves_its_loop_keeps_no_answer_from_the_others(clerk, lo
 
 
 def test_only_a_thread_that_has_called_promptly_for_a_while_waits_for_its_turn(monkeypatch):
-    now_s, taken, ask = 0.0, thread_wakeup.ReplyChain(), PendingCall("query", [b".of"], 60)
-    monkeypatch.setattr(thread_wakeup, "monotonic", lambda: now_s)
+    now_s, taken, ask = 0.0, chained_wakeup.ReplyChain(), PendingCall("query", [b".of"], 60)
+    monkeypatch.setattr(chained_wakeup, "monotonic", lambda: now_s)
     ask.complete(b"1")
     loops = []
-    for pause_s in [0.0] * (thread_wakeup.STREAK + 1) + [0.01, 0.0]:
+    for pause_s in [0.0] * (chained_wakeup.STREAK + 1) + [0.01, 0.0]:
         now_s += pause_s
         loops.append(taken.is_looping())
         taken.wait(ask)
-    assert loops == [False] * thread_wakeup.STREAK + [True, False, False]
+    assert loops == [False] * chained_wakeup.STREAK + [True, False, False]
 
 
 def test_threads_that_call_one_after_the_other_use_one_connection(tmp_path):
@@ -420,7 +420,7 @@ def test_a_thread_that_calls_just_as_no_others_are_expected_any_more_is_not_forg
 ):
     monkeypatch.setattr(attached, "GATHER_MS", 0)
     monkeypatch.setattr(
-        thread_wakeup.ReplyChain, "wait", lambda self, ask: None
+        chained_wakeup.ReplyChain, "wait", lambda self, ask: None
     )  # the test waits instead
     first, late = (
         PendingCall("query", [b".of"], 60, lambda ask: None),

@@ -14,8 +14,8 @@ from browser import browser, tab
 from test_cluster_monitor import said, told
 
 from comitia.clients.admin import credentials
-from comitia.explorer.cluster_contents import ClusterContents, contents
 from comitia.explorer.dashboard import Dashboard
+from comitia.explorer.dashboard_key_sample import ClusterContents, contents
 from comitia.explorer.server import listen_on, server
 from comitia.ops.cluster_status import poll_nodes
 from comitia.ops.local_cluster import LocalCluster
@@ -28,7 +28,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.peer("chromium"), pytest.mark.usefix
 
 @pytest.fixture(autouse=True)
 def patient_looks(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("comitia.explorer.cluster_contents.TIMEOUT_S", 60)
+    monkeypatch.setattr("comitia.explorer.dashboard_key_sample.TIMEOUT_S", 60)
 
 
 def ask(at: str, *commands: list[bytes]) -> None:

@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
     from comitia.campaigns.code_bundle import Bundle
-    from comitia.campaigns.disk_search import search
+    from comitia.campaigns.disk_backed_search import search
     from comitia.campaigns.engines import SparkJobs
     from comitia.campaigns.errors import CampaignError
     from comitia.campaigns.history_buckets import Unsplittable
@@ -48,7 +48,7 @@ _MODULES = {
     "SplitVerdict": "partitioned_history_check",
     "Unsplittable": "history_buckets",
     "histories": "partitioned_history_check",
-    "search": "disk_search",
+    "search": "disk_backed_search",
     "seeds": "seed_campaign",
 }
 

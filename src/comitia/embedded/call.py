@@ -59,7 +59,7 @@ class PendingCall:
         self.submitted = False
         """Whether the call may have reached the cluster; a command must not be retried then."""
         self.chained = False
-        """Whether the reply may be delayed to wake threads one by one: see `thread_wakeup.py`."""
+        """Whether the reply may be delayed to wake threads one by one: see `chained_wakeup.py`."""
         self.done = False
         """Whether the call has its outcome."""
         self.timed_out = False

@@ -45,7 +45,7 @@ from comitia.protocols.raft import PROTOCOL
 from comitia.protocols.raft.raft import Raft
 from comitia.service import outcome
 from comitia.service.batching.coalescing import Coalescing
-from comitia.service.batching.rounds import CallerRounds, LeaderRounds
+from comitia.service.batching.group_commit import CallerRounds, LeaderRounds
 from comitia.service.lease_expiry import LeaseExpiry
 from comitia.service.lease_recovery import LeaseRecovery
 from comitia.service.member import ClusterMember

@@ -20,13 +20,13 @@ from starlette.routing import Route
 
 from comitia import __version__, protocols
 from comitia.clients.admin import credentials
-from comitia.explorer.cluster_contents import contents, excerpts
 from comitia.explorer.cluster_monitor import (
     POLL_INTERVAL_S,
     ClusterMonitor,
     http_addresses,
     redis_addresses,
 )
+from comitia.explorer.dashboard_key_sample import contents, excerpts
 from comitia.explorer.page import describe_protocol, page
 from comitia.explorer.server import LOOPBACK, body, server
 from comitia.node.admin.json_http import error_response, json_response

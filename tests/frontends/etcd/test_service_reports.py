@@ -13,7 +13,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from comitia.cli.commands.operate.status import command as status_command
 from comitia.clients.admin import call, credentials, status_of
-from comitia.explorer.cluster_contents import excerpts
+from comitia.explorer.dashboard_key_sample import excerpts
 from comitia.node.admin.metrics import Metrics
 from comitia.node.host import Host
 from comitia.service.machine_backend import MachineBackend
@@ -28,7 +28,7 @@ def staged(folder, **settings):
 
 @pytest.fixture(autouse=True)
 def patient_looks(monkeypatch):
-    monkeypatch.setattr("comitia.explorer.cluster_contents.TIMEOUT_S", PATIENCE_S)
+    monkeypatch.setattr("comitia.explorer.dashboard_key_sample.TIMEOUT_S", PATIENCE_S)
 
 
 @pytest.fixture

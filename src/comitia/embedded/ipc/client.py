@@ -19,6 +19,7 @@ from weakref import WeakKeyDictionary, WeakSet
 import msgspec
 
 from comitia.embedded.call import PendingCall
+from comitia.embedded.chained_wakeup import ReplyChain
 from comitia.embedded.errors import OutcomeUnknown
 from comitia.embedded.ipc.channel import (
     ATOMIC_SEND_BYTES,
@@ -37,7 +38,6 @@ from comitia.embedded.ipc.server import (
     encode,
     socket_path,
 )
-from comitia.embedded.thread_wakeup import ReplyChain
 from comitia.machines.reply import unpack_replies
 
 DIRECT_SEND = sys.platform == "linux"

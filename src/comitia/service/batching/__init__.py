@@ -9,9 +9,11 @@ rule is consulted per command, and none affects what is decided.
 | `polling.py` | servers, BFT gateway | a turn of the loop | the clients that were just answered |
 | `coalescing.py` | servers | a member's next batch | the reply to its batch in flight, if fast |
 | `leader.py` | a server's leader | a busy member's batch | the batches of other busy members |
-| `rounds.py` | embedded objects | calls, and the leader | the round in flight, and its callers |
+| `group_commit.py` | embedded objects | calls, and the leader | the round in flight, and its
+callers |
 | `linger.py` | BFT gateway | the next request | the clients that were just answered |
 
-In a server, a command passes the first three in this order.  An embedded member uses `rounds.py`
-instead of them.  The gateway has one request in flight, and uses `polling.py`, then `linger.py`.
+In a server, a command passes the first three in this order.  An embedded member uses
+`group_commit.py` instead of them.  The gateway has one request in flight, and uses `polling.py`,
+then `linger.py`.
 """

@@ -1,4 +1,5 @@
-"""The interface of the rules by which a leader holds batches back: `leader.py` and `rounds.py`."""
+"""The interface of the rules by which a leader holds batches back: `leader.py` and
+`group_commit.py`."""
 
 from __future__ import annotations
 

@@ -19,7 +19,7 @@ from comitia.campaigns.history_verification import (
     VerifyOptions,
     load_model_class,
 )
-from comitia.campaigns.parallel_verification import verify_by_key, verify_files, why_unsplittable
+from comitia.campaigns.parallel_history_check import verify_by_key, verify_files, why_unsplittable
 from comitia.cli.support.engine_options import on_option
 from comitia.cli.support.history_files import create_history_file
 from comitia.cli.support.progress import progress_bar
