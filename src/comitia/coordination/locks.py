@@ -48,9 +48,10 @@ class LockOptions(NamedTuple):
 
     @property
     def rejoins(self) -> bool:
-        """Whether to reacquire automatically after a loss: true for memberships without `on_lost`.
+        """Whether a lost group membership is reacquired automatically.
 
-        That is safe because a group membership, unlike a lock, protects nothing.
+        It is, unless `on_lost` is given.  That is safe because a membership, unlike a lock,
+        protects nothing.  For locks, elections and semaphores this is always false.
         """
         return self.kind == "member" and self.on_lost is None
 
@@ -155,13 +156,19 @@ class HeldLock:
         self._active = True
 
     def _cancel(self, task: asyncio.Task[Any] | None) -> None:
-        """Cancel the `task` that runs the block, because the lock is lost; call it in its loop."""
+        """Cancel the `task` that runs the `async with` block, because the lock is lost.
+
+        Call this in the event loop of that task.
+        """
         if self._active and task is not None:
             self._cancelled = True
             task.cancel()
 
     def _is_blocked_by(self, thread: int, task: object) -> bool:
-        """Return whether it would deadlock if `task` (or else `thread`) waited for this holder."""
+        """Return whether waiting for this lock would deadlock, because the waiter holds it.
+
+        The waiter is the asyncio `task`, or the whole `thread` if `task` is None.
+        """
         mine, own = self._holder
         return mine == thread and not self.forked and (task is None or own in (None, task))
 
@@ -177,7 +184,10 @@ class DistributedLock:
     def __init__(
         self, runtime: SessionRuntime, options: LockOptions, reduced: tuple[Any, ...]
     ) -> None:
-        """`reduced` is the result of `__reduce__`, which recreates the lock in another process."""
+        """Create the lock without acquiring it.
+
+        `reduced` is what `__reduce__` returns when the lock is pickled for another process.
+        """
         self._runtime, self._options, self._reduced = runtime, options, reduced
 
     # -- context managers --
@@ -328,7 +338,7 @@ class DistributedLock:
     def _entered(
         self, held: HeldLock, callback: Callable[[], object], cancels: bool = False
     ) -> HeldLock:
-        """Record that `held` was acquired, and arrange for `callback` to run if it is lost."""
+        """Register `held` as acquired and return it; `callback` will run if the lock is lost."""
         held._granted(held._claim)
         self._runtime.held[held] = held._holder[0]
         urgent = cancels or self._options.on_lost is not None
@@ -378,7 +388,10 @@ class DistributedLock:
     # -- in the session's loop --
 
     async def _hold(self, claim: Claim, wait_s: float | None) -> None:
-        """Return once `claim` is held.  Raises NotAcquired, Lost, Unreachable."""
+        """Acquire the lock that `claim` requests, waiting for up to `wait_s` seconds.
+
+        None means no limit.  Raises NotAcquired, Lost or Unreachable.
+        """
         until_s = None if not wait_s else elapsed_s() + wait_s
         while True:
             if not claim.wanted:
@@ -417,14 +430,17 @@ class DistributedLock:
         await self._withdraw(held._claim)
 
     async def _withdraw(self, claim: Claim) -> None:
-        """Stop acquiring `claim`, and release it if it was granted."""
+        """Cancel the lock request `claim`, and release the lock if it was already granted."""
         claim.wanted = False
         if claim.acquiring is not None:
             await cancel_and_wait(claim.acquiring)
         await self._release_claim(claim)
 
     async def _release_claim(self, claim: Claim) -> None:
-        """Release `claim` on the servers, retrying until that succeeds or its session has ended."""
+        """Ask the servers to release the lock of `claim`; retry while they are unreachable.
+
+        The retries stop when the session's lease ends, which releases the lock anyway.
+        """
         if claim.lease is not None:
             claim.lease.remove_callback(claim)
         while claim.lease is not None and not claim.lease.ended:

@@ -23,10 +23,10 @@ R = TypeVar("R")
 
 
 class DialerLoop(asyncio.SelectorEventLoop):
-    """An event loop that opens connections with `comitia.node.transport.dialer`.
+    """An event loop that connects through `comitia.node.transport.dialer`.
 
-    Third-party clients run in this loop.  They would otherwise stay with a host name's first
-    address.
+    Third-party client libraries run in this loop.  Without the dialer, they would keep connecting
+    to the first IP address of a host name that has several.
     """
 
     def __init__(self) -> None:

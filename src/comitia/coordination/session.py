@@ -32,7 +32,11 @@ class LockSession:
     def __init__(
         self, make: Callable[[], LockBackend], reconnect: Callable[[], LockSession] | None = None
     ) -> None:
-        """`make` creates an unconnected backend; `reconnect` recreates a pickled session."""
+        """Create a session; it connects on first use.
+
+        `make` returns a new, unconnected backend.  If the session is pickled, the receiving process
+        calls `reconnect` to get a session of its own.
+        """
         self._runtime = SessionRuntime(make)
         self._reconnect = reconnect
         install_signal_handlers()

@@ -1,7 +1,7 @@
-"""The per-process part of a session: its backend, and the event loop that calls it.
+"""The resources of a lock session in one process: its backend and an event loop.
 
-Both are created on first use, and again in a forked child, which inherits its parent's memory but
-none of its threads.
+The backend is the client of the lock service, and runs in that loop.  Both are created on first
+use, and again in a forked child, which inherits its parent's memory but none of its threads.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ class SessionRuntime:
     """Owns a session's backend and loop thread, and tracks the locks that the session holds."""
 
     def __init__(self, make: Callable[[], LockBackend]) -> None:
-        """`make` returns a backend that has not connected yet."""
+        """Store the factory `make`, which creates the lock backend when it is first needed."""
         self.make = make
         self._mutexes: dict[int, threading.RLock] = {}
         self._started: tuple[LoopThread, LockBackend] | None = None
@@ -42,9 +42,11 @@ class SessionRuntime:
 
     @property
     def _mutex(self) -> threading.RLock:
-        """This process's own mutex: an inherited one may have been locked at the time of the fork.
+        """The session's mutex, of which each process has its own.
 
-        It is reentrant, because a signal handler may interrupt its holder and close the session.
+        A forked child cannot use its parent's, which may have been locked at the time of the fork.
+        The mutex is reentrant, because a signal handler may interrupt its holder and close the
+        session.
         """
         return self._mutexes.setdefault(os.getpid(), threading.RLock())
 
@@ -115,5 +117,8 @@ class SessionRuntime:
         return any(thread in others for thread in list(self.held.values()))
 
     def exit_cleanup(self) -> Callable[[], object] | None:
-        """Return the backend's `exit_cleanup`, or None if the session is not in use."""
+        """Return a picklable function that releases the session's locks after `exec`.
+
+        The backend supplies it.  Return None if it has none, or if it was never started.
+        """
         return None if self._started is None else self._started[1].exit_cleanup()

@@ -49,7 +49,11 @@ class LockOwner(Protocol):
         """Whether a live thread other than the current one holds a lock."""
 
     def exit_cleanup(self) -> Callable[[], object] | None:
-        """Return a picklable function that releases the locks after `exec`, if there is one."""
+        """Return a picklable function that releases this owner's locks, or None.
+
+        On a fatal signal, the process may stop all its threads with `exec`.  The new program then
+        calls that function.
+        """
 
 
 _owners: dict[LockOwner, None] = {}

@@ -47,7 +47,10 @@ class DualMethod(Generic[S, P, R]):
         wait: Callable[Concatenate[S, P], R],
         aio: Callable[Concatenate[S, P], Coroutine[Any, Any, R]],
     ) -> None:
-        """`wait` is the blocking form, which provides the signature and the docstring."""
+        """Combine a method's blocking form `wait` with its async form `aio`.
+
+        The signature and the docstring are taken from `wait`.
+        """
         self._wait, self._aio = wait, aio
         self.__doc__ = wait.__doc__
 
@@ -60,7 +63,7 @@ class DualMethod(Generic[S, P, R]):
 
 
 class LoopOwner(Protocol):
-    """An object that can run coroutines in a session's event loop."""
+    """An object with a background event loop, in which its `dual_method`s run."""
 
     def _run(self, coroutine: Coroutine[Any, Any, R]) -> Future[R]: ...
 
@@ -73,7 +76,11 @@ Owner = TypeVar("Owner", bound=LoopOwner)
 def dual_method(
     function: Callable[Concatenate[Owner, P], Coroutine[Any, Any, R]],
 ) -> DualMethod[Owner, P, R]:
-    """Decorate an async method that must run in the session's loop, to give it both forms."""
+    """Decorate an async method so that both threads and coroutines can call it.
+
+    `obj.method(...)` blocks, and `obj.method.aio(...)` can be awaited.  Either way, the method runs
+    in the session's background event loop.
+    """
 
     @wraps(function)
     def wait(owner: Owner, /, *args: P.args, **kwargs: P.kwargs) -> R:

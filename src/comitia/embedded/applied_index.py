@@ -35,15 +35,16 @@ class AppliedIndex:
             self._map = mmap.mmap(file.fileno(), _RECORD.size)
 
     def record(self, node: Raft, slot: Slot) -> None:
-        """Record that the committed entry at `slot` is about to be applied."""
+        """Store `slot` and its term in the file, just before that log entry is applied."""
         log = node.log
         if log.first < slot <= log.last:
             _RECORD.pack_into(self._map, 0, slot, log[slot].term)
 
     def replay(self, host: Host, alone: bool) -> None:
-        """Reapply the entries up to the recorded one, after `host` has loaded its snapshot.
+        """After a restart, reapply the log up to the last entry that was applied before it.
 
-        If the member is `alone` in its cluster, its whole log is committed and is applied.
+        Call this after `host` has loaded its snapshot.  If the member is `alone` in its cluster,
+        its whole log is committed and is applied.
         """
         node = host.node
         assert isinstance(node, Raft)

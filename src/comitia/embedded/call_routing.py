@@ -113,7 +113,10 @@ class MemberAccess:
         return call
 
     def timeout_error(self, call: PendingCall) -> Exception:
-        """Return the exception for a call that timed out without any outcome from the member."""
+        """Return the exception to raise for a call that the member has not answered in time.
+
+        That is OutcomeUnknown for a command that may have reached it, and otherwise NotExecuted.
+        """
         with self._mutex:
             if call in self._waiting:  # no member was asked yet, or ever will be
                 self._waiting.remove(call)
@@ -150,7 +153,10 @@ class MemberAccess:
             self.end()
 
     def end(self) -> None:
-        """Disconnect, or shut down the local member so that another process can take over."""
+        """Stop using the cluster member: shut it down if it runs here, otherwise disconnect.
+
+        After a shutdown, another process that uses the data directory can start the member.
+        """
         self._detect_fork()
         _all.discard(self)
         atexit.unregister(self.end)
@@ -162,7 +168,10 @@ class MemberAccess:
         self._hand_over()
 
     def _enqueue(self, calls: Collection[PendingCall]) -> None:
-        """Queue `calls` for the next member, and start looking for one if there is none."""
+        """Queue `calls` until the cluster member is available, then submit them.
+
+        If there is no connection, a background thread connects to the member or starts it.
+        """
         with self._mutex:
             self._waiting += calls
             if self._target is not None and self._target.closed:
@@ -175,9 +184,10 @@ class MemberAccess:
             self._hand_over()
 
     def _connect(self) -> Exception | None:
-        """Connect to the member or start it; return the error if both fail.
+        """Connect to the process that runs the cluster member, or else start the member here.
 
-        The waiting calls fail with that error.  A later call starts a new attempt.
+        Return None on success.  Otherwise fail the queued calls and return the error; the next call
+        starts a new attempt.
         """
         found, failure = None, None
         try:
@@ -199,7 +209,7 @@ class MemberAccess:
         return failure
 
     def _hand_over(self) -> None:
-        """Pass the waiting calls to the current member, or fail them if the access is closed."""
+        """Submit the queued calls if the cluster member is available; fail them after a close."""
         with self._mutex:
             target, closed = self._target, self._closed
             if target is None and not closed:

@@ -1,8 +1,9 @@
-"""Wakes threads that call in a tight loop one after another, instead of all at once.
+"""Avoids a thundering herd when replies for many calling threads arrive together.
 
 Threads that wake together only queue for the GIL, and the kernel has to wake each of them a second
-time.  That costs more than the messages between the processes.  So one thread is woken, and it
-wakes the next when it has made its next call and is about to sleep.
+time.  That costs more than the messages between the processes.  So threads that make calls in a
+tight loop are woken in a chain: each wakes the next when it has made its next call and is about to
+sleep.
 
 A thread that is not in such a loop may not call again soon.  It is woken immediately, and no other
 thread waits for it.
@@ -25,14 +26,20 @@ STREAK = 4
 
 
 class CallPace(threading.local):
-    """Per thread: when its last reply came, and how many calls in a row came soon after a reply."""
+    """Thread-local state that detects whether a thread makes calls in a tight loop.
+
+    It holds the time of the last reply, and how many calls in a row came soon after a reply.
+    """
 
     last_reply_s = -math.inf
     streak = 0
 
 
 class ReplyChain:
-    """Delays replies so that each calling thread wakes the next one."""
+    """Wakes threads that wait for replies one at a time, to avoid a thundering herd.
+
+    Their replies are queued here.  Each thread delivers the next one just before it blocks again.
+    """
 
     def __init__(self) -> None:
         self._pace = CallPace()
@@ -50,13 +57,16 @@ class ReplyChain:
         return streak >= STREAK
 
     def wait(self, call: PendingCall) -> None:
-        """Wake the next thread, then block until `call` is done or has timed out."""
+        """Block until `call` is done or has timed out.
+
+        First deliver one queued reply, which wakes another thread to run while this one sleeps.
+        """
         self.wake_next()
         call.block()
         self._pace.last_reply_s = monotonic()
 
     def wake_next(self) -> None:
-        """Deliver the oldest delayed reply, if any, which wakes the thread that waits for it."""
+        """Deliver the oldest queued reply, if any, which wakes the thread that waits for it."""
         if self.held:
             try:
                 call, reply = self.held.popleft()
@@ -65,6 +75,6 @@ class ReplyChain:
             call.complete(reply)
 
     def wake_all(self) -> None:
-        """Deliver all delayed replies."""
+        """Deliver all queued replies at once, which wakes all threads that wait for them."""
         while self.held:
             self.wake_next()

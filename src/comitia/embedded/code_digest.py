@@ -34,7 +34,10 @@ def _digest(function: Callable[..., Any]) -> str:
 
 @cache
 def code_signature(method: ReplicatedMethod[..., Any], level: int) -> bytes:
-    """Return the signature of the code that implements `method` in version `level` of its class."""
+    """Return a fingerprint of the code that implements `method` in class version `level`.
+
+    It consists of the Python version, the class version that introduced the code, and its digest.
+    """
     since, body = next((s, b) for s, b in method.bodies if s <= max(1, level))
     return f"{PYTHON} {since} {_digest(body)}".encode()
 

@@ -33,7 +33,10 @@ class BoundQuery(BoundMethod[P, R_co]):
     """A query that is bound to an object."""
 
     def local(self, *args: P.args, **kwargs: P.kwargs) -> R_co:
-        """Run the query on the local replica, which may be stale but is never mid-command."""
+        """Run the query on the local replica without asking the cluster.
+
+        The result may be stale, but never shows a partly executed command.
+        """
         return self._method(*args, **kwargs)
 
 
@@ -49,7 +52,10 @@ class ReplicatedMethod(Generic[P, R_co]):
         since: int = 1,
         older: OlderVersions | None = None,
     ) -> None:
-        """`function` applies from class version `since`; `older` has earlier implementations."""
+        """Wrap `function`, which implements the method from class version `since` on.
+
+        `older` maps earlier class versions to their implementations.
+        """
         bodies = {**(older or {}), since: function}
         for body in bodies.values():
             _check(body)

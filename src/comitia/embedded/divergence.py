@@ -54,10 +54,18 @@ _decode = msgspec.msgpack.Decoder(tuple[int, int, bytes]).decode
 
 
 class Checkpoint:
-    """The serialized object at a COMPARE entry, its digest, and the commands applied since."""
+    """The replicated object as it was at one log entry, kept to detect and repair divergence.
+
+    Members compare the digests of their checkpoints.  The commands applied since that entry are
+    recorded too, so that they can be replayed after a repair.
+    """
 
     def __init__(self, number: int, pieces: Iterator[bytes]) -> None:
-        """`pieces` yields the serialized object; an empty piece means that more is to come."""
+        """Start the checkpoint for the COMPARE command with the sequence number `number`.
+
+        `pieces` yields the serialized object in chunks; an empty chunk means that the next is not
+        ready yet.
+        """
         self.number, self._pieces = number, pieces
         self._digest = blake2b(digest_size=16)
         self.kept: list[bytes] = []
@@ -71,9 +79,10 @@ class Checkpoint:
         """The parts of the replacement object that have arrived, by index."""
 
     def read_pieces(self) -> None:
-        """Read the chunks of the serialized object that are ready, and set `digest` after the last.
+        """Consume the available chunks of the serialized object, without waiting for more.
 
-        Raises OSError.
+        After the last chunk, `digest` is set.  Raises OSError if the forked child that serializes
+        the object has died.
         """
         while not self.digest:
             if (piece := next(self._pieces, None)) is None:
@@ -102,7 +111,11 @@ class Checkpoint:
 
 
 class DivergenceCheck:
-    """Starts comparisons, answers requests for digests and, on the leader, evaluates them."""
+    """Periodically checks that all members hold the same replicated object.
+
+    Each member computes a digest of its object at the same log entry.  The leader collects and
+    compares the digests, and starts a repair if they differ.
+    """
 
     def __init__(self, machine: ObjectMachine, service: ReplicatedService) -> None:
         self._machine, self._service = machine, service
@@ -113,7 +126,10 @@ class DivergenceCheck:
         self._ask_s, self._tries = 0.0, 0
 
     def tick(self, host: HostAPI) -> None:
-        """Start or advance a comparison if that is due; called about twice a second."""
+        """Do the next step of comparing the members' objects, if one is due.
+
+        The member calls this about twice a second.
+        """
         machine, checkpoint, now_s = self._machine, self._machine.checkpoint, time.monotonic()
         queries = machine.mutation_check
         assert queries is not None
@@ -146,9 +162,10 @@ class DivergenceCheck:
                 )
 
     def answer(self, host: HostAPI, question: list[bytes]) -> bytes:
-        """Answer the leader's request for the digest of this member's object.
+        """Return this member's ID, checkpoint number and object digest, encoded for the leader.
 
-        If the request names this member as the source of a repair, also start that repair.
+        If the leader's `question` selects this member's object as the correct one, also write that
+        object into the log, so that diverged members adopt it.
         """
         checkpoint = self._machine.checkpoint
         if checkpoint is None or b"%d" % checkpoint.number != question[1]:
@@ -183,7 +200,10 @@ class DivergenceCheck:
             self._service.peer_queries.ask(_encode(question), lambda answers: None)
 
     def _repair(self, checkpoint: Checkpoint) -> None:
-        """Write this member's checkpoint into the log, so that all members adopt it."""
+        """Repair diverged members: propose this member's serialized object for all to adopt.
+
+        The object is taken from `checkpoint`, and is split over several log entries.
+        """
         data = b"".join(checkpoint.kept)
         if not data:
             log.error("it is too large for that: end one of the members, and replace it")
@@ -195,9 +215,10 @@ class DivergenceCheck:
 
 
 def apply_part(machine: ObjectMachine, command: Command, replay: Callable[..., None]) -> None:
-    """Apply an OBJECT command; after the last part, replace the state machine's object.
+    """Apply an OBJECT command, which carries one chunk of an object that repairs divergence.
 
-    `replay` is then called for each command that was applied since the checkpoint.
+    Once all chunks have arrived, that object replaces the state machine's.  It dates from the last
+    checkpoint, so `replay` is then called for each command that was applied since.
     """
     checkpoint, (_, number, index, count, part) = machine.checkpoint, command
     if checkpoint is None or checkpoint.number != int(number):

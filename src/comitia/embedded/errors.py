@@ -10,4 +10,7 @@ class NotExecuted(Error):
 
 
 class OutcomeUnknown(Error):
-    """The call may or may not have taken effect, at most once: check before you retry it."""
+    """The call may or may not have taken effect: check before you retry it.
+
+    It never takes effect more than once.
+    """

@@ -1,8 +1,8 @@
-"""A Python object as a `comitia.machines.state_machine.StateMachine`.
+"""Adapts a user's Python object to the `StateMachine` interface, so that it can be replicated.
 
-A command consists of a dot and a method's name, the arguments, and a deadline, after which it is no
-longer executed.  Its reply is `=` and the method's result, or `!` and its exception.  An exception
-is an ordinary reply, and does not stop any member.
+A method call is logged as the method's name with a leading dot, the arguments, and a deadline after
+which it is no longer executed.  Its reply is `=` and the method's result, or `!` and its exception.
+An exception is an ordinary reply, and does not stop any member.  The commands are:
 
     .take ARGS KWARGS UNTIL SIGN  a method call; SIGN identifies the proposer's code
     LEVEL 2 2 OBJECT         enables the methods of version 2; the first LEVEL carries the initial
@@ -76,7 +76,7 @@ MAX_BYTES = 4 << 20
 
 
 class _Head(Record):
-    """The first chunk of a snapshot."""
+    """The header of a snapshot of the replicated object, stored as its first chunk."""
 
     level: int
     shape: int
@@ -197,7 +197,10 @@ class ObjectMachine:
         return self._call(method, lambda: given, self.time_ms)
 
     def _take_checkpoint(self) -> None:
-        """Apply COMPARE: take a checkpoint of the object for `divergence.py`."""
+        """Apply the COMPARE command: serialize the object, so that members can compare digests.
+
+        A large object is serialized in a forked child.  `divergence.py` does the comparison.
+        """
         pieces: Iterator[bytes] = iter(())
         if self.compares:
             pack = partial(self.serializer.pack, self.object, by_value=True)
@@ -211,7 +214,11 @@ class ObjectMachine:
     def _replay(
         self, method: CommandMethod[..., Any], command: Command, time_ms: int, number: int
     ) -> None:
-        """Execute a recorded command again, with its original time and number."""
+        """Execute a command again after a divergence repair has replaced the object.
+
+        It runs with its original time and sequence number, so it sees the same clock and random
+        numbers as before.
+        """
         self._number, number = number, self._number
         self._call(method, partial(self.arguments, command), time_ms)
         self._number = number
@@ -229,7 +236,9 @@ class ObjectMachine:
     def to_log_command(
         self, command: Command, until_ms: int, level: int, usage: SchemaUsage | None = None
     ) -> Command:
-        """Return a call as a log command, with its code signature and deadline (0 for none).
+        """Return the method call `command` in the form in which it is written to the log.
+
+        That form adds the deadline `until_ms` (0 for none) and a fingerprint of the method's code.
 
         Raises NotExecuted if this member cannot deserialize the arguments, because committing such
         a command would stop the member.
@@ -292,7 +301,11 @@ class ObjectMachine:
             )
 
     def _raise_level(self, level: int, shape: int, begin: bytes) -> None:
-        """Apply LEVEL: enable the methods of version `level`, and upgrade the object to it."""
+        """Apply the LEVEL command, which switches all members to class version `level`.
+
+        This enables that version's methods, and calls the object's `upgrade` if it is older.  The
+        first LEVEL also installs the initial object: `begin`, serialized by class version `shape`.
+        """
         if level > self.supported_level:
             raise OutdatedCode(self._too_new_message(level))
         if not self.level:
@@ -310,7 +323,7 @@ class ObjectMachine:
         return f"the data are of {name} version {level}, and this is version {self.supported_level}"
 
     def refusal(self, word: bytes, level: int) -> str | None:
-        """Return why method `word` cannot be called at `level`, None if it can."""
+        """Return why the method named `word` is unavailable in class version `level`, or None."""
         method = self._functions.get(word)
         if method is not None and level >= method.since:
             return None
@@ -390,7 +403,10 @@ class ObjectMachine:
         return self.mutation_check.run_query(command, partial(self.answer, command, now_ms))
 
     def answer(self, command: Command, now_ms: int = 0) -> bytes:
-        """Execute a query and return its reply, without checking whether it changed the object."""
+        """Execute a query method on the object, and return its encoded result or exception.
+
+        This bypasses `MutationCheck`, which detects queries that modify the object.
+        """
         given = partial(self.arguments, command)
         return self._call(self._functions[command[0]], given, max(now_ms, self.time_ms))
 
@@ -410,13 +426,17 @@ class ObjectMachine:
         return self.coordination.renewed()
 
     def renews(self, command: Sequence[bytes]) -> bool:
-        """Return whether `command` only keeps a session alive: see `RenewalClassifier`."""
+        """Return whether `command` is the keep-alive of a lock session.
+
+        This implements `RenewalClassifier`.
+        """
         return tuple(command[:2]) == (b"DO", b"RENEW")
 
     def expire(self, name: bytes, renewal: int) -> Command | None:
-        """Return the command that ends lock session `name`, whose lease has run out.
+        """Return the command that ends the lock session `name`, whose lease has run out.
 
-        Returns None if the session has a later renewal than `renewal`, or has ended already.
+        `renewal` identifies the last keep-alive that the caller has seen.  Return None if the
+        session was renewed since, or has ended already.
         """
         words = self.coordination.expire(name, renewal)
         return words and [b"DO", *words]
@@ -429,7 +449,11 @@ class ObjectMachine:
         return digest.digest()
 
     def snapshot(self) -> Iterator[bytes]:
-        """Return the state in chunks; an empty chunk means that the next is not ready yet."""
+        """Return an iterator over the chunks of a snapshot of the object and the lock table.
+
+        A large object is serialized in a forked child.  The iterator then yields an empty chunk
+        whenever the next one is not ready yet.
+        """
         try:
             data = self.serializer.pack(
                 self.object, MAX_INLINE_ENTRIES if self.can_fork else math.inf

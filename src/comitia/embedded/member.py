@@ -78,7 +78,10 @@ log = Logger("comitia.embedded")
 
 
 class ObjectService(ReplicatedService):
-    """The replicated service of an `ObjectMachine`; it records each slot that it applies."""
+    """The `ReplicatedService` for a user's object.
+
+    It also records the last applied log slot in a file, so that a restart can replay up to it.
+    """
 
     def __init__(self, machine: ObjectMachine) -> None:
         # Calls arrive in rounds, so the rules that collect the commands of clients are off.
@@ -94,7 +97,10 @@ class ObjectService(ReplicatedService):
         self.applied_index: AppliedIndex | None = None
 
     def is_distant(self) -> bool:
-        """Return whether network round trips account for more than half of a batch's latency."""
+        """Return whether the other members are so far away that the network dominates latency.
+
+        That is so if a round trip takes more than half of a batch's latency.
+        """
         return 2 * self.host.round_trip_ms / 1000 > self._coalescing.latency_s
 
     def apply(self, slot: Slot, value: bytes) -> None:
@@ -105,11 +111,17 @@ class ObjectService(ReplicatedService):
 
     @property
     def usable(self) -> int:
-        """The class version that all members support: at least 1, even before they connect."""
+        """The highest version of the replicated class that all members are known to support.
+
+        It is 1 until they have reported their versions.
+        """
         return max(1, super().usable)
 
     def level_command(self, level: int) -> Command:
-        """Return the LEVEL command, which carries the initial object if the log has none yet."""
+        """Return the log command that switches all members to class version `level`.
+
+        The first such command also carries the serialized initial object.
+        """
         begin = b"" if self._object.level else self._object.pack_object()
         return [b"LEVEL", b"%d" % level, b"%d" % self._object.supported_level, begin or b"-"]
 
@@ -155,7 +167,10 @@ class EmbeddedMember:
     # -- the callers' side, in any thread --
 
     def submit(self, call: PendingCall) -> None:
-        """Queue `call` for the member's thread, and wake that thread if a batch is due."""
+        """Queue `call` for the member's thread; any thread may call this.
+
+        A query wakes that thread at once, and a command only when a batch is ready to be proposed.
+        """
         if call.kind == "command":
             self._commands.append(call)
             due = self._rounds.due(len(self._commands))
@@ -359,7 +374,10 @@ class EmbeddedMember:
         warning.cancel()
 
     async def _start_serving(self) -> None:
-        """Once the object is restored: open the Unix socket, and let `__init__` return."""
+        """Accept calls from other processes on the Unix socket, and signal that startup is done.
+
+        This runs once the object is restored, and unblocks the thread that waits in `__init__`.
+        """
         StallDetector(self.machine)
         self.machine.compares = True
         try:
@@ -384,7 +402,7 @@ class EmbeddedMember:
             self._submit_queued()
 
     def _submit_queued(self) -> None:
-        """Submit the queued queries, and the queued commands too if their batch is due.
+        """Submit the queued queries, and the queued commands if it is time for the next batch.
 
         Calls stay queued while the service applies backpressure.
         """
@@ -398,7 +416,7 @@ class EmbeddedMember:
                 self._loop.call_soon(self._submit_queued)  # later callers may not have woken it
 
     def _submit_calls(self, calls: deque[PendingCall]) -> int:
-        """Submit queued `calls` to the service; return how many commands were proposed."""
+        """Move queued `calls` to the replicated service; return the number of commands proposed."""
         service, machine, schema = self._service, self.machine, self._schema
         level, now_s, now_ms, count = service.usable, self._loop.time(), 0, 0
         waiting: list[PendingCall] = []

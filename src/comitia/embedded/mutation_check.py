@@ -55,7 +55,10 @@ class MutationCheck:
         """The latest queries, with their arguments."""
 
     def run_query(self, command: Command, call: Callable[[], bytes]) -> bytes:
-        """Run `call`, which executes the query `command`, and check it if a check is due."""
+        """Execute the query `command` through `call`, and return its reply.
+
+        For a sample of the calls, also check that the query has not modified the object.
+        """
         word, recent, self.used = command[0], self.recent, True
         if sum(map(len, command)) < REMEMBERED_BYTES:
             recent[tuple(command)] = None

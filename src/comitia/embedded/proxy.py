@@ -120,7 +120,10 @@ def _method(reopen: ReopenCall, name: str) -> Any:
 
 
 def _require_reopen(reopen: ReopenCall | None) -> ReopenCall:
-    """Return `reopen`; raise TypeError for a test replica, which has none and cannot be pickled."""
+    """Return `reopen`, the call that recreates a pickled proxy; raise TypeError if it is None.
+
+    It is None for the in-memory replicas of tests, which cannot be pickled.
+    """
     if reopen is None:
         raise TypeError("a replica of a test cannot be passed to another process")
     return reopen
@@ -175,7 +178,10 @@ class ObjectProxy:
 
 
 def access_to(handle: object) -> MemberAccess:
-    """Return the access behind an object from `comitia.open`.  Raises TypeError."""
+    """Return the `MemberAccess` through which the proxy `handle` sends its calls.
+
+    Raises TypeError if `handle` was not returned by `comitia.open`.
+    """
     found = getattr(handle, "__dict__", {}).get("_comitia")
     if found is None:
         raise TypeError(f"{handle!r} was not returned by comitia.open")

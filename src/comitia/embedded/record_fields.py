@@ -84,9 +84,10 @@ def fill_defaults(instance: Any, kind: type) -> None:
 
 
 def fields_by_position(kind: type, values: Sequence[Any]) -> dict[str, Any]:
-    """Match `values`, which an older version serialized without names, to the fields of `kind`.
+    """Return a dict that assigns `values` to the fields of the class `kind`, in their order.
 
-    Raises LookupError if their number or types suggest that the fields have changed since.
+    This reads data that an older version of Comitia serialized without field names.  Raises
+    LookupError if the number or types of the values suggest that the fields have changed since.
     """
     names, hints = list(fields(kind)), _hints(kind)
     given = dict(zip(names, values, strict=False))

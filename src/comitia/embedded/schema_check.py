@@ -1,11 +1,11 @@
-"""Checks that all members know a call's method and its arguments' classes, fields and enums.
+"""Checks, before a method call is proposed, that all members' code can deserialize it.
 
-During a rolling upgrade some members run older code.  The first call that uses anything new is
-therefore sent to the others, which deserialize it without executing it.  The call is rejected if
-one of them cannot, or lacks a field whose value is not the default.  A missing field with its
-default value is left out, and the members that have the field fill it in.
+During a rolling upgrade some members run older code.  The first call that uses a new method, class,
+field or enum member is therefore sent to the other members, which deserialize it without executing
+it.  The call is rejected if one of them cannot.  If a member only lacks a field, and the field has
+its default value, the call is sent without it; with any other value it is rejected.
 
-Unreachable members are not waited for, as long as a majority knows the call.  A member that returns
+Unreachable members are not waited for, as long as a majority has answered.  A member that returns
 with code that is too old stops, and the others continue.
 """
 
@@ -35,7 +35,10 @@ _decode_answer = msgspec.msgpack.Decoder(tuple[int, str, set[Field]]).decode
 
 
 class SchemaCheck:
-    """Asks the other members whether they can read a call, and caches what they all know."""
+    """Asks the other members whether their code can deserialize a call, before it is proposed.
+
+    Methods, classes and fields that have passed are cached, so that each is asked about only once.
+    """
 
     def __init__(
         self,
@@ -44,7 +47,10 @@ class SchemaCheck:
         resubmit: Callable[[PendingCall], None],
         refuse: Callable[[PendingCall, Exception], None],
     ) -> None:
-        """After a check, each call is passed to `resubmit`, or to `refuse` with an error."""
+        """Set the callbacks: `resubmit` gets a call that may be submitted again after its check.
+
+        `refuse` gets a call that another member cannot deserialize, together with the error.
+        """
         self._machine, self._service = machine, service
         self._resubmit, self._refuse = resubmit, refuse
         self._known: set[tuple[str, ...]] = set()
@@ -74,7 +80,7 @@ class SchemaCheck:
         return {*view.voters, *view.learners} - {self._host.id}
 
     def check(self, call: PendingCall, usage: SchemaUsage) -> None:
-        """Ask the other members whether they can deserialize `call`; it waits for their answers.
+        """Ask the other members whether they can deserialize `call`, and hold it until they answer.
 
         `usage` lists the method, classes, fields and enum members that the call uses.
         """
@@ -96,9 +102,10 @@ class SchemaCheck:
         return _encode((self._host.id, refusal, usage.unknown_fields))
 
     def _on_answers(self, names: SchemaNames, own: set[Field], answers: list[bytes]) -> None:
-        """Resubmit the calls that waited for these `answers`, or refuse them if a member objects.
+        """Handle the other members' `answers` on whether they can deserialize some held calls.
 
-        A member with an older version of Comitia sends an empty answer.
+        Fail the calls if a member cannot, and otherwise resubmit them.  A member with an older
+        version of Comitia sends an empty answer.
         """
         replies = [_decode_answer(answer) for answer in answers if answer]
         waiting = self._waiting.pop(names)

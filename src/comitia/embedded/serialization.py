@@ -89,10 +89,11 @@ class Serializer:
         without: Collection[Field] = (),
         by_value: bool = False,
     ) -> bytes:
-        """Serialize `value`, omitting the fields in `without`, which must have their defaults.
+        """Serialize `value`.  Raises SerializationError if that is impossible.
 
-        With `by_value`, equal values give equal bytes even if only one of them was restored from a
-        snapshot.  Raises SerializationError, and TooManyEntries if the value exceeds `entries`.
+        Raises TooManyEntries if `value` contains more than `entries` items in all.  The fields in
+        `without` are omitted, and must have their default values.  With `by_value`, equal values
+        give equal bytes, even if only one of them was restored from a snapshot.
         """
         ways = entries, without, by_value
         as_is = type(value) in _PLAIN
@@ -165,7 +166,11 @@ class _Encoder:
         by_value: bool,
         careful: bool = False,
     ) -> None:
-        """With `careful`, huge integers and invalid Unicode are escaped, which is slower."""
+        """Prepare to encode one value, with the options of `Serializer.pack`.
+
+        With `careful`, integers and strings that MessagePack cannot represent are escaped, which is
+        slower.
+        """
         self._serializer, self._left, self._without = serializer, entries, without
         self._by_value = by_value
         self._refs: dict[int, int] = {}  # by id
@@ -226,7 +231,10 @@ class _Encoder:
         return [plain(value) for value in values]
 
     def _same_class(self, kind: type, values: Any) -> list[Any]:
-        """Encode many objects of the class `kind`, as `plain` would, but twice as fast."""
+        """Encode `values`, all instances of the class `kind`.
+
+        This is a fast path: it gives the result of the method `plain` for each, in half the time.
+        """
         refs, held, shapes, as_is = self._refs, self._held, self._shapes, self._as_is
         found = []
         for value in values:
@@ -252,7 +260,11 @@ class _Encoder:
         return self._each(sorted(values, key=self._serializer.pack))
 
     def _object(self, kind: type, attributes: dict[str, Any]) -> Any:
-        """Encode an object; the names of its attributes are written only once for each shape."""
+        """Encode an instance of `kind` by its `attributes`.
+
+        The class name and the attribute names are written only once.  Later instances with the same
+        names refer to them by number.
+        """
         shape = kind, tuple(attributes)
         if (number := self._shapes.get(shape)) is not None:
             return [_OBJECT, number, self._each(list(attributes.values()))]
@@ -261,7 +273,10 @@ class _Encoder:
         return [_SHAPE, name, shape[1], self._each(list(attributes.values()))]
 
     def _parts(self, value: Any) -> list[Any]:
-        """Encode `value` by `__reduce_ex__`: constructor, class, arguments, state, items, pairs."""
+        """Take `value` apart with pickle's `__reduce_ex__`, and return the encoded parts.
+
+        They are: how to construct it, its class, arguments, state, list items and dict items.
+        """
         kind: Any = type(value)
         try:
             reduced = value.__reduce_ex__(4)
@@ -306,16 +321,20 @@ class _Encoder:
         return parts
 
     def _row(self, value: Any, row: Sequence[Any]) -> tuple[tuple[str, ...], list[Any]]:
-        """Return (field names, values) to store for `value`, whose fields `row` lists in order."""
+        """Return the field names and the field values to serialize for `value`.
+
+        `row` has the values of all its fields, in the order of declaration.  The result leaves out
+        the fields that `Serializer.pack` was told to omit.
+        """
         kind: Any = type(value)
         kept = self._kept(value, dict(zip(fields(kind), row, strict=True)))
         return tuple(kept), list(kept.values())
 
     def _encode_names(self, names: tuple[str, ...]) -> Any:
-        """Encode the field `names` of a positional record, in the place of its list items.
+        """Encode the field `names` of a class that stores fields by position, like NamedTuple.
 
-        They are disguised as `deque(names, maxlen=0)`, so that older versions, which read records
-        by position, see no items.
+        Older versions of Comitia expect the object's list items here, and no names.  The names are
+        therefore encoded as `deque(names, maxlen=0)`, which those versions read as an empty list.
         """
         if (place := self._notes.get(names)) is not None:
             return [_REF, place]
@@ -324,7 +343,7 @@ class _Encoder:
         return [_MADE, _CALL, "collections:deque", [_LIST, [[_LIST, list(names)], 0]]]
 
     def _kept(self, value: Any, given: dict[str, Any]) -> dict[str, Any]:
-        """Return the `given` fields of `value`, except those that `pack` was told to omit.
+        """Return the `given` fields of `value`, minus those that `Serializer.pack` is to omit.
 
         Raises SerializationError if an omitted field does not have its default value.
         """
@@ -340,9 +359,9 @@ class _Encoder:
         return kept
 
     def _kept_state(self, value: Any, state: Any) -> Any:
-        """Return the pickle `state` of `value` without the fields that `pack` was told to omit.
+        """Return the pickle `state` of `value`, minus the fields that `Serializer.pack` is to omit.
 
-        It understands the forms of state that classes with slots, attrs and pydantic produce.
+        This handles the state of attrs and pydantic classes, and of classes with slots.
         """
         if not self._without:
             return state
@@ -370,9 +389,9 @@ def _is_row(kind: Any) -> bool:
 
 @cache
 def _lists_fields(kind: Any) -> bool:
-    """Return whether the state of a `kind` holds the values of its fields by position.
+    """Return whether the class `kind` pickles its fields as a sequence, without their names.
 
-    This is so for frozen dataclasses with slots, and in attrs before 22.2.
+    Frozen dataclasses with slots do, and so do slotted classes of attrs before 22.2.
     """
     state = kind.__getstate__
     module = getattr(state, "__module__", None)
@@ -401,7 +420,10 @@ def _is_simple(kind: Any) -> bool:
 
 
 def _complete(value: Any) -> dict[str, Any]:
-    """Return all attributes of `value`, declared fields first, including defaults on the class."""
+    """Return the attributes of `value` by name: its declared fields, then the rest of `__dict__`.
+
+    A declared field is included even if its value is only a default on the class.
+    """
     kind: Any = type(value)
     declared = {name: getattr(value, name) for name in fields(kind) if hasattr(value, name)}
     return {**declared, **value.__dict__}
@@ -432,7 +454,7 @@ class _Decoder:
         self._shapes: list[tuple[str, Any, list[str], bool]] = []
 
     def value(self, plain: Any) -> Any:
-        """Return the value from which `plain` was made."""
+        """Rebuild and return the Python value that `_Encoder` has encoded as `plain`."""
         if type(plain) is not list:
             return plain
         return _READ[plain[0]](self, *plain[1:])
@@ -492,9 +514,11 @@ class _Decoder:
     def _adapted(
         self, name: str, kind: Any, given: dict[str, Any], keeps: bool = True
     ) -> dict[str, Any]:
-        """Adapt the `given` fields to this version of `kind`, using its `__upgrade__` if needed.
+        """Return the deserialized fields `given`, migrated to the current definition of `kind`.
 
-        Fields that remain unknown are kept if `keeps` is set; otherwise they raise LookupError.
+        If the class does not declare some of them, its `__upgrade__` is applied.  Fields that
+        remain unknown are kept if `keeps` is set.  Otherwise they raise LookupError, except during
+        a schema check, which records and drops them.
         """
         declared = fields(kind)
         if given.keys() <= declared.keys():
@@ -576,7 +600,10 @@ class _Decoder:
         return made
 
     def _row(self, kind: type, names: Sequence[str] | None, row: Sequence[Any]) -> dict[str, Any]:
-        """Map the field names of `kind` to the values in `row`; by position if `names` is None."""
+        """Return a dict from field names to the deserialized values in `row`.
+
+        If no `names` were stored, the values are matched to the fields of `kind` by position.
+        """
         return (
             fields_by_position(kind, row) if names is None else dict(zip(names, row, strict=True))
         )
@@ -594,7 +621,10 @@ class _Decoder:
             self._refs += [names] * _NOTE_PLACES
 
     def _adapted_state(self, name: str, kind: Any, state: Any) -> Any:
-        """Like `_adapted`, for a pickle `state` as slots, attrs and pydantic produce it."""
+        """Return the pickle `state`, with its fields migrated to the current definition of `kind`.
+
+        This handles the state of attrs and pydantic classes, and of classes with slots.
+        """
         if self._usage is not None:
             self._usage.names.add((name, *_names_in(state)))
         if not fields(kind):
@@ -620,7 +650,7 @@ def _tuple_of(kind: Any, given: dict[str, Any]) -> Any:
 
 
 def _names_in(state: Any) -> list[str]:
-    """Return the names of the fields in the state of an object."""
+    """Return the attribute names in an object's pickle `state`."""
     if isinstance(state, tuple):
         return [name for each in state for name in each or ()]
     if isinstance(state, dict):

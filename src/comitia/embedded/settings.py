@@ -17,10 +17,11 @@ NAMES = ("members", "node", "peer", "advertise", "http", "tls", "unprotected")
 
 
 def settings(name: str, directory: Path, given: Mapping[str, object]) -> tuple[Config, bool]:
-    """Return the configuration of the member in `directory`, and whether it serves operators.
+    """Build the member's configuration from the `given` arguments and the environment.
 
-    Without `members`, it forms a cluster of one.  Raises ConfigError, and ValueError if the
-    directory holds the data of another object or member.
+    Return it, and whether `http` was set, which enables the operators' commands.  Without the
+    setting `members`, the cluster has one member.  Raises ConfigError, and ValueError if
+    `directory` holds the data of another object or member.
     """
     chosen = {key: value for key in NAMES if (value := _chosen(key, given)) is not None}
     members = chosen.get("members")
@@ -54,7 +55,7 @@ def _chosen(key: str, given: Mapping[str, object]) -> object:
 
 
 def _check(config: Config, directory: Path) -> None:
-    """Check that `directory` belongs to `config`.  Raises ValueError."""
+    """Raise ValueError if `directory` holds data of another cluster or member than `config`."""
     held = identity_in(directory / datadir.WAL)
     if held is None:
         return

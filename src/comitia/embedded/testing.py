@@ -54,7 +54,10 @@ class InMemoryCluster:
     in_member_thread = False
 
     def __init__(self, make: Callable[[], Any], members: int, clock: ManualClock) -> None:
-        """Raises TypeError if such an object cannot be replicated."""
+        """Create `members` replicas of the object, each by calling `make`.
+
+        Raises TypeError if its class cannot be replicated.
+        """
         made = make()
         check_class(type(made))
         self._clock, self._make = clock, make
@@ -167,7 +170,7 @@ class Replicas:
         self._clusters: list[InMemoryCluster] = []
 
     def __call__(self, make: Callable[[], T], members: int = 2) -> list[T]:
-        """Create an object with `make`, and return a proxy for each of its `members` replicas."""
+        """Create `members` in-memory replicas by calling `make`, and return a proxy for each."""
         cluster = InMemoryCluster(make, members, self.clock)
         self._clusters.append(cluster)
         return [cast(T, ObjectProxy(cast(Any, cluster), cluster.kind)) for _ in range(members)]
@@ -183,7 +186,7 @@ class Replicas:
 
 
 class ReplayLog(msgspec.Struct, array_like=True):
-    """The class and the commands that the replay process is to execute."""
+    """A class and its commands, sent to a subprocess that replays them to check determinism."""
 
     module: str
     kind: str
@@ -192,7 +195,11 @@ class ReplayLog(msgspec.Struct, array_like=True):
 
 @cache
 def _replay_process(process: int) -> subprocess.Popen[bytes]:
-    """Start the replay process; the cache keeps one for each parent `process` ID."""
+    """Start a subprocess with another PYTHONHASHSEED, which replays logs to check determinism.
+
+    `process` is the caller's process ID.  It is only the cache key, so that a forked child starts
+    its own subprocess.
+    """
     seed = "1" if os.environ.get("PYTHONHASHSEED") != "1" else "2"
     other = subprocess.Popen(
         [
@@ -235,7 +242,10 @@ def replay_difference(cluster: InMemoryCluster) -> str | None:
 
 
 def serve_replays() -> None:
-    """Run the replay process: execute each `ReplayLog` from stdin, and write its results."""
+    """The main loop of the subprocess that checks determinism under another hash seed.
+
+    It reads each `ReplayLog` from stdin, executes its commands, and writes the results to stdout.
+    """
     answers = os.fdopen(os.dup(1), "wb")
     os.dup2(2, 1)  # text that modules print during their import is no answer
     while data := _read(sys.stdin.buffer):

@@ -115,7 +115,7 @@ class ClusterMonitor:
         self._asked.append(commands)
 
     def _client_commands(self, answered: int) -> int:
-        """Return the number of `answered` commands minus the dashboard's own."""
+        """Return how many of the `answered` commands came from real clients, not the dashboard."""
         new = 0
         while self._asked:
             new += self._asked.popleft()
@@ -173,7 +173,7 @@ class ClusterMonitor:
 
 
 def _answered(before: dict[int, NodeStatus], now: dict[int, NodeStatus]) -> int:
-    """Return how many commands all nodes have answered since `before`."""
+    """Return how many commands the nodes have answered between the polls `before` and `now`."""
     return sum(
         # A node that has restarted counts from 0 again.
         status.commands - (was.commands if was.commands <= status.commands else 0)

@@ -63,10 +63,10 @@ class CountingClient:
 async def contents(
     addresses: Iterable[str], prefix: str, count: Callable[[int], None] = lambda commands: None
 ) -> ClusterContents:
-    """Return keys that begin with `prefix`, and all locks, from the first node that answers.
+    """Return a sample of the Redis keys with `prefix`, and all locks, from the first live node.
 
-    `count` lets the caller track the load that this causes: it is called with n when n commands are
-    sent, and with -n when the node refuses n of them.
+    `count` is called with the number of commands sent, and with minus the number that were refused,
+    so that the dashboard can subtract its own load from the statistics.
     """
     error = "no node serves clients"
     for at in addresses:
@@ -121,7 +121,10 @@ async def _scan(client: CountingClient, prefix: bytes) -> ClusterContents:
 
 
 async def _keys(client: CountingClient, names: Sequence[bytes]) -> list[KeyExcerpt]:
-    """Describe those of `names` that the user may read; raise ValueError if all are denied."""
+    """Fetch the type, size, TTL and beginning of the value of each Redis key in `names`.
+
+    Keys that ACL denies to the user are skipped.  Raises ValueError if all are denied.
+    """
     types = await _ask_per_key(client, b"TYPE", names)
     if names and all(isinstance(kind, hiredis.ReplyError) for kind in types):
         raise ValueError(types[0])

@@ -81,14 +81,18 @@ class Lesson:
         return actions, moments[0]
 
     def solution(self) -> tuple[list[Action], list[int]]:
-        """Return actions that complete all tasks, and the moments of the run at which that happens.
+        """Solve the lesson by its hints; return the actions, and when each task was completed.
 
-        The first moment is the beginning of the lesson; then follows one moment for each task.
+        The times are step numbers ("moments") of the simulation: first the one at which the lesson
+        begins, then one for each task.
         """
         return self._follow(len(self.tasks))
 
     def _follow(self, tasks: int) -> tuple[list[Action], list[int]]:
-        """Follow the hints until this many goals are reached."""
+        """Simulate the lesson, performing the hinted actions, until `tasks` tasks are completed.
+
+        Return these actions, and the step numbers at which the lesson began and each task ended.
+        """
         session = Session(self.scenario)
         run, progress, done, seen = session.at(0), LessonProgress(self), list[Action](), 0
         coming, moments = list(self.before), list[int]()
@@ -121,7 +125,10 @@ class LessonProgress:
         """The number of the event that reached each goal so far."""
 
     def take(self, event: TraceEvent) -> bool:
-        """Apply `event`; return whether it begins the lesson or completes the current task."""
+        """Process the next trace `event`; return whether the lesson has advanced.
+
+        It advances when it begins, and whenever a task is completed.
+        """
         state, lesson = self.state, self.lesson
         state.take(event)
         if not self.begun:

@@ -74,7 +74,10 @@ class EnabledEvent:
 
 
 class ManualSimulation(TracingCluster, Simulation):
-    """A simulated cluster that advances one moment at a time and accepts the user's actions."""
+    """A simulated cluster that the user steps through event by event, injecting faults.
+
+    Each step, called a *moment*, is one event or user action with its immediate consequences.
+    """
 
     def __init__(self, *arguments: Any) -> None:
         *_, view, _, _, _ = arguments
@@ -101,7 +104,7 @@ class ManualSimulation(TracingCluster, Simulation):
 
     @property
     def moment(self) -> int:
-        """Return the number of moments since the start."""
+        """Return the number of steps so far; each event or user action is one step."""
         return len(self.starts) - 1
 
     def copy(self) -> Self:
@@ -120,7 +123,7 @@ class ManualSimulation(TracingCluster, Simulation):
         self.delay, self.delay_tail = self.least, self.jitter
 
     def open(self) -> None:
-        """Start the cluster: this is moment 0."""
+        """Start all nodes of the simulated cluster, which is step 0 of the run."""
         self.delay, self.delay_tail = self.least, self.jitter
         self.guard(self.begin)
         for id in sorted(self.liars):
@@ -137,7 +140,7 @@ class ManualSimulation(TracingCluster, Simulation):
         return False
 
     def _next(self) -> tuple[Any, ...] | None:
-        """Return the earliest event that no paused process or stalled disk holds back."""
+        """Return the next scheduled event, skipping those of paused nodes and stalled disks."""
         free = [event for event in self.heap if not self._is_blocked(event)]
         return min(free, key=lambda event: event[:2]) if free else None
 
@@ -157,7 +160,10 @@ class ManualSimulation(TracingCluster, Simulation):
         self.arriving = None
 
     def guard(self, act: Callable[[], object]) -> None:
-        """Call `act`; record an exception from a node or an invariant as the run's violation."""
+        """Call `act`; if a node raises or an invariant fails, end the run as `broken`.
+
+        The exception is recorded in the trace as a violation, and is not propagated.
+        """
         try:
             act()
         except ImpossibleAction:
@@ -216,7 +222,10 @@ class ManualSimulation(TracingCluster, Simulation):
         del self.by_process[client.process]
 
     def start_operation(self, host: Host, f: str, key: str, protocol: Protocol) -> None:
-        """Start a client that sends operation `f` to node `host`, and to others on a timeout."""
+        """Start a simulated client that performs `f`, such as "read" or "write", on `key`.
+
+        The client asks the node `host` first, and tries other nodes after a timeout.
+        """
         client = SimulatedClient(len(self.clients) + 1)
         self.clients.append(client)
         self.by_process[client.process] = client
@@ -264,9 +273,10 @@ class ManualSimulation(TracingCluster, Simulation):
         return None
 
     def find_in_flight(self, message: int) -> tuple[Any, ...]:
-        """Return the scheduled delivery of the message that trace event number `message` sent.
+        """Return the entry of the event heap that will deliver a message in flight.
 
-        Raises ImpossibleAction if that message is not in flight.
+        `message` is the number of the trace event that sent it.  Raises ImpossibleAction if that
+        message is not in flight.
         """
         for event in sorted(self.heap, key=lambda event: event[:2]):
             if self.sends.get(event[1]) == message:
@@ -274,14 +284,17 @@ class ManualSimulation(TracingCluster, Simulation):
         raise ImpossibleAction(f"no message {message} is in flight")
 
     def deliver_now(self, message: int) -> None:
-        """Deliver now the message that trace event `message` sent."""
+        """Deliver a message in flight now; `message` is the trace number of its send event."""
         event = self.find_in_flight(message)
         if self._is_blocked(event):
             raise ImpossibleAction(f"n{event[3].id} is paused")
         self._execute(self._move(event, self.time))
 
     def fire_now(self, host: Host, timer: str) -> None:
-        """Let `timer` fire before any other event; postpone the others accordingly."""
+        """Fire the `timer` of `host` as the next event.
+
+        The clock jumps to the timer's deadline, and the other events are postponed by that jump.
+        """
         entry = host.timers.get(timer)
         for event in self.heap:
             mine = event[2] == TIMER and event[3] is host and event[5] is entry
@@ -315,7 +328,7 @@ class ManualSimulation(TracingCluster, Simulation):
         return moved
 
     def drop(self, message: int) -> None:
-        """Drop the message that trace event `message` sent."""
+        """Drop a message in flight; `message` is the trace number of its send event."""
         self._remove(self.find_in_flight(message), "")
 
     def _remove(self, event: tuple[Any, ...], text: str) -> None:
@@ -328,14 +341,17 @@ class ManualSimulation(TracingCluster, Simulation):
         self.record("drop", event[3].id, peer=src, what=_body(message), cause=sent, text=text)
 
     def repeat(self, message: int) -> None:
-        """Duplicate the message that trace event `message` sent."""
+        """Duplicate a message in flight; `message` is the trace number of its send event."""
         event = self.find_in_flight(message)
         self.at(event[0] - self.time + self.least, *event[2:])
         self.sends[self.number] = message
         self.record("dup", event[3].id, peer=event[4], what=_body(event[5]), cause=message)
 
     def delay_message(self, message: int, by: int) -> None:
-        """Delay the message that trace event `message` sent by `by` microseconds."""
+        """Delay a message in flight by `by` microseconds.
+
+        `message` is the number of the trace event that sent it.
+        """
         event = self.find_in_flight(message)
         self._move(event, event[0] + by)
         what, text = _body(event[5]), f"arrives {by // 1000} ms later"
@@ -398,7 +414,8 @@ class ManualSimulation(TracingCluster, Simulation):
     def _apply_link_fault(self, src: NodeId, to: NodeId, before: int, sent: int) -> None:
         """Delay, duplicate or drop the message just sent on the faulty link from `src` to `to`.
 
-        Its deliveries are the scheduled events with sequence numbers above `before`.
+        `before` is the last sequence number in the event heap before the send, so later entries are
+        this message's deliveries.  `sent` is the number of the send event in the trace.
         """
         how = self.degraded[src, to]
         self.carried[src, to] += 1
@@ -457,7 +474,7 @@ def start_simulation(
     delay_ms: int,
     loss: int,
 ) -> ManualSimulation:
-    """Start a simulated cluster, and return it at moment 0.
+    """Start a simulated cluster, and return it before its first step.
 
     Messages take `delay_ms` plus some jitter, and `loss` percent of them are dropped.
     """

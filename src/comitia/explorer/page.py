@@ -88,7 +88,11 @@ def _describe_invariant(kind: type) -> dict[str, str]:
 
 
 def protocols_data(own: Protocol | None = None) -> dict[str, Any]:
-    """Return the page's data about all protocols, with the user's `own` first."""
+    """Return the descriptions of all protocols and lessons, for the explorer's web page.
+
+    `own` is a protocol that the user wrote.  It replaces the built-in one of the same name, or else
+    is listed first.
+    """
     known = [protocols.load(name) for name in protocols.names()]
     if own is not None and own.name not in protocols.names():
         known.insert(0, own)

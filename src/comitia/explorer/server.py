@@ -34,7 +34,7 @@ LOOPBACK: Final = "127.0.0.1"
 
 
 class RunRequest(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
-    """The page's request for the run of `scenario` with `actions`, up to `moment`."""
+    """The browser's request to simulate `scenario` with `actions`, up to step `moment`."""
 
     scenario: Scenario
     actions: list[str] = []
@@ -54,7 +54,7 @@ class LessonRequest(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
 
 
 class FollowRequest(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
-    """The page's request to continue its recorded trace as a live run from `moment`."""
+    """The browser's request to turn a recorded trace into a live simulation at step `moment`."""
 
     moment: int
 
@@ -67,7 +67,10 @@ class Explorer:
     """The explorer's HTTP application, with a cache of the sessions that pages have opened."""
 
     def __init__(self, about: dict[str, Any], own: Protocol | None = None) -> None:
-        """`about` is the page's initial data; `own` is a protocol that the user wrote."""
+        """Create the application; `about` is the data that is embedded in its HTML page.
+
+        `own` is a protocol that the user wrote, to offer beside the built-in ones.
+        """
         self._about, self._own = about, own
         self._sessions: OrderedDict[bytes, Session] = OrderedDict()
         self._lock = Lock()
@@ -92,19 +95,25 @@ class Explorer:
         return HTMLResponse(await run_in_threadpool(page, self._about))
 
     async def run(self, request: Request) -> Response:
-        """Return the trace events after the last moment that the page already has."""
+        """Simulate the requested run, and return the trace events that the browser still lacks."""
         return await handle_json(request, RunRequest, partial(self._ask, _events))
 
     async def next(self, request: Request) -> Response:
-        """Return the events enabled at a moment, and the verdict on the clients' history."""
+        """Return the events that can happen next in the requested run.
+
+        The response also says whether the clients' history so far is linearizable.
+        """
         return await handle_json(request, RunRequest, partial(self._ask, _choices))
 
     async def lesson(self, request: Request) -> Response:
-        """Return the scenario, actions and moment that open a lesson or show its solution."""
+        """Return the scenario, actions and step number that open a lesson or show its solution."""
         return await handle_json(request, LessonRequest, _open_lesson)
 
     async def follow(self, request: Request) -> Response:
-        """Return a scenario and actions that reproduce the recorded trace up to a moment."""
+        """Convert the recorded trace, up to the requested step, into a live simulation.
+
+        The response has the scenario and the actions that reproduce the trace.
+        """
         return await handle_json(request, FollowRequest, self._replay_trace)
 
     def _replay_trace(self, query: FollowRequest) -> dict[str, Any]:
@@ -172,7 +181,7 @@ def _events(simulation: ManualSimulation, query: RunRequest) -> dict[str, Any]:
 
 @cache
 def _solution_moments(lesson: str) -> list[int]:
-    """Return the moments at which a lesson begins and its hints reach each goal."""
+    """Return the step numbers at which a lesson's solution begins and completes each task."""
     return lessons.named(lesson).solution()[1]
 
 

@@ -47,7 +47,7 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
 
 
 class Action(NamedTuple):
-    """An action of the user, such as a crash, that follows moment `at`."""
+    """A user's intervention in a simulation, such as a crash, made after step number `at`."""
 
     at: int
     verb: str
@@ -68,7 +68,10 @@ class Action(NamedTuple):
 
 
 class Session:
-    """Computes the runs of one scenario for any actions, and caches checkpoints of them."""
+    """Simulates one scenario up to any step, with any list of user actions.
+
+    It caches copies of the simulation as checkpoints, so that rewinding needs only a short replay.
+    """
 
     def __init__(self, scenario: Scenario, protocol: Protocol | None = None) -> None:
         """`protocol` overrides the scenario's.  Raises ValueError for an invalid scenario."""
@@ -115,9 +118,9 @@ class Session:
         return start_simulation(protocol, asked.seed, settings, asked.delay, asked.loss)
 
     def at(self, moment: int, actions: Sequence[Action] = ()) -> ManualSimulation:
-        """Return the run with these `actions`, advanced to `moment`.
+        """Return the simulation after `moment` steps, with the user's `actions` applied.
 
-        The caller must not modify the run, which is valid until the next call.  It ends earlier if
+        The caller must not modify it, and may use it only until the next call.  It stops earlier if
         no further event is possible.  Raises ValueError for an impossible action.
         """
         if not 0 <= moment <= MAX_MOMENTS:
@@ -145,9 +148,10 @@ class Session:
             del self._checkpoints[oldest]
 
     def _nearest(self, moment: int, actions: tuple[Action, ...]) -> ManualSimulation:
-        """Return the latest cached run that `actions` can advance to `moment`.
+        """Return the best cached simulation from which to reach step `moment` with `actions`.
 
-        The caller may modify the run.
+        That is the latest one, up to that step, whose past actions match.  The caller may modify
+        it.
         """
 
         def leads(reached: int, done: tuple[Action, ...]) -> bool:
@@ -166,7 +170,10 @@ class Session:
 
 
 def act(run: ManualSimulation, protocol: Protocol, action: Action) -> None:
-    """Carry out `action` as the next moment.  Raises ValueError, without effect, if impossible."""
+    """Perform the user's `action` as the next step of the simulation `run`.
+
+    Raises ValueError if the action is impossible, and then leaves the run unchanged.
+    """
     if run.broken is not None:
         raise ImpossibleAction("an invariant is violated: go back to a moment before that")
     before, does = len(run.told), ACTIONS[action.verb]
@@ -355,10 +362,10 @@ ACTIONS: Final[Mapping[str, Callable[..., None]]] = {
 def play(
     protocol: str | Protocol, *, moments: int, actions: str = "", **scenario: Any
 ) -> ManualSimulation:
-    """Return the run of `protocol` after this many moments, for a test.
+    """Simulate `protocol` for `moments` steps, and return the simulation; meant for tests.
 
-    `protocol` may be the name of a built-in protocol.  `actions` has lines such as `40 crash 1`;
-    the other arguments are those of `Scenario`.
+    `protocol` may be the name of a built-in protocol.  `actions` has lines such as `40 crash 1`,
+    which crashes node 1 after step 40.  The other arguments are those of `Scenario`.
     """
     own = protocol if isinstance(protocol, Protocol) else None
     name = protocol if isinstance(protocol, str) else protocol.name

@@ -32,7 +32,7 @@ class ClusterState:
         self.broken = ""
 
     def take(self, event: TraceEvent) -> None:
-        """Update the state with the next event of the trace."""
+        """Update this state with the next `event` of the simulation's trace."""
         self.event, self.time = event, event.t
         if event.kind == "violation":
             self.broken = event.text
@@ -54,7 +54,7 @@ class ClusterState:
             self.attributes.setdefault(event.node, {}).update(event.patch)
 
     def next_task(self) -> None:
-        """Remember the present state as the beginning of the next task."""
+        """Start the lesson's next task: save the current state as the baseline for its goal."""
         self.began = {id: dict(view) for id, view in self.views.items()}
         self.since, self.done = self.time, []
 
@@ -74,7 +74,7 @@ class ClusterState:
 
     @property
     def leader_before(self) -> NodeId | None:
-        """Return the leader at the beginning of the task."""
+        """Return the node that was the leader when the lesson's current task began."""
         own = [id for id, view in self.began.items() if view.get("leader") == id]
         return max(own, key=lambda id: self.began[id].get("epoch", 0)) if own else None
 

@@ -37,7 +37,10 @@ MAX_PARTS: Final = 60
 
 
 class WalkRequest(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
-    """The page's request for the states of a run, and for the steps enabled in state `at`."""
+    """The browser's request for the states that `steps` lead through in a specification.
+
+    It also asks which steps are enabled in the state with the index `at`.
+    """
 
     steps: list[str] = []
     """The names of the steps, the initial state first."""
@@ -50,7 +53,10 @@ class SpecificationPage:
     """The HTTP application that serves the page of one specification."""
 
     def __init__(self, recording: step_navigation.SavedBehaviour, spec: Spec) -> None:
-        """`recording` says what `spec` was loaded from, and with which run the page opens."""
+        """Serve the TLA+ specification `spec`.
+
+        `recording` names its source, and the behaviour (sequence of steps) that is shown first.
+        """
         self._recording, self.spec = recording, spec
         self._specs: OrderedDict[bytes, Spec] = OrderedDict()
         self._lock = Lock()
@@ -90,7 +96,11 @@ class SpecificationPage:
         return self._specs[key]
 
     def describe_run(self, where: WalkRequest) -> dict[str, Any]:
-        """Return the states of the requested run, their violations, and the enabled steps."""
+        """Follow the steps in `where` through the specification; return the result for the browser.
+
+        It has each state with the invariants that it violates, and the steps enabled in the
+        selected state.
+        """
         with self._lock:
             spec = self._spec(where.constants)
             run = step_navigation.follow(spec, where.steps)
@@ -123,7 +133,10 @@ class SpecificationPage:
     def _next(
         self, spec: Spec, state: Any, judges: Mapping[str, Callable[[Any], Any]]
     ) -> dict[str, Any]:
-        """Describe the steps that are possible in `state`; if it is None, the initial states."""
+        """Return, for the browser, the steps enabled in `state`, or the initial states for None.
+
+        Each comes with the variables that it changes and the invariants in `judges` that it breaks.
+        """
         try:
             found = (
                 step_navigation.initial_states(spec)
@@ -151,7 +164,10 @@ class SpecificationPage:
 
 
 def _picture(spec: Spec, draw: Callable[[Any], Any], state: Any, level: int) -> str:
-    """Return the specification's drawing of `state` as SVG, or an error message."""
+    """Render `state` as SVG with the specification's operator `draw`.
+
+    If that fails, return the error message instead.
+    """
     with spec.context as now:
         now.level = level
         try:
@@ -194,7 +210,10 @@ def _evaluator(spec: Spec, text: str) -> Callable[[Any], str]:
 
 
 def _value(value: Any) -> str | list[tuple[str, str]]:
-    """Format a value as text, or a small function or sequence as (key, value) pairs of texts."""
+    """Format a TLA+ value for display, as a string.
+
+    A small function or sequence becomes a list of (key, value) strings instead.
+    """
     if isinstance(value, Function) and len(value) <= MAX_PARTS:
         record = all(isinstance(key, str) for key in value)
         return [(key if record else show(key), show(item)) for key, item in value.items()]

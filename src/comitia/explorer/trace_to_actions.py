@@ -16,10 +16,10 @@ from comitia.sim.host import Received
 
 
 def follow(header: Header, events: Sequence[TraceEvent]) -> tuple[Scenario, list[Action], bool]:
-    """Return a scenario, actions that repeat `events`, and whether the replay was faithful.
+    """Convert a recorded trace into a scenario and the user actions that replay it.
 
-    The replay is faithful if every node ends with its recorded role, epoch and leader.  Raises
-    ValueError if the recorded cluster cannot be simulated.
+    Return both, and whether the replay was faithful: every node ends with its recorded role, epoch
+    and leader.  Raises ValueError if the recorded cluster cannot be simulated.
     """
     options = header.settings.get("options", {})
     scenario = Scenario(protocol=header.protocol, nodes=len(header.nodes), options=options)
@@ -53,7 +53,7 @@ def _same_view(run: ManualSimulation, id: int, view: dict[str, Any]) -> bool:
 
 
 def _actions_for(run: ManualSimulation, event: TraceEvent, op: tuple[str, str]) -> Iterator[str]:
-    """Yield the actions that make `event` happen in the simulation."""
+    """Yield the explorer actions, such as "crash 1", that reproduce the recorded `event`."""
     node = event.node
     assert node is not None
     match event.kind:
@@ -78,9 +78,9 @@ def _actions_for(run: ManualSimulation, event: TraceEvent, op: tuple[str, str]) 
 
 
 def _sent(run: ManualSimulation, event: TraceEvent) -> int | None:
-    """Find the message in flight that is most like the one that the recorded `event` received.
+    """Find the message in flight in `run` that best matches the recorded receive `event`.
 
-    Returns the number of the trace event that sent it, or None if no such message is in flight.
+    Return the number of the trace event that sent it, or None if no such message is in flight.
     """
     found, wanted = [], _fields(event.what)
     for number, kind, host, src, message in (entry[1:6] for entry in run.heap):

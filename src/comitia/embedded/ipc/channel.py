@@ -64,7 +64,10 @@ class Channel:
             self._socket.shutdown(how)
 
     def close_inherited(self, devnull: int) -> None:
-        """In a forked child, replace the parent's socket with the descriptor `devnull`."""
+        """In a forked child, close the inherited socket by redirecting it to /dev/null.
+
+        `devnull` is an open file descriptor of /dev/null.  The parent's connection is not affected.
+        """
         os.dup2(devnull, self._socket.fileno(), inheritable=False)
 
 
@@ -89,10 +92,10 @@ class ThreadChannel(Channel):
         return True
 
     def receive(self, call: PendingCall, number: int) -> bool:
-        """Wait for the reply to `call` until it times out.
+        """Block until the reply with the request `number` arrives, and complete `call` with it.
 
-        Return False if no reply will come because the member has stopped.  If the member is known
-        not to have accepted the call, `call.submitted` is reset.
+        Return True after the reply or a timeout, and False if the member has stopped.  If the
+        member is known not to have accepted the call, `call.submitted` is reset to allow a retry.
         """
         while True:
             left_s = call.left_s + GRACE_S
@@ -121,7 +124,7 @@ class ThreadChannel(Channel):
                     return True
 
     def _set_timeout(self, seconds: float) -> None:
-        """Set the socket's receive timeout to at least `seconds`."""
+        """Set the socket's receive timeout to `seconds`, rounded up to a multiple of `STEP_S`."""
         steps = int(seconds / STEP_S) + 1
         self._timeout_s = steps * STEP_S
         whole, part_s = divmod(self._timeout_s, 1)

@@ -55,25 +55,26 @@ _decode = msgspec.msgpack.Decoder(ReplyFrame).decode
 
 
 class IPCClient:
-    """A connection to the member's process.
+    """Sends method calls over a Unix socket to the process that runs the cluster member.
 
     Sending never blocks a caller: the other process may be paused, callers may be coroutines, and a
     signal handler may interrupt them or make a call itself.  A caller therefore sends only what the
     kernel accepts at once and completely, and a writer thread sends the rest.
 
-    Each event loop has its own `Channel`, and so has a thread while no other thread is calling.
-    Concurrent threads share the main connection.  Those whose replies arrived together send their
-    next calls in one write, and a `ReplyChain` wakes those that call in a loop.
+    Each event loop has a dedicated connection (a `Channel`), and so has a thread while no other
+    thread is calling.  Concurrent threads share the main connection.  Threads whose replies arrived
+    together send their next calls in one write.  Threads that call in a tight loop are woken one at
+    a time by a `ReplyChain`.
 
-    A call that was not sent may be retried at the next member.  A command that was sent may not,
-    unless the member says that it has not accepted it.  While a caller is sending a call, no other
-    thread decides its outcome: see `_fail_pending`.
+    If the member stops, a call that was not sent may be retried once another process runs the
+    member.  A command that was sent may not, unless the member says that it has not accepted it.
+    While a caller is sending a call, no other thread decides its outcome: see `_fail_pending`.
     """
 
     def __init__(self, directory: Path, lost: Callable[[Collection[PendingCall]], None]) -> None:
-        """Connect; `lost` receives the calls that are safe to retry when the connection ends.
+        """Connect to the Unix socket in `directory`.  Raises OSError if no process listens.
 
-        Raises OSError if no process listens.
+        When the connection ends, the callback `lost` gets the pending calls that are safe to retry.
         """
         self._socket = socket.socket(socket.AF_UNIX)
         try:
@@ -118,7 +119,11 @@ class IPCClient:
             channel.submit(call)
 
     def submit_blocking(self, call: PendingCall) -> None:
-        """Send `call` for a blocking caller; where possible, also wait here for its reply."""
+        """Send `call` on behalf of a thread that will block until it has the reply.
+
+        In most cases this method does the waiting too.  If the call is only queued for the writer
+        thread, it returns at once.
+        """
         request = self._encode(call)
         number, _, data = request
         # A signal handler may interrupt the main thread, which therefore sends nothing for others.
@@ -175,7 +180,7 @@ class IPCClient:
         return number, call, LENGTH.pack(len(data)) + data
 
     def _send_batch(self) -> None:
-        """Send the batched requests of several threads in one write."""
+        """Send the requests that several threads have queued, in one write to the socket."""
         requests: list[EncodedCall] = []
         while self._batch:
             try:
@@ -198,7 +203,11 @@ class IPCClient:
         return channel
 
     def _send(self, requests: list[EncodedCall], at_once: bool) -> None:
-        """Send `requests` directly if `at_once` and possible; else queue them for the writer."""
+        """Send `requests` on the shared connection, without blocking.
+
+        With `at_once`, try to write them from this thread.  Otherwise, or if that is not possible,
+        queue them for the writer thread.
+        """
         numbers, calls, parts = zip(*requests, strict=True)
         self._sending.update(numbers)
         for number, call, _ in requests:
@@ -279,7 +288,7 @@ class IPCClient:
             self._chain.wake_next()
 
     def _flush(self) -> None:
-        """Send the incomplete batch, and deliver all delayed replies."""
+        """Send the batched requests without waiting for more, and deliver all queued replies."""
         self._expected = 0  # first: later callers send by themselves
         self._send_batch()
         self._chain.wake_all()
@@ -307,9 +316,10 @@ class IPCClient:
             return 0
 
     def _fail_pending(self) -> None:
-        """After a disconnect, pass retryable calls to `lost` and fail the others.
+        """After a disconnect, fail the pending calls that are not safe to retry.
 
-        A request that is being sent is left to its sender, which calls this method afterwards.
+        The others are passed to the callback `lost`.  A request that another thread is still
+        sending is skipped; that thread calls this method again afterwards.
         """
         again = []
         for number in list(self._pending):

@@ -50,7 +50,10 @@ _decode = msgspec.msgpack.Decoder(RequestFrame).decode
 
 @contextmanager
 def socket_path(directory: Path) -> Iterator[str]:
-    """Yield the path of the socket in `directory`, by way of a short link if it is too long."""
+    """Yield a path to the Unix socket in `directory` that is short enough to bind or connect.
+
+    If the real path exceeds the system's limit, the result goes through a temporary link.
+    """
     path = str(directory / datadir.SOCKET)
     if len(os.fsencode(path)) <= LONGEST_PATH:
         yield path
@@ -117,9 +120,9 @@ class FrameBuffer:
         return self._buffer[self._filled :]
 
     def take_frames(self, size: int) -> list[memoryview]:
-        """Account for `size` bytes received into `free_space`, and return the complete frames.
+        """Return the complete frames, after `size` more bytes were received into the buffer.
 
-        The frames are valid until the next call of `free_space`.
+        The frames are views, which are valid until the next call of `free_space`.
         """
         buffer, start = self._buffer, 0
         filled = self._filled + size

@@ -9,7 +9,7 @@ from comitia.explorer.simulated_state import ClusterState
 
 
 def n2_lacks_it(state: ClusterState) -> bool:
-    """Return whether all nodes are up and an acknowledged write is missing from n2's log."""
+    """Return whether node n2's log lacks an acknowledged write, while all three nodes are up."""
     all_up = len(state.views) == 3
     return written(state) and all_up and state.views[2]["last"] < state.views[1]["last"]
 

@@ -22,7 +22,10 @@ def written_by_two(state: ClusterState) -> bool:
 
 
 def uncommitted(state: ClusterState) -> bool:
-    """Return whether only one node is up and has an uncommitted entry, after 300 ms of the task."""
+    """Return whether the only running node has a log entry that it cannot commit.
+
+    This is false during the first 300 ms of the lesson's current task.
+    """
     alone = len(state.views) == 1 and state.time - state.since > 300_000
     return alone and any(view["last"] > view["committed"] for view in state.views.values())
 
@@ -33,7 +36,10 @@ def two_lead(state: ClusterState) -> bool:
 
 
 def entry_that_waits(state: ClusterState) -> bool:
-    """Return whether a write was acknowledged while a stale leader has an uncommitted entry."""
+    """Return whether the old one of two leaders is stuck with an uncommitted entry.
+
+    A write must also have been acknowledged during the lesson's current task.
+    """
     stale = state.views[state.leaders()[-1]] if two_lead(state) else {}
     return written(state) and stale.get("last", 0) > stale.get("committed", 0)
 
@@ -45,7 +51,7 @@ def alike(state: ClusterState) -> bool:
 
 
 def n1_leads_again(state: ClusterState) -> bool:
-    """Return whether n1 leads a later term than n2 did."""
+    """Return whether node n1 is the newest leader, in a term after term 2, which n2 led."""
     return state.leaders()[:1] == [1] and state.views[1]["epoch"] > 2
 
 

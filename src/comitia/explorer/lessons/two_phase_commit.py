@@ -19,7 +19,10 @@ def prepared(state: ClusterState) -> bool:
 
 
 def stuck(state: ClusterState) -> bool:
-    """Return whether a timer fires while n1 and n2 are prepared and the coordinator is down."""
+    """Return whether two-phase commit is blocked by the crash of the coordinator.
+
+    That is so when a timer fires while it is down and the participants n1 and n2 are prepared.
+    """
     return prepared(state) and 3 not in state.views and state.event.kind == "timer"
 
 

@@ -50,7 +50,7 @@ def timeout_s(header: bytes) -> float | None:
 
 
 def new_lease() -> int:
-    """Return a random lease ID, for a client that has not chosen one."""
+    """Return a random lease ID, for a LeaseGrant in which the client has not chosen one."""
     return secrets.randbits(62) + 1
 
 
@@ -141,8 +141,8 @@ class RpcCall:
     def _may_decode(self, size: int) -> bool:
         """Return whether a request of `size` bytes may be decoded now.
 
-        If the request is large and this member rejects its credentials, decoding waits until the
-        member has caught up with the log: it may not know the user yet.
+        A large request is not decoded while this member rejects its credentials.  The member may
+        only be lagging and not know the user yet, so it catches up with the log and checks again.
         """
         if size > MAX_UNCHECKED_BYTES and self.client.checker.refusal(self.credentials) is not None:
             self._checking = True  # this member may not know the user yet
@@ -199,10 +199,10 @@ class RpcCall:
             self.end()
 
     async def send_list(self, first: bytes, pages: list[list[Record]], last: bytes) -> None:
-        """Send a long Range response in parts, and end the call.
+        """Send a long Range response piece by piece, and end the call.
 
-        The response consists of the encoded fields `first`, then the records in `pages`, then the
-        encoded fields `last`.
+        `pages` has the key-value records, split into short lists.  `first` and `last` are the
+        encoded protobuf fields that precede and follow the records.
         """
         size = len(first) + len(last)
         for page in pages:

@@ -45,7 +45,10 @@ def status_of(outcome: Failure | NotExecuted | Unknown, writes: bool) -> GrpcSta
 
 
 class MachineClient:
-    """Lets coroutines await single commands, and gives them this member's state machine to read."""
+    """An async interface to the etcd state machine: executes a command and awaits its reply.
+
+    The attribute `machine` gives direct access to this member's state, for reading.
+    """
 
     def __init__(self, backend: MachineBackend, machine: Etcd) -> None:
         self.backend, self.machine = backend, machine

@@ -16,7 +16,11 @@ HISTORY_BYTES, QUOTA_PARTS = 256 << 20, 4
 
 
 class Compactor:
-    """Frees compacted records; on the leader, also proposes the configured retention policy."""
+    """Compacts etcd's history in the background.
+
+    Every member frees the memory of compacted records.  The leader also proposes the compactions
+    that the configured retention requires.
+    """
 
     def __init__(self, backend: MachineBackend, machine: Etcd) -> None:
         self._backend, self._machine = backend, machine
@@ -25,11 +29,11 @@ class Compactor:
         self._proposing = False
 
     def start(self) -> None:
-        """Begin the regular checks."""
+        """Start the timer that periodically checks whether there is history to compact or free."""
         self._timer.start()
 
     def stop(self) -> None:
-        """Stop the checks, and stop freeing records."""
+        """Stop the periodic compaction, and stop freeing compacted records."""
         self._timer.stop()
         if self._freeing is not None:
             self._freeing.cancel()

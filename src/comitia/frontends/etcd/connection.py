@@ -54,7 +54,7 @@ log = Logger("comitia")
 
 
 class Transport(Protocol):
-    """The version of HTTP on a connection: turns bytes into calls, and responses into bytes."""
+    """The HTTP/1.1 or HTTP/2 layer of a connection: parses calls, and writes their responses."""
 
     @property
     def multiplexed(self) -> bool:
@@ -85,17 +85,20 @@ class Transport(Protocol):
         """End the calls that have timed out; return the time of the next check."""
 
     def leave(self) -> None:
-        """Accept no more calls."""
+        """Stop accepting new calls, because the connection is about to close."""
 
     def close(self) -> None:
         """End all calls, because the connection has closed."""
 
 
 class RequestHandler(Protocol):
-    """Serves the decoded requests of connections: see `dispatch.py`."""
+    """The interface through which a connection has its decoded etcd requests executed.
+
+    `Dispatcher` implements it.
+    """
 
     def welcome(self) -> None:
-        """Note that a client has connected."""
+        """Notify the handler that a new client has connected."""
 
     def handle(self, call: RpcCall, request: Values, size: int) -> None:
         """Begin to serve a request of `size` bytes."""
@@ -251,7 +254,10 @@ class EtcdConnection(ClientConnection):
             self.flush()
 
     def begin(self, call: RpcCall, request: Values, size: int) -> None:
-        """Serve a request of `size` bytes, at once unless backpressure holds it."""
+        """Pass a decoded request of `size` bytes to the handler, or delay it for backpressure.
+
+        It is delayed if its response will be large and the client is behind with reading.
+        """
         response = estimate_response(self.machine.store, call.method.name, request)
         if response > LARGE_RESPONSE_BYTES + MIN_AMPLIFICATION * size:
             call.expected = response
@@ -273,7 +279,7 @@ class EtcdConnection(ClientConnection):
         self.to_read = 2 * call.expected  # so the backlog shrinks, yet no call starves
 
     def release_estimate(self, call: RpcCall) -> None:
-        """Stop counting the expected response of `call` towards backpressure.
+        """Remove the estimated response size of `call` from the backpressure accounting.
 
         Call this when the response is ready, or when the call has ended.
         """
@@ -284,7 +290,7 @@ class EtcdConnection(ClientConnection):
         call.expected = 0
 
     def _release(self) -> None:
-        """Serve the calls that backpressure has delayed, until the client falls behind again."""
+        """Serve the calls that backpressure has delayed, until unread output piles up again."""
         while self._held and not self._is_behind():
             call = next(iter(self._held))
             request, size = self._held.pop(call)
@@ -294,9 +300,10 @@ class EtcdConnection(ClientConnection):
         self.submit_batches()
 
     def submit(self, call: RpcCall, command: Command, size: int, writes: int) -> None:
-        """Add `command` to a batch for `submit_batches`; its reply becomes the call's response.
+        """Add `command` to a batch that `submit_batches` will pass to the backend.
 
-        `writes` selects the batch: False for reads, True for writes, or `RENEWAL_BATCH`.
+        Its reply becomes the response to `call`.  Reads, writes and lease renewals are batched
+        separately: `writes` is False, True or `RENEWAL_BATCH`, respectively.
         """
         call.pending += 1
         if writes in self._batches:
@@ -357,7 +364,7 @@ class EtcdConnection(ClientConnection):
 
     @property
     def input_held(self) -> bool:
-        """Return whether input is waiting for this member to take it.
+        """Return whether the client has sent input that this member is not processing yet.
 
         Request timeouts do not run meanwhile, because the delay is not the client's fault.
         """

@@ -69,7 +69,7 @@ class CredentialChecker:
         return REQUIRED + token if guard.protected else token and TOKEN + token
 
     def refusal(self, credentials: bytes) -> GrpcStatus | None:
-        """Return the error if this member's state machine rejects `credentials`, else None."""
+        """Return the gRPC error if `credentials` are invalid in this member's state, else None."""
         try:
             self._machine.rights(credentials)
         except EtcdError as refused:
@@ -77,10 +77,11 @@ class CredentialChecker:
         return None
 
     def user_of(self, client: Peer, token: bytes, anew: bool = False) -> str | None:
-        """Return the cluster user that a password `token` authenticates, or None.
+        """Verify the user name and password encoded in `token`; return the user's name, or None.
 
-        The result is cached for each connection; `anew` bypasses the cache.  Raises
-        TooManyAttempts, or ValueError for a malformed token.
+        This is for the cluster's own users, not those of etcd's Auth service.  The result is cached
+        for each connection; `anew` bypasses the cache.  Raises TooManyAttempts, or ValueError for a
+        malformed token.
         """
         if not anew and (known := self._logins.get(client, {}).get(token)) is not None:
             return known

@@ -76,7 +76,10 @@ class Dispatcher:
         machine: Etcd,
         reclaim_space: Callable[[], Awaitable[None]],
     ) -> None:
-        """`reclaim_space` frees the memory of compacted records, for Defragment."""
+        """Create the etcd services.
+
+        Defragment awaits `reclaim_space`, which frees the memory of compacted records.
+        """
         self._listener, self._backend, self._machine = listener, backend, machine
         self._limits = RequestLimits(backend)
         self._checker = CredentialChecker(backend, machine)
@@ -255,7 +258,7 @@ class Dispatcher:
             self._timer.stop()
 
     async def close(self) -> None:
-        """Stop the checks and the watches, and cancel all tasks."""
+        """Stop the periodic timer and the watch service, and cancel all running tasks."""
         self._timer.stop()
         self.watches.close()
         for task in self._tasks:

@@ -56,7 +56,10 @@ def congested(session: Http2Connection, stream: Http2Stream) -> bool:
 def accept(
     client: EtcdConnection, session: Http2Connection, headers: dict[bytes, bytes]
 ) -> Http2Stream:
-    """Return the stream that serves a gRPC request with these `headers`."""
+    """Create the handler for a new HTTP/2 stream that carries a gRPC call with these `headers`.
+
+    For an unknown method or a malformed timeout, the handler only sends the error.
+    """
     path = headers.get(b":path", b"")
     if (method := _BY_PATH.get(path)) is not None:
         call = GrpcCall()

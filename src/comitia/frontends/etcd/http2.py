@@ -35,10 +35,11 @@ _ALSO_GRPC = (CONTENT_TYPE + b"+proto", CONTENT_TYPE + b";")
 
 
 def _plain(headers: dict[bytes, bytes]) -> tuple[bool | None, float | None]:
-    """Return (writes, timeout in seconds) for a request whose `headers` allow the fast path.
+    """Decide from a request's HTTP/2 `headers` whether it may take the fast path.
 
-    `writes` is True for a Put, False for a Range, and None if the headers rule out the fast path,
-    for example by carrying a token.  The timeout is None if the client has set none.
+    Return (True, timeout) for a Put, (False, timeout) for a Range, and (None, ...) if the fast path
+    is ruled out, for example by an auth token.  The timeout is in seconds, or None if the client
+    has set none.
     """
     if (
         headers.get(b"content-type") != CONTENT_TYPE
@@ -118,9 +119,10 @@ class Http2Transport:
         return unwritten
 
     def _take_lone_call(self, id: int, headers: dict[bytes, bytes], body: bytes) -> bool:
-        """Serve a request that has arrived by itself; return whether there may be output to flush.
+        """Serve a complete request that arrived with no other input on the connection.
 
-        An anonymous Put or Range of one key takes the fast path, straight to the backend.
+        An unauthenticated Put or Range of one key takes the fast path, straight to the backend.
+        Return whether there may be output to flush.
         """
         client = self.client
         if headers is not self._headers:  # the decoder returns the same object for the same block
@@ -149,7 +151,10 @@ class Http2Transport:
         return False
 
     def _lone_call(self) -> GrpcCall:
-        """Return a `GrpcCall` for the fast-path request in flight; create it on first use."""
+        """Return a `GrpcCall` for the request in flight on the fast path, which began without one.
+
+        The object is created on first use, so that the general code can take the request over.
+        """
         if (call := self._call) is None:
             call = self._call = GrpcCall()
             call.session, call.client, call.request = self.session, self.client, {}

@@ -27,7 +27,7 @@ carries gRPC.
 
 
 class EtcdListener(Listener["EtcdConnection"]):
-    """Accepts the etcd clients of one member, and runs compaction and the quota."""
+    """Accepts the etcd clients of one member; also compacts history and enforces the quota."""
 
     def __init__(self, backend: MachineBackend, machine: Etcd) -> None:
         super().__init__(backend.intake)

@@ -74,7 +74,10 @@ class LockService:
         return revision, delimited(2, leader + number(3, created) + number(4, lease))
 
     async def _contend(self, call: RpcCall, request: Values) -> tuple[int, bytes, int, int]:
-        """Acquire the lock; return the revision, the key, its create_revision and its lease."""
+        """Queue for a lock or an election, and wait until this caller holds it.
+
+        Return the store's revision, the caller's key, that key's create_revision, and its lease ID.
+        """
         prefix = request.get("name", b"") + b"/"
         lease = request.get("lease", 0)
         if not lease:
@@ -113,8 +116,9 @@ class LockService:
     ) -> None:
         """Delete a contender's key after its Lock or Campaign call was cancelled or has failed.
 
-        The key is deleted only if this call created it and nobody has written it since.  So a
-        retry, perhaps at another member, keeps the key, because it changes the key's mod_revision.
+        The key is deleted only if this call created it and its mod_revision is unchanged.  The
+        client may have retried meanwhile, perhaps at another member.  That retry has written the
+        key again, and so keeps its place in the queue.
         """
         with contextlib.suppress(EtcdError):  # then the key ends with its lease
             revision, created = await queueing
@@ -143,9 +147,10 @@ class LockService:
         return record is not None and numbers_of(record)[0] == created
 
     async def _first(self, call: RpcCall, prefix: bytes, **how: int) -> tuple[int, Record | None]:
-        """Return the revision and the record of the oldest key under `prefix`.
+        """Read the key with the lowest create_revision under `prefix`: the lock's holder.
 
-        `how` overrides fields of the Range request, which is linearizable by default.
+        Return the store's revision, and the key's record or None.  Keyword arguments override
+        fields of the Range request, which is linearizable by default.
         """
         span = {"key": prefix, "range_end": prefix_end(prefix)}
         read = span | {"sort_target": BY_CREATION, "sort_order": ASCEND, "limit": 1} | how

@@ -88,10 +88,10 @@ def metrics(
 
 
 def excerpt(machine: Etcd, prefix: bytes, protected: bool) -> Excerpt:
-    """Return a sample of keys under `prefix`, and of locks, for the dashboard.
+    """Return a sample of the keys under `prefix`, and the held locks, for the dashboard.
 
-    Return an error instead if etcd's authentication is enabled and the cluster is not `protected`
-    by a password, because the operator is then anonymous.
+    `protected` says whether operators must log in with the cluster's password.  If they need not,
+    but etcd's authentication is enabled, return an error, so that no keys leak.
     """
     try:
         machine.users.require_root(OPERATOR if protected else b"")

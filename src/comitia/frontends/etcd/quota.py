@@ -46,7 +46,10 @@ def needs_space(command: Command) -> bool:
 
 
 class QuotaEnforcer:
-    """Filters the writes of this member's clients while the quota is full, and reclaims memory."""
+    """Enforces etcd's storage quota: while it is exceeded, refuses writes that need space.
+
+    It also frees the memory of compacted records, which can make room again.
+    """
 
     def __init__(self, backend: MachineBackend, machine: Etcd) -> None:
         self._backend, self._machine = backend, machine
@@ -54,7 +57,11 @@ class QuotaEnforcer:
         self._alarm_lock = asyncio.Lock()
 
     def write(self, commands: Sequence[Command], size: int, done: ReplyCallback) -> None:
-        """Refuse the commands that need space, and execute the others."""
+        """Handle a batch of writes that arrives while the storage quota is exceeded.
+
+        Commands that need space are refused with NOSPACE, unless a new check finds room.  The
+        others are executed.  `done` gets the replies.
+        """
         needy = [needs_space(command) for command in commands]
         if not any(needy):
             self._backend.write_anyway(commands, size, done)
@@ -65,7 +72,7 @@ class QuotaEnforcer:
         task.add_done_callback(self._tasks.discard)
 
     def stop(self) -> None:
-        """Cancel the writes that are being checked, because the listener has closed."""
+        """Cancel the writes that are waiting for a quota check, because the listener has closed."""
         for task in self._tasks:
             task.cancel()
 

@@ -44,13 +44,20 @@ class ReadService:
         start: Callable[[RpcCall, Callable[[], Coroutine[Any, Any, Any]]], None],
         respond: Callable[[RpcCall, Any], None],
     ) -> None:
-        """`start` serves a call in a task; `respond` sends it a reply of the state machine."""
+        """Create the service, with two callbacks of the dispatcher.
+
+        `start` runs a coroutine function as the task of a call.  `respond` turns a reply of the
+        state machine into the call's response.
+        """
         self._backend, self._machine, self._sync = etcd.backend, etcd.machine, etcd.sync
         self._writer, self._sliced_reads = writer, sliced_reads
         self._start, self._respond = start, respond
 
     async def run(self, steps: SlicedWork[T]) -> T:
-        """Run `steps` in slices, taking turns with all other long reads; return their result."""
+        """Run the long read `steps` in short time slices, and return its result.
+
+        Concurrent long reads take turns, and the event loop runs between the slices.
+        """
         return await self._sliced_reads.run(steps)
 
     # -- ranges --
@@ -64,7 +71,10 @@ class ReadService:
             self._short(call, b"RANGE", request, size, request.get("serializable", False))
 
     def _is_long(self, request: Values) -> bool:
-        """Return whether a Range needs more than one slice, judging by this member's state."""
+        """Return whether a Range covers so many keys that it must be read in time slices.
+
+        The estimate comes from this member's state, which may be stale.
+        """
         if not any(map(request.get, _SCANS)) and (
             request.get("count_only") or 0 < request.get("limit", 0) <= PAGE
         ):
@@ -81,9 +91,10 @@ class ReadService:
             self._respond(call, reply)
 
     async def select(self, credentials: bytes, request: Values) -> tuple[int, list[Record], bytes]:
-        """Run a Range in slices; return the revision, the records, and the response's tail.
+        """Execute a Range request in time slices, so that it does not block the event loop.
 
-        The tail is the encoded fields that follow the records, such as `more` and `count`.
+        Return the revision, the key-value records, and the encoded fields that follow the records
+        in the response, such as `more` and `count`.
         """
         if not request.get("serializable"):
             await self._sync()
@@ -97,10 +108,10 @@ class ReadService:
     async def finish_range(
         self, call: RpcCall, revision: int, last: bytes, records: list[Record], missing: int
     ) -> None:
-        """Send the response for a `LongRangeReply`, whose `records` are not encoded yet.
+        """Encode and send a long Range response, from the `records` that the state machine found.
 
-        `last` is the encoded fields that follow the records.  If some records are `missing` from
-        the reply, the Range is run again, in slices.
+        `last` has the encoded protobuf fields that follow the records.  If the state machine has
+        left some records out (`missing`), the Range is run again, in time slices.
         """
         if missing:  # the range has grown since `_is_long` judged it
             await self._long_range(call)

@@ -53,7 +53,11 @@ class RequestLimits:
         return txn if len(message) <= self._uncounted else self._counted(txn)
 
     def from_json(self, method: RpcMethod, given: object) -> tuple[Values, int]:
-        """Return a JSON request and its size as protobuf.  Raises DecodeError or EtcdError."""
+        """Convert the parsed JSON `given` into a request for `method`, and check its limits.
+
+        Return the request, and the size that it would have as protobuf.  Raises DecodeError or
+        EtcdError.
+        """
         try:
             request = method.request.from_json(given, self.txn_ops if method is _TXN else ANY)
         except TooManyElements:
@@ -66,9 +70,10 @@ class RequestLimits:
             raise EtcdError(refusal)
 
     def _counted(self, txn: Values) -> Values:
-        """Check that `txn` has no more operations than allowed; return `txn`.  Raises EtcdError.
+        """Return `txn`, or raise EtcdError if it has more operations than this member allows.
 
-        A limit above the default is put into the request, so that all members apply the same one.
+        If it exceeds etcd's default limit, this member's higher limit is stored in it as `max_ops`,
+        so that all members accept it when they apply it.
         """
         count = _operations(txn)
         if count > self.txn_ops:
@@ -97,7 +102,10 @@ def _operations(txn: Values) -> int:
 
 
 def estimate_response(store: MvccStore, name: str, request: Values) -> int:
-    """Estimate the bytes of records that the state machine copies into its reply to `request`."""
+    """Estimate how many bytes of keys and values the reply to `request` will hold in memory.
+
+    `name` is the RPC method, such as "Range".
+    """
     if name == "Range":  # a longer reply refers to its records, and is encoded as it is read
         return LONG if "range_end" in request else min(_stored(store, request), LONG)
     if name != "Txn":
@@ -114,7 +122,10 @@ def estimate_response(store: MvccStore, name: str, request: Values) -> int:
 
 
 def _stored(store: MvccStore, request: Values) -> int:
-    """Return the size in bytes of the record that `request` names; estimate it for a key range."""
+    """Return the stored size in bytes of the key or key range that `request` selects.
+
+    For a range, this is an estimate from the average size of a record.
+    """
     if not request.get("range_end"):
         return len(store.live.get(request.get("key", b""), b""))
     count = store.count(request.get("key", b""), request["range_end"])

@@ -1,4 +1,4 @@
-"""Encodes the header of responses, and writes the output of each connection once per turn."""
+"""Encodes etcd's response header, and flushes each connection once per event-loop iteration."""
 
 from __future__ import annotations
 

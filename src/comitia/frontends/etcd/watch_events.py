@@ -34,9 +34,9 @@ def prefix_end(prefix: bytes) -> bytes:
 
 
 def _stem(key: bytes, end: bytes) -> bytes:
-    """Return a common prefix of all keys from `key` to `end`; `WatchIndex` files ranges by it.
+    """Return the longest prefix that all keys in the range from `key` to `end` share.
 
-    The prefix is as long as possible, except that at most 256 bytes are compared.
+    `WatchIndex` uses it as the index key of a range watch.  At most 256 bytes are compared.
     """
     if not end or end == prefix_end(key):
         return key
@@ -108,9 +108,9 @@ class EventBatch:
         self._events.append(event)
 
     def _page(self, first: int, end: int, most: int) -> list[bytes]:
-        """Return the encoded events of one page, from index `first` up to at most `end`.
+        """Encode as many events from index `first` up to `end` as fit into `most` bytes.
 
-        A page has at most `PAGE` events and `most` bytes, but always at least one event.
+        The result has at most `PAGE` events, and at least one even if that is too large.
         """
         parts: list[bytes] = []
         for _, record, before in self._events[first : end if end < first + PAGE else first + PAGE]:
@@ -132,10 +132,10 @@ class EventBatch:
             yield first, b"".join(parts)
 
     def response(self, first: int) -> tuple[int, bytes]:
-        """Encode the events for one WatchResponse: whole revisions, from index `first` on.
+        """Encode as many whole revisions as fit into one WatchResponse, from event `first` on.
 
-        Return the index after the last encoded event, and the bytes.  The bytes are empty if the
-        first revision alone is too long for one page (see `_page`).
+        Return the index after the last encoded event, and the bytes.  The bytes are empty if even
+        the first revision has too many events or bytes.
         """
         if first != self._first:
             revisions = self.revisions
@@ -207,9 +207,9 @@ class WatchIndex:
         return found
 
     def collect(self, revision: int, events: Iterable[Event], found: EventsByGroup) -> int:
-        """Append each of `events` to the `EventBatch` in `found` of every group that it matches.
+        """Match `events` against the watch groups, and return the number of matches.
 
-        Return the number of matches.
+        `found` maps each group to its `EventBatch`; every matching event is appended there.
         """
         count = 0
         for event in events:

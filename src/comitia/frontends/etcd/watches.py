@@ -6,8 +6,9 @@ the history.  A watch falls behind if it starts in the past, if its client does 
 member installs a snapshot.  So a slow client costs no memory, and no client misses an event without
 getting the error "compacted".
 
-Current watches get their events in the turn that applies them, unless that takes more than one time
-slice.  A revision that is too large to encode at once is sent as fast as the client reads it.
+Current watches get their events in the event-loop iteration that applies the writes, unless sending
+takes more than one time slice.  A revision that is too large to encode at once is sent as fast as
+the client reads it.
 """
 
 from __future__ import annotations
@@ -159,11 +160,12 @@ class WatchStream:
         return self.sending is not None or self.call.congested
 
     def send_events(self, watch: Watch, events: EventBatch, until: int) -> int:
-        """Send `watch` its `events` up to the revision `until`; return the cost of that work.
+        """Send `events` to `watch`, which brings it up to date with the revision `until`.
 
-        The cost is in units of about one event or one kilobyte.  If the stream is congested,
-        sending stops and the watch has to catch up from the history later.  All events of a
-        revision go into one response, unless the watch has asked for fragments.
+        Return a measure of the work done, for time slicing: about one unit per event and per
+        kilobyte.  If the stream is congested, sending stops and the watch has to catch up from the
+        history later.  All events of a revision go into one response, unless the watch has asked
+        for fragments.
         """
         revisions, cost = events.revisions, 1
         at = bisect_left(revisions, watch.next)
@@ -217,7 +219,7 @@ class WatchStream:
         return later
 
     def _await_client(self) -> None:
-        """Arrange for the lagging watches to resume once the client has read its output."""
+        """Arrange to resume the watches that backpressure suspended, once the client reads."""
         if self.lagging and self.sending is None:
             self.call.client.blocked[self.call] = self._resume
             self._watches.writer.flush_soon(self.call.client)
@@ -274,7 +276,7 @@ class WatchService:
         call.on_request(request)
 
     def add(self, watch: Watch) -> None:
-        """Start sending `watch` its events, from its `next` revision on."""
+        """Start sending events to `watch`, beginning with the revision `watch.next`."""
         if watch.next > self.machine.store.revision:
             self.current.add(watch)
         else:
@@ -300,9 +302,10 @@ class WatchService:
             asyncio.get_running_loop().call_soon(self._work)
 
     def _work(self) -> None:
-        """Do one time slice of background work for the watches, and free some compacted records.
+        """Do one time slice of the watch service's background work.
 
-        The work is to deliver new events, and to replay the history to watches that are behind.
+        That is to deliver new events, replay the history to watches that are behind, and free some
+        compacted records.
         """
         self._working = False
         if self._delivery is not None:
@@ -353,9 +356,10 @@ class WatchService:
         self.writer.flush()
 
     def _deliver_changes(self) -> Steps:
-        """Send the state machine's new changes to the watches that are up to date, in steps.
+        """Send newly applied changes to the watches that are up to date.
 
-        Changes that are reported meanwhile are collected, and sent together afterwards.
+        This generator yields regularly, so that it can run in time slices.  Changes that are
+        applied meanwhile are collected, and sent together afterwards.
         """
         while self._undelivered:
             changes, self._undelivered, until = self._undelivered, [], self._reported
@@ -375,9 +379,10 @@ class WatchService:
     # -- watches that are behind --
 
     def _catch_up(self) -> Steps:
-        """Replay the history to all watches that are behind, in one shared pass.
+        """Send past events to all watches that are behind, in one shared scan of the history.
 
-        Each watch joins the pass when the pass reaches that watch's `next` revision.
+        Each watch joins when the scan reaches the first revision that it needs.  This generator
+        yields regularly, so that it can run in time slices.
         """
         joining = sorted(self._behind, key=attrgetter("next"), reverse=True)
         index, revision = self._in_pass, 0  # the watches in the pass have all events up to here
@@ -402,9 +407,10 @@ class WatchService:
                 yield 2
 
     def _read(self, begin: int, until: int) -> Generator[int, None, int]:
-        """Send the watches that are catching up the next page of events after revision `begin`.
+        """Read a limited run of revisions after `begin`, and send their events to lagging watches.
 
-        Return the last revision that was covered, which is at most `until`.
+        Return the last revision that was read, which is at most `until`.  This generator yields the
+        cost of its work, for time slicing.
         """
         machine, index = self.machine, self._in_pass
         found: EventsByGroup = {}
@@ -438,7 +444,7 @@ class WatchService:
         return watch in self.current.all and watch.next <= self._delivered + 1
 
     def answer_progress(self) -> None:
-        """Answer the progress requests of the streams that have caught up."""
+        """Answer each pending WatchProgressRequest whose stream has no events left to send."""
         if self._delivery is not None:
             return
         idle = [stream for stream in self.progress_requests if stream.sending is None]

@@ -45,7 +45,7 @@ UnblockCallback = Callable[[Replies | None], None]
 
 
 class BlockingOwner(Protocol):
-    """The part of the listener that `BlockedClients` uses."""
+    """The interface that `BlockedClients` needs from the Redis listener that owns it."""
 
     @property
     def backend(self) -> Backend:
@@ -53,11 +53,14 @@ class BlockingOwner(Protocol):
 
     @property
     def db_events(self) -> DatabaseEvents | None:
-        """Return the source of key changes; None if the backend does not report them."""
+        """Return the object that reports changed keys; None if the backend has none."""
 
     @property
     def level(self) -> int:
-        """Return the highest feature level known to be recorded in the log."""
+        """Return the cluster's feature level, which decides which newer commands may be used.
+
+        This is the highest level that this member knows to be recorded in the log.
+        """
 
     @property
     def stats(self) -> CommandStats:
@@ -124,7 +127,10 @@ class BlockedClients:
         self._unanswered_s: float | None = None  # when the cluster stopped answering
 
     def __len__(self) -> int:
-        """Return the number of blocked clients whose keys are confirmed to be empty."""
+        """Return the number of blocked clients.
+
+        A client counts only once the cluster has confirmed that its keys have no element for it.
+        """
         return sum([waiter.confirmed_empty for waiter in self._waiters])
 
     def enter(
@@ -154,10 +160,10 @@ class BlockedClients:
         return waiter
 
     def end(self, waiter: BlockedClient, reply: Replies) -> None:
-        """End the wait of `waiter` with `reply`, for example because its timeout is over.
+        """Unblock the client `waiter` with `reply`, for example because it has timed out.
 
-        If its keys are not confirmed to be empty yet, the cluster is asked first, and the client
-        gets an element instead if there is one.
+        Local state may be stale.  So unless the cluster has already confirmed that the client's
+        keys are empty, it is asked first, and the client gets an element instead if there is one.
         """
         waiter.end = reply
         if waiter.confirmed_empty and not waiter.busy:
@@ -166,7 +172,10 @@ class BlockedClients:
             self._ask(waiter)
 
     def leave(self, waiter: BlockedClient) -> None:
-        """Remove a disconnecting client; if its command is in flight, wait for the reply."""
+        """Remove a blocked client that is disconnecting.
+
+        If its command is in flight, the removal happens when the reply arrives.
+        """
         waiter.end = []
         if not waiter.executing:
             self._finish(waiter, [])
@@ -192,7 +201,7 @@ class BlockedClients:
     # -- events --
 
     def _on_batch(self, news: BatchEvents) -> None:
-        """Mark the keys that a batch has changed, if clients are blocked on them."""
+        """After a batch of commands was applied, recheck the clients blocked on keys it changed."""
         queues = self._queues
         if news.missed:
             self._mark(queues)
@@ -216,9 +225,10 @@ class BlockedClients:
         asyncio.get_running_loop().call_later(self._pause_s, self._check)
 
     def _mark(self, places: Iterable[DatabaseKey]) -> None:
-        """Schedule a check of the clients that wait for the keys `places`, and of new clients.
+        """Schedule a check for elements at the keys `places`, and for newly blocked clients.
 
-        The check runs in a later callback of the event loop, and so not in the middle of a batch.
+        The check runs in a later callback of the event loop, so that it never sees a partly applied
+        batch of commands.
         """
         self._marked.update(dict.fromkeys(places))
         if not self._serve_scheduled and (self._marked or self._new):
@@ -259,10 +269,10 @@ class BlockedClients:
             self._finish(waiter, [failure])
 
     def _available(self, waiter: BlockedClient) -> int | Failure:
-        """Return how many clients with the command of `waiter` could get an element now.
+        """Return how many blocked clients could be served now from the keys of `waiter`.
 
-        The count comes from this member's state, which may be stale.  The result is a `Failure` if
-        the command would fail.
+        This assumes that they all run the same command as `waiter`.  The count comes from this
+        member's state, which may be stale.  The result is a `Failure` if the command would fail.
         """
         if self._db_events is None:
             return len(self._waiters)
@@ -272,7 +282,7 @@ class BlockedClients:
     # -- commands to the backend, whose callbacks may run while a batch is executed --
 
     def _try(self, waiter: BlockedClient) -> None:
-        """Execute the client's command."""
+        """Submit the blocked client's command, such as BLPOP, to try to get it an element."""
         waiter.busy = waiter.executing = True
         self._submit(waiter, with_database(waiter.number, waiter.args), waiter.writes, self._tried)
 
@@ -288,7 +298,7 @@ class BlockedClients:
             self._mark(waiter.places)  # other clients may have queued behind this one
 
     def _ask(self, waiter: BlockedClient) -> None:
-        """Start a linearizable read that checks whether there is an element for `waiter`.
+        """Start a linearizable read that checks whether the blocked client's keys have an element.
 
         Do nothing if `waiter` has a command in flight already, or if its wait has ended.
         """
@@ -336,10 +346,10 @@ class BlockedClients:
         act([command], sum(map(len, command)), partial(done, waiter))
 
     def _ask_later(self, waiter: BlockedClient, replies: Replies) -> None:
-        """Handle a temporary failure of the read for `waiter`, such as a missing leader.
+        """Retry later the read that checks a blocked client's keys, after a temporary failure.
 
-        The read is retried later, unless the client's wait is over.  If reads have failed for
-        `CUT_OFF_S`, all blocked clients are disconnected.
+        Such a failure is, for example, a missing leader.  There is no retry if the client's wait is
+        over.  If reads have failed for `CUT_OFF_S`, all blocked clients are disconnected.
         """
         if self._unanswered_s is None:
             self._unanswered_s = monotonic()
@@ -353,7 +363,7 @@ class BlockedClients:
             asyncio.get_running_loop().call_later(RETRY_S, self._ask, waiter)
 
     def _on_empty(self, waiter: BlockedClient) -> None:
-        """Note that the cluster has no element for `waiter`; end the wait if its time is up."""
+        """Record that the blocked client's keys are confirmed empty; unblock it if it timed out."""
         waiter.confirmed_empty, self._unanswered_s = True, None
         if waiter.end is not None:
             self._finish(waiter, waiter.end)

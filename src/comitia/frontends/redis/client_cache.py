@@ -1,12 +1,12 @@
 """Client-side caching (CLIENT TRACKING): sends clients invalidations for keys that they cache.
 
-Only a client's own member tracks its keys.  A key is tracked from the moment that the read is sent,
-so no change is missed.  If another client changes the key at the same member, it gets its reply
-after the invalidations are written.  A change during a client's own command is reported after that
-command's reply.
+Only the member that a client is connected to tracks its keys.  A key is tracked from the moment
+that the read is submitted, so no change is missed.  If another client of the same member changes
+the key, the invalidations are written before that client's reply.  If a key changes while the
+tracking client has a command in flight, the invalidation follows that command's reply.
 
-Other members answer their clients whether or not this one has applied the change; usually it does
-within milliseconds.  To notice a longer delay, this member regularly makes a linearizable read, and
+Other members acknowledge a write without waiting for this one to apply it, which usually takes
+milliseconds.  To notice a longer delay, this member regularly makes a linearizable read, and
 disconnects its tracking clients if that gets no answer.
 """
 
@@ -88,7 +88,7 @@ class TrackingClient(Protocol):
 
     @property
     def transaction(self) -> TransactionFlag:
-        """Return the client's transaction."""
+        """Return the client's transaction state, which says whether it is inside MULTI."""
 
     def push(self, messages: bytes) -> None:
         """Send encoded push messages to the client."""
@@ -112,7 +112,7 @@ class TrackingOwner(Protocol):
 
     @property
     def db_events(self) -> DatabaseEvents | None:
-        """Return the source of key changes; None if the backend does not report them."""
+        """Return the object that reports changed keys; None if the backend has none."""
 
     @property
     def connections(self) -> Mapping[int, TrackingClient]:
@@ -145,7 +145,7 @@ class TrackingTable:
         return len(self._clients)
 
     def begin(self, connection: TrackingClient, options: TrackingOptions) -> None:
-        """Enable tracking for `connection`, or change its options."""
+        """Turn CLIENT TRACKING on for `connection`, or change its options."""
         connection.tracking = self._clients[connection.id] = options
         if options.bcast:
             self._broadcast[connection.id] = options
@@ -178,9 +178,10 @@ class TrackingTable:
     # -- readers of keys --
 
     def sent(self, connection: TrackingClient, args: Sequence[bytes], answer: Action) -> None:
-        """Note the keys that a tracking client's command `args` is about to read.
+        """Record which keys a tracking client is about to read with the command `args`.
 
-        `answer` is the action chosen for the command; only commands that go to the backend count.
+        A change to them during the read is then not missed.  Nothing is recorded unless `answer`,
+        the action chosen for the command, sends it to the backend.
         """
         options, name = connection.tracking, args[0].upper()
         assert options is not None
@@ -257,7 +258,10 @@ class TrackingTable:
     # -- changes of keys --
 
     def _on_changes(self, changes: ChangedKeys) -> None:
-        """Send the invalidations for a batch's `changes`, before its clients get their replies."""
+        """Send invalidations to the clients that cache any of the keys in `changes`.
+
+        This runs after a batch of commands is applied, and before the writers get their replies.
+        """
         if changes.everything:
             self._forget_all()
             for options in self._reading.values():

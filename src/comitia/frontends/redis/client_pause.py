@@ -71,5 +71,5 @@ class ClientPause:
         self._held[connection] = None
 
     def leave(self, connection: PausedClient) -> bool:
-        """Forget `connection`; return whether the pause was holding it back."""
+        """Stop delaying `connection`; return whether CLIENT PAUSE was holding its command."""
         return self._held.pop(connection, False) is None

@@ -89,7 +89,10 @@ class RedisConnection(ClientState):
         self.transaction.abandon(self.id, self.server.backend)
 
     def left(self) -> None:
-        """Unblock the client, which has disconnected: an element popped for it would be lost."""
+        """Handle the client's disconnect: cancel its blocking command, if it has one.
+
+        Otherwise a command such as BLPOP could still pop an element that nobody receives.
+        """
         if self.waiter is not None:
             self.server.blocked.leave(self.waiter)
 
@@ -310,10 +313,10 @@ class RedisConnection(ClientState):
     # -- refusals: see `pipeline_abort.py` --
 
     def _refuse(self, replies: Sequence[Reply], behind: NotExecuted) -> None:
-        """Abort the pipeline after a command has timed out or was refused.
+        """Abort the client's pipeline, after one of its commands has timed out or was refused.
 
-        `replies` are buffered until `_send_refusals` sends them.  Until then, every later command
-        of the client is refused with the outcome `behind`.
+        The `replies` to the failed batch are buffered until the client stops sending.  Until then,
+        all its later commands fail with the error `behind`, without being executed.
         """
         self.server.failures += sum(isinstance(reply, Failure) for reply in replies)
         if self._refusing is None:
@@ -326,9 +329,10 @@ class RedisConnection(ClientState):
         self._write(replies)
 
     def _send_refusals(self) -> None:
-        """Send the buffered replies of an aborted pipeline, once the client has stopped sending.
+        """Send the buffered error replies of an aborted pipeline, once the client falls silent.
 
-        If the client is still sending after `ABORT_TIMEOUT_S`, answer it and close the connection.
+        If the client is still sending after `ABORT_TIMEOUT_S`, send them anyway and close the
+        connection.
         """
         if self._refusing is None or self._transport is None:
             return

@@ -46,7 +46,7 @@ class AclUsers:
         self._access = access
 
     def set_passwords(self, passwords: Sequence[str]) -> None:
-        """Set the passwords of the user `default`, which hold until ACL changes that user."""
+        """Set the passwords of the user `default`; a later ACL SETUSER for it overrides them."""
         self._access.set_password(*(password.encode() for password in passwords))
 
     @property

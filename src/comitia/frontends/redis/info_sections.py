@@ -26,8 +26,8 @@ def sections(
 ) -> Mapping[str, Mapping[str, object]]:
     """Return the fields of every INFO section, in Redis' order.
 
-    `wanted` has the sections that the client named.  It filters nothing, but affects the
-    Replication section: see `ReplicationView.replication`.
+    `wanted` has the section names that the client asked for; the caller does the filtering.  If it
+    includes "replication", this member reports itself as the master, since it accepts writes.
     """
     server = connection.server
     return {

@@ -1,9 +1,10 @@
 """Key specifications, as in COMMAND INFO: where a command's keys are, and how it uses them.
 
-`SPECIFICATIONS` lists them in a short form: flags, then the position of the first key, or `WORD@4`
-for keys after a keyword that is searched for from the fourth argument on.  For several keys, `:` is
-followed by the last key, the step and the limit.  `#` means that this argument gives the number of
-keys, and `?` that their position is unknown.  `+` separates the specifications of one command.
+`SPECIFICATIONS` lists them in a compact notation: the flags, and then the position of the first
+key.  `WORD@4` means that the keys follow the keyword WORD, which is searched for from argument 4
+on.  For several keys, a `:` introduces the last key, the step and the limit.  `#` marks an argument
+that gives the number of keys, and `?` an unknown position.  A `+` separates several specifications
+of one command.
 """
 
 from __future__ import annotations

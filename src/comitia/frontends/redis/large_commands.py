@@ -1,7 +1,7 @@
-"""Sends a command that is too long for one log entry in parts; the last part makes it visible.
+"""Writes a Redis command that is too long for one log entry as several entries, atomically.
 
-Several parts are in flight at a time.  The last one is sent only when all others are in the log, so
-nothing takes effect if one of them has failed or timed out.
+Several parts are in flight at a time.  A final command makes the result visible.  It is sent only
+when all parts are in the log, so nothing takes effect if one of them has failed or timed out.
 """
 
 from __future__ import annotations
@@ -35,8 +35,8 @@ class MultipartWrite:
     ) -> None:
         """Prepare to execute each of `parts` as a transaction, and then the command `last`.
 
-        `callback` gets the reply to `last`, or the reason why it was not sent.  `check` is a
-        command and the reply that it must have before `last` is sent.
+        `callback` gets the reply to `last`, or the error that kept it from being sent.  `check` is
+        an optional pair of a command and its expected reply: `last` is sent only if they match.
         """
         self._backend, self._parts, self._last, self._callback = backend, parts, last, callback
         self._check = check

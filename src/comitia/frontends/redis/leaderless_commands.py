@@ -31,12 +31,11 @@ from comitia.protocols.caspaxos.node import CasPaxos
 
 
 class Cell(msgspec.Struct, array_like=True, frozen=True, gc=False):
-    """The content of a key's register: its value, its expiry time (0: never), and a timestamp.
+    """The content of one Redis key's register: its value and its expiry time (0: never).
 
-    The timestamp is the latest time of any command on the key, if the key can expire.
-
-    The members' clocks differ slightly.  Because the cell keeps the time, a key that one member saw
-    as expired never reappears at another.
+    For a key that can expire, `time_ms` is the latest clock reading of any command on it.  The
+    members' clocks differ slightly, so commands never use an earlier time than that.  A key that
+    one member saw as expired thus never reappears at another.
     """
 
     value: bytes
@@ -138,13 +137,16 @@ class CasPaxosRegisters:
         """The highest feature level that the registers are known to use."""
 
     def usable(self, known: int) -> int:
-        """Return the feature level that commands may use, if all members support `known`."""
+        """Return the feature level, which decides which newer Redis commands are allowed.
+
+        That is `known`, the level that all members support, or a higher one that is already in use.
+        """
         return max(self.level, known)
 
     def expired(self, node: Node, now_ms: int, most: int) -> list[Command]:
-        """Return up to `most` commands that remove expired keys from this member's registers.
+        """Return up to `most` commands that delete expired keys from this member's registers.
 
-        A GET is enough: the change function removes a key that has expired.
+        They are GETs, because any command on an expired key deletes it as a side effect.
         """
         assert isinstance(node, CasPaxos)
         _, new = node.registers.difference(self._seen)
@@ -167,7 +169,10 @@ class CasPaxosRegisters:
         return commands
 
     def request(self, token: int, args: Command, now_ms: int) -> Request | Reply:
-        """Return the CASPaxos request for the command `args`, or its reply if it needs none."""
+        """Translate the Redis command `args` into a CASPaxos request on its key's register.
+
+        Return a Redis reply instead if the command is invalid or can be answered locally.
+        """
         command = DATA.find(args)
         if not isinstance(command, Failure) and command.group == "scripting":
             if args[0].upper() == b"SCRIPT":
@@ -189,7 +194,7 @@ class CasPaxosRegisters:
         return Change(token, key, _encode(TimedCommand(now_ms, list(args))))
 
     def reply(self, request: Request, result: Any) -> Reply:
-        """Return the reply for the client."""
+        """Return the `result` of a CASPaxos request unchanged: it is already a Redis reply."""
         reply: Reply = result
         return reply
 
@@ -207,10 +212,10 @@ class AbdRegisters:
     level = 0
 
     def usable(self, known: int) -> int:
-        """Return the newest feature level, whichever level the members support.
+        """Return the newest feature level, so that no command is refused as too new.
 
-        An unsupported command then fails because ABD cannot execute it, and not with a misleading
-        error about old members.
+        ABD supports only GET and SET anyway.  Other commands should fail with that reason, and not
+        with a misleading error about members that run an old version.
         """
         return LEVEL
 
@@ -219,7 +224,7 @@ class AbdRegisters:
         return []
 
     def request(self, token: int, args: Command, now_ms: int) -> Request | Failure:
-        """Return the request for `args`, or the reason why there is none."""
+        """Translate a Redis GET or SET into an ABD request; return an error for other commands."""
         match [args[0].upper(), *args[1:]]:
             case [b"GET", key]:
                 return ReadRegister(token, key)
@@ -229,7 +234,7 @@ class AbdRegisters:
                 return _refusal(self.name, args, "only GET key and SET key value need no consensus")
 
     def reply(self, request: Request, result: Any) -> Reply:
-        """Return the reply for the client."""
+        """Convert the `result` of an ABD request into a Redis reply: the value read, or OK."""
         return result if isinstance(request, ReadRegister) else OK
 
 

@@ -66,7 +66,10 @@ class LocalScriptCache:
         return run(self._db, args)
 
     def written_out(self, args: Args) -> Args | None:
-        """Return `args` with the script's text in place of its hash; None if it is unknown."""
+        """Rewrite an EVALSHA command as EVAL with the cached script; None if it is not cached.
+
+        Other commands are returned unchanged, and the script of an EVAL is added to the cache.
+        """
         texts, name = self._db.databases.scripts, args[0].upper()
         if name not in _BY_NAME:
             if name == b"EVAL":

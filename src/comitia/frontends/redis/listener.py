@@ -1,4 +1,4 @@
-"""The Redis listener of a member: joins the shared state, the command table and the connections."""
+"""Accepts a member's Redis clients, and gives them the command table and the shared state."""
 
 from __future__ import annotations
 
@@ -22,5 +22,5 @@ class RedisListener(ServerState):
         return RedisConnection(self)
 
     def show(self, asked: Sequence[tuple[Command, object]]) -> None:
-        """Send commands, each paired with its sender, to the clients that run MONITOR."""
+        """Report the (command, sending client) pairs in `asked` to all clients that run MONITOR."""
         show(self, asked)

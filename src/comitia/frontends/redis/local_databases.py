@@ -16,13 +16,19 @@ from comitia.service.replicated import ReplicatedService
 
 
 class DatabaseEvents:
-    """Registers callbacks for the events of each applied batch; None unregisters a callback."""
+    """Lets the Redis front end subscribe to events of this member's databases.
+
+    Callbacks run for each applied batch of commands.  Pass None to unregister a callback.
+    """
 
     def __init__(self, service: ReplicatedService, databases: Redis) -> None:
         self._service, self._databases = service, databases
 
     def listen(self, hear: Callable[[BatchEvents], None] | None) -> None:
-        """Call `hear` with the keys that were touched, once clients have their replies."""
+        """After each applied batch of commands, call `hear` with the keys that it touched.
+
+        The call comes after the batch's clients have got their replies.
+        """
         self._databases.listen(hear)
 
     def subscribe(self, deliver: Callable[[Sequence[Publication] | None], None] | None) -> None:
@@ -30,7 +36,10 @@ class DatabaseEvents:
         self._databases.subscribe(deliver)
 
     def track(self, warn: Callable[[ChangedKeys], None] | None) -> None:
-        """Call `warn` with the changed keys, before clients have their replies."""
+        """After each applied batch of commands, call `warn` with the keys that it changed.
+
+        The call comes before the batch's clients get their replies.
+        """
         self._databases.track(warn)
 
     @property
@@ -50,15 +59,15 @@ class DatabaseEvents:
 
     @property
     def senders(self) -> Sequence[object]:
-        """Return the connection that sent each unanswered command of the batch being applied.
+        """Return the client connections of the unanswered commands that are being applied now.
 
-        The result is empty if the batch came from another member.
+        There is one for each command.  The result is empty if another member proposed the commands.
         """
         return self._service.askers
 
     @property
     def peer_queries(self) -> PeerQueries:
-        """Return the channel on which members ask each other about their clients."""
+        """Return the service that asks other members about their clients, such as subscribers."""
         return self._service.peer_queries
 
     def read_local(self, command: Command) -> Reply:

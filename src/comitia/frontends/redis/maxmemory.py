@@ -50,7 +50,11 @@ class MemoryLimiter:
     def __init__(
         self, service: ReplicatedService, refuse_more: Callable[[bool], None], quotas: QuotaManager
     ) -> None:
-        """Each check calls `refuse_more` with whether commands that need memory must be refused."""
+        """Create the limiter, without starting its periodic memory checks.
+
+        Each check calls `refuse_more(True)` if commands that need memory must be refused, and
+        otherwise `refuse_more(False)`.
+        """
         self._service, self._refuse_more, self._quotas = service, refuse_more, quotas
         self._databases = databases_of(service)
         # The bytes and keys of each group of shards, when it was last measured.
@@ -71,17 +75,17 @@ class MemoryLimiter:
         self._check_timer.start()
 
     def stop(self) -> None:
-        """Stop checking."""
+        """Stop the periodic memory checks."""
         self._check_timer.stop()
 
     @property
     def limit(self) -> tuple[int, str]:
-        """Return the limit in bytes, 0 for none, and the policy."""
+        """Return `maxmemory` in bytes (0 for no limit), and the eviction policy."""
         return self._databases.limit
 
     @property
     def most_elements(self) -> int:
-        """Return the most elements that a value may have, 0 for any number."""
+        """Return the limit on the number of elements in one Redis value; 0 means no limit."""
         return self._databases.most_elements
 
     def _pause_s(self) -> float:
@@ -111,12 +115,11 @@ class MemoryLimiter:
         self._refuse_more(over > 0 and (late or not removes))
 
     def _check_free_memory(self, busy_s: float) -> None:
-        """Refuse writes while the member is low on memory and Redis' data are the cause.
+        """Without `maxmemory`: refuse writes if memory is low and the Redis data are the cause.
 
-        This check applies if `maxmemory` is not set, and measures for up to `busy_s` seconds.
-
-        Because the size of the data counts, deleting keys lifts the refusal, even if the process
-        cannot return memory to the system.
+        Measuring the data takes up to `busy_s` seconds.  The decision uses their size, not only
+        that of the process.  So deleting keys allows writes again, even if the process cannot
+        return memory to the system.
         """
         self._spare = self._quotas.spare()
         if self._spare < 0:
@@ -134,7 +137,8 @@ class MemoryLimiter:
     def _measure_some(self, busy_s: float) -> int:
         """Update `stored`, the estimated size of the data, and return the number of keys.
 
-        Each call measures the next few groups of shards, for about `busy_s` seconds.
+        The estimate is incremental: each call spends about `busy_s` seconds on measuring the next
+        part of the key space.
         """
         until_s = perf_counter() + busy_s
         for _ in range(GROUPS):
@@ -149,7 +153,10 @@ class MemoryLimiter:
         return count
 
     def _remove(self, count: int) -> bool:
-        """Evict about `count` keys if this member leads; return whether any key is evictable."""
+        """Propose to evict about `count` keys; return whether any key can be evicted.
+
+        Only the leader proposes the eviction, but any member gets the result.
+        """
         shard = random.randrange(SHARDS)
         asked = [b"VICTIMS", b"%d" % min(count + 1, MAX_EVICTIONS), b"%d" % shard]
         commands = cast(list[list[bytes]], self._service.read_local(asked))

@@ -19,10 +19,16 @@ ALIAS = "mymaster"
 
 
 class ReplicationView:
-    """The cluster as master and replicas, for a client that reached this member at `here`."""
+    """Presents the cluster in Redis' terms: the leader as master, the others as replicas.
+
+    `here` is the address at which the asking client has reached this member.
+    """
 
     def __init__(self, cluster: ClusterInfo | None, here: Address) -> None:
-        """Without `cluster`, as at a gateway, the view has only this member, as the master."""
+        """Collect the members' Redis addresses and the leader from `cluster`.
+
+        If `cluster` is None, as in a BFT gateway, the only node is a master at the address `here`.
+        """
         self.cluster = ALIAS if cluster is None else cluster.name
         self.id: NodeId = 1 if cluster is None else cluster.id
         """The ID of this member."""
@@ -80,9 +86,9 @@ class ReplicationView:
     def replication(self, alone: bool = False) -> dict[str, object]:
         """Return the Replication section of INFO.
 
-        If a client asks for this section `alone`, every member claims to be the master.  Such a
-        client wants to know where it can write, and would not write to a replica even if it knew no
-        other address.
+        `alone` means that the client asked for this section by name; every member then claims to be
+        the master.  Such a client wants to know where it can write, and would not write to a
+        replica even if it knew no other address.
         """
         leads = self.leads or alone
         facts: dict[str, object] = {"role": "master" if leads else "slave"}

@@ -72,7 +72,7 @@ class AclClient(Protocol):
 
     @property
     def transaction(self) -> TransactionFlag:
-        """Return the client's transaction."""
+        """Return the client's transaction state, which says whether it is inside MULTI."""
 
     def finish(self) -> None:
         """Take no more commands, and close once those in flight are answered."""
@@ -102,7 +102,7 @@ class AccessOwner(Protocol):
         """Return the clients that are blocked on keys."""
 
     def note_stranger(self, id: int, strange: bool) -> None:
-        """Record whether the client `id` still has to authenticate."""
+        """Record whether the client `id` is unauthenticated (`strange` is true) or logged in."""
 
 
 class AccessControl:
@@ -171,8 +171,9 @@ class AccessControl:
         return user
 
     def welcome(self, connection: AclClient) -> None:
-        """Log a new client in as `default` if that needs no password; else leave it
-        unauthenticated.
+        """Log a new client in as the user `default`, if that user needs no password.
+
+        Otherwise the client starts unauthenticated.
         """
         default = self.all_users[DEFAULT]
         self.admit(connection, default if default.on and default.nopass else None)
@@ -197,7 +198,10 @@ class AccessControl:
                 connection.finish()
 
     def _may_still_receive(self, connection: AclClient, user: AclUser) -> bool:
-        """Return whether `user` still permits the client's subscriptions and its MONITOR."""
+        """Return whether `user` is still allowed the client's subscriptions and its MONITOR.
+
+        ACL rules may have changed since the client subscribed.
+        """
         monitor = self._server.table.get(b"MONITOR")
         shown = connection.id in self._server.monitors
         if shown and not (monitor and any(rules.runs(monitor) for rules in user.each)):
@@ -258,10 +262,11 @@ class AccessControl:
 
 
 def plain_commands(level: int, tight: bool = False) -> dict[bytes, tuple[bool, int, int]]:
-    """Return the commands that may go to the backend after a check of name and length alone.
+    """Return the table of fast-path commands, which need only their argument count checked.
 
-    Each name maps to whether the command writes, and its least and most arguments.  Commands above
-    the feature `level` are left out, and so are those that need memory if memory is `tight`.
+    It maps each name to (is a write, minimum arguments, maximum arguments).  It omits commands that
+    need a higher feature level than `level`.  If memory is full (`tight`), it also omits scripts
+    and commands that need memory.
     """
     return {
         name: (command.writes, abs(command.arity), command.arity if command.arity >= 0 else 1 << 30)

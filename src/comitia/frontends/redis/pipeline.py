@@ -41,7 +41,8 @@ class CommandBatch:
     def take(self, connection: ClientState, commands: deque[list[bytes]]) -> None:
         """Move commands from the front of the queue `commands` into this batch.
 
-        Stop at the first command that has to wait for the replies to earlier ones.
+        Stop at the first command that cannot run yet, for example because it has to wait for the
+        replies to earlier ones.
         """
         while commands and not connection.closing:
             answer = self._answer(connection, commands[0])
@@ -62,10 +63,11 @@ class CommandBatch:
                 return
 
     def _answer(self, connection: ClientState, args: list[bytes]) -> tuple[Action] | None:
-        """Return the action for one command, or None if it must wait for the next batch.
+        """Check one command and return its action in a 1-tuple, or None to defer it.
 
-        The first check that applies decides.  For speed the checks are inlined, each behind a cheap
-        condition, so that an ordinary command causes no extra function calls.
+        A deferred command waits for the next batch.  The checks run in order, and the first that
+        applies decides.  For speed they are inlined, each behind a cheap condition, so that an
+        ordinary command causes no extra function calls.
         """
         server = connection.server
 
@@ -120,9 +122,9 @@ class CommandBatch:
         return (execute_locally(connection, command, args),)
 
     def replies(self, replies: Sequence[Reply]) -> list[Reply]:
-        """Take the backend's next `replies`, and return all replies that can now go to the client.
+        """Merge the backend's next `replies` with those of locally answered commands.
 
-        These include the replies of locally answered commands, in the order of the commands.
+        Return all replies that can now go to the client, in the order of its commands.
         """
         rest = deque(replies)
         visible: list[Reply] = []
@@ -183,8 +185,9 @@ def _timeout_ms(command: Command, args: Sequence[bytes]) -> int | None:
 def for_log(connection: ClientState, command: Command, args: Sequence[bytes]) -> list[bytes]:
     """Return the command in the form in which it is written to the replicated log.
 
-    It is prefixed with the client's database.  A script is also prefixed with its user if ACL
-    restricts that user, and with TIGHT if it may write while memory is full.
+    It is prefixed with the client's database number.  A script of a user with ACL restrictions is
+    also prefixed with the user's name.  A script that may write while memory is full gets the
+    prefix TIGHT, which passes that condition to the state machine.
     """
     addressed = with_database(connection.database, args)
     if command.group != "scripting":

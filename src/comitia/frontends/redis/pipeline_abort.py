@@ -41,10 +41,10 @@ _RESEND_US = struct.Struct("8xI")  # tcpi_rto of Linux's tcp_info: the retransmi
 
 
 def silence_s(transport: asyncio.Transport) -> float:
-    """Return the seconds of silence after which no command of a client can still be in transit.
+    """Return how long a client must be silent before its pipeline is assumed to have ended.
 
-    That is a little longer than TCP's retransmission timeout, which also exceeds the round trip
-    between two bursts of a distant client.
+    The result is in seconds, and a little longer than TCP's retransmission timeout.  That covers a
+    lost packet, and also the pause of one round trip between two bursts of a distant client.
     """
     connection = transport.get_extra_info("socket")
     if sys.platform != "linux" or connection is None or connection.family == socket.AF_UNIX:

@@ -64,7 +64,7 @@ _UNITS = {b"": 1, b"b": 1} | {
 
 
 class LocalSetting(NamedTuple):
-    """A numeric setting that applies to this member only, until it restarts."""
+    """A numeric CONFIG parameter that is not replicated or persisted: its accessors and range."""
 
     get: Callable[[ServerState], int | None]
     set: Callable[[ServerState, int], None]

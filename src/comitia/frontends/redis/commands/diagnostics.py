@@ -1,4 +1,7 @@
-"""SLOWLOG, LATENCY, MONITOR and MEMORY: see `service/command_stats.py`."""
+"""The diagnostic commands SLOWLOG, LATENCY, MONITOR and MEMORY.
+
+`service/command_stats.py` collects the statistics that they report.
+"""
 
 from __future__ import annotations
 
@@ -182,14 +185,14 @@ HIDDEN: Final = frozenset({"AUTH", "HELLO", "AWAIT", "LEVEL"})
 
 
 def show(server: ServerState, asked: Sequence[tuple[Command, object]]) -> None:
-    """Send commands, each paired with its sender, to the clients that run MONITOR."""
+    """Report the (command, sending client) pairs in `asked` to all clients that run MONITOR."""
     if shown := monitor_lines(server, asked):
         for connection in [*server.monitors.values()]:
             connection.push(shown)
 
 
 def monitor_lines(server: ServerState, asked: Sequence[tuple[Command, object]]) -> bytes:
-    """Return the lines that MONITOR prints for commands, each paired with its sender."""
+    """Format the (command, sending client) pairs in `asked` as the output lines of MONITOR."""
     now = f"{time.time():.6f}"
     shown = []
     for command, sender in asked:

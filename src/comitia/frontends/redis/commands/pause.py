@@ -1,4 +1,7 @@
-"""CLIENT PAUSE and UNPAUSE: see `comitia.frontends.redis.client_pause`."""
+"""The commands CLIENT PAUSE and CLIENT UNPAUSE, which suspend and resume this member's clients.
+
+`comitia.frontends.redis.client_pause` implements the pause.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""SUBSCRIBE, PUBSUB and related commands: see `comitia.frontends.redis.subscriptions`."""
+"""The pub/sub commands, such as SUBSCRIBE and PUBSUB.
+
+`comitia.frontends.redis.subscriptions` keeps track of the subscriptions.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""CLIENT TRACKING and related commands: see `comitia.frontends.redis.client_cache`."""
+"""The commands that configure client-side caching, such as CLIENT TRACKING.
+
+`comitia.frontends.redis.client_cache` tracks the keys and sends the invalidations.
+"""
 
 from __future__ import annotations
 

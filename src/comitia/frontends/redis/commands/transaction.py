@@ -29,7 +29,7 @@ _NOT_HERE = Failure("ERR not executed: not allowed in a transaction")
 
 
 def _barred(connection: ClientState) -> Failure | None:
-    """Return the error if ACL or the memory limit now forbids one of the queued commands."""
+    """Return an error if ACL or the memory limit now forbids a command queued in MULTI."""
     server, state = connection.server, connection.transaction
     if connection.restricted:
         for command, args in state.queued:
