@@ -35,14 +35,18 @@ def masking_quorum_size(n: int, f: int) -> int:
 
 
 def dissemination(members: Iterable[int], f: int) -> ReadWrite:
-    """Return the threshold system for signed data, n >= 3f+1."""
+    """Return a dissemination quorum system, which tolerates `f` Byzantine members if data is
+    signed.  A quorum is any ceil((n+f+1)/2) of the n `members`, and n must be at least 3f+1.
+    """
     members = tuple(members)
     size = quorum_size(len(members), f)
     return threshold(members, size, size)
 
 
 def masking(members: Iterable[int], f: int) -> ReadWrite:
-    """Return the threshold system for unsigned data, n >= 4f+1."""
+    """Return a masking quorum system, which tolerates `f` Byzantine members even if data is
+    unsigned.  A quorum is any ceil((n+2f+1)/2) of the n `members`, and n must be at least 4f+1.
+    """
     members = tuple(members)
     size = masking_quorum_size(len(members), f)
     return threshold(members, size, size)

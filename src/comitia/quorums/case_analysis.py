@@ -24,7 +24,9 @@ class TooComplex(ValueError):
 
 
 def check_sums(sums: int) -> None:
-    """Raise TooComplex if an analysis has had to track more than MAX_SUMS totals of votes."""
+    """Raise TooComplex if `sums` exceeds MAX_SUMS.  `sums` is the number of distinct vote totals
+    that the analysis of a weighted quorum system has to track.
+    """
     if sums > MAX_SUMS:
         raise TooComplex("the votes are too finely divided to be counted: round them")
 
@@ -53,7 +55,9 @@ def split_on_shared_member(expression: Expression) -> tuple[int, Expression, Exp
 
 
 def _shared(expression: Expression) -> int | None:
-    """Return a member that two terms of one gate name, if any."""
+    """Return a member that occurs in two different operands of `expression`, or of one of its
+    subexpressions; None if there is no such member.
+    """
     if not isinstance(expression, Gate):
         return None
     seen: set[int] = set()

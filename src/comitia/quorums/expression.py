@@ -37,12 +37,14 @@ class Expression:
 
     @property
     def dual(self) -> Expression:
-        """The condition of exactly those sets that overlap every set satisfying this one."""
+        """The dual expression: a set of members satisfies it exactly if that set overlaps every
+        quorum of this expression.
+        """
         raise NotImplementedError
 
     def given(self, member: int, present: bool) -> Expression:
-        """Return the condition that remains if `member` is known to be in the set, or known not to
-        be.
+        """Return this expression simplified under the assumption that `member` is present, or that
+        it is absent if `present` is false.
         """
         raise NotImplementedError
 
@@ -183,7 +185,9 @@ NEVER: Expression = Gate(1, (), ())
 
 
 def gate(need: int, terms: Iterable[Expression], weights: Iterable[int]) -> Expression:
-    """Return the canonical expression for "satisfied `terms` weigh at least `need`"."""
+    """Return a weighted threshold expression in canonical form: it holds if the `weights` of the
+    satisfied `terms` add up to at least `need`.
+    """
     votes: dict[Expression, int] = {}
     for term, weight in zip(terms, weights, strict=True):
         assert weight > 0, "a term that weighs nothing says nothing"
@@ -209,7 +213,9 @@ def gate(need: int, terms: Iterable[Expression], weights: Iterable[int]) -> Expr
 
 
 def _joined(need: int, votes: Iterable[Expression]) -> Expression:
-    """Return the sum (`need` 1) or product of distinct terms, with nested ones flattened."""
+    """Return the OR of the expressions `votes` if `need` is 1, and their AND otherwise.  Duplicates
+    are dropped, and nested expressions with the same operator are flattened.
+    """
     terms = set(votes)
     is_sum = need == 1
     opened: set[Expression] = set()

@@ -112,7 +112,9 @@ def _as_threshold(expression: Expression) -> tuple[int, frozenset[int]] | None:
 def _threshold_overlap(
     some: tuple[int, frozenset[int]], others: tuple[int, frozenset[int]]
 ) -> Overlap:
-    """Return the least overlap of two thresholds, each given as (k, members)."""
+    """Return the pair of quorums with the smallest intersection, one from `some` and one from
+    `others`.  Each argument is a pair (k, members), whose quorums are any k of those members.
+    """
     (k, mine), (n, yours) = some, others
     common = sorted(mine & yours)
     first = frozenset([*sorted(mine - yours), *common][:k])

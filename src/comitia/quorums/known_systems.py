@@ -28,8 +28,8 @@ def weighted(need: int, votes: Mapping[Expression, int]) -> Expression:
 
 
 def grid(rows: Sequence[Sequence[Expression]]) -> Expression:
-    """Return the condition "any full row"; its dual is one of every row (Cheung, Ammar and Ahamad
-    1992).
+    """Return the grid quorum system, in which a quorum is all members of any one row.  A quorum of
+    its dual has one member from every row (Cheung, Ammar and Ahamad 1992).
     """
     if not rows or not all(len(row) == len(rows[0]) > 0 for row in rows):
         raise ValueError("a grid has rows of one length")
@@ -46,11 +46,12 @@ def hierarchical(groups: Sequence[Sequence[Expression]]) -> Expression:
 
 
 def tree(terms: Sequence[Expression], children: int = 2) -> Expression:
-    """Return the condition "the root and a quorum of one subtree, or quorums of all subtrees".
+    """Return the tree quorum system: a quorum is the root plus a quorum of one subtree, or else a
+    quorum of every subtree.
 
-    `terms` are in heap order.  Without failures a quorum is a path from the root to a leaf; all
-    children together replace a missing node (Agrawal and El Abbadi 1991, for two children; the same
-    rule serves any number).
+    `terms` are the tree's nodes, level by level as in a heap.  Without failures a quorum is a path
+    from the root to a leaf; all children together replace a missing node (Agrawal and El Abbadi
+    1991, for two children; the same rule serves any number).
     """
     if not terms or children < 2:
         raise ValueError("a tree needs a root and at least two children at each inner node")
@@ -72,7 +73,9 @@ def tree(terms: Sequence[Expression], children: int = 2) -> Expression:
 
 
 def wall(rows: Sequence[Sequence[Expression]]) -> Expression:
-    """Return a crumbling wall: a full row and one of every row below it (Peleg and Wool 1995)."""
+    """Return the "crumbling wall" quorum system (Peleg and Wool 1995): a quorum is all members of
+    one row, plus one member from every row below it.
+    """
     if not rows or not all(rows):
         raise ValueError("a wall has at least one row, and no row is empty")
     above = all_of(rows[0])
@@ -85,8 +88,9 @@ FANO_LINES = ((0, 1, 2), (0, 3, 4), (0, 5, 6), (1, 3, 5), (1, 4, 6), (2, 3, 6), 
 
 
 def fano(points: Sequence[Expression]) -> Expression:
-    """Return "a line of the projective plane of order 2": it has seven lines of three points, and
-    any two lines share one point (Maekawa 1985 for finite projective planes).
+    """Return the Fano plane quorum system over seven `points`.  Its quorums are the plane's seven
+    lines of three points, and any two lines share one point (Maekawa 1985 for finite projective
+    planes).
     """
     if len(points) != 7:
         raise ValueError(f"the Fano plane has 7 points, not {len(points)}")

@@ -122,9 +122,10 @@ def _by_column_generation(
 def _initial_quorums(
     members: tuple[int, ...], expression: Expression
 ) -> tuple[frozenset[int], ...]:
-    """Return a few quorums that spread the load evenly, as the start of column generation.
+    """Return a few quorums that spread the load evenly, as the first columns for column generation.
 
-    The members are arranged in a ring.  Each member yields the quorum nearest after it.
+    The members are arranged in a ring.  For each member, this picks the quorum whose members are
+    closest to it, going round the ring in one direction.
     """
     found: dict[frozenset[int], None] = {}
     for start in range(len(members)):
@@ -136,7 +137,9 @@ def _initial_quorums(
 
 
 class _Columns:
-    """The columns of the linear program: one variable for each read and each write quorum."""
+    """Builds the linear program for an optimal strategy.  It has one variable (column) for the
+    probability of each given read quorum and write quorum.
+    """
 
     def __init__(
         self,
@@ -185,7 +188,9 @@ class _Columns:
         ]
 
     def _busy(self, member: int, part: Fraction, load: int) -> Constraint:
-        """Return the constraint that the load of `member` is at most variable `load`."""
+        """Return the linear constraint that the load on `member`, at the read fraction `part`, is
+        at most the variable with the index `load`.
+        """
         read, write = self._work(member, part)
         coefficients = {
             at: read if at < len(self.reads) else write
@@ -228,7 +233,8 @@ class _Columns:
     def _cheapest(
         self, expression: Expression, costs: dict[int, Number], slowness: Fraction
     ) -> PricedQuorum:
-        """Return the quorum that minimises its members' `costs` plus `slowness` times its latency.
+        """Return the quorum of `expression` with the lowest price: the sum of its members' `costs`,
+        plus its latency weighted by `slowness`.
 
         For each possible latency, this tries the cheapest quorum of the members that are that fast.
         """

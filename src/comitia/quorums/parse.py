@@ -103,7 +103,7 @@ def _names(tokens: Sequence[Token]) -> tuple[str, ...]:
 
 
 class _Parser:
-    """Recursive descent; `self.here` is the token not yet taken."""
+    """A recursive descent parser for quorum expressions; `self.here` is the lookahead token."""
 
     def __init__(self, text: str, tokens: Sequence[Token], ids: Mapping[str, int]) -> None:
         self.text = text
@@ -169,7 +169,9 @@ class _Parser:
         )
 
     def group(self) -> Argument:
-        """`(sum)` is that sum; `(sum, sum, ...)` and `(sum,)` are groups."""
+        """Parse text in parentheses.  Return a single expression for `(x)`, and a tuple of
+        expressions if there is a comma, as in `(x, y)` or `(x,)`.
+        """
         opened = self.here
         self.expect("(", "here")
         self.depth += 1

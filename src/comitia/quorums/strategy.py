@@ -116,7 +116,9 @@ class Strategy:
         return part * reads + (1 - part) * writes
 
     def latency(self, reads: Expression, writes: Expression, workload: Workload) -> Number:
-        """Return the average time until a quorum of the members asked has answered."""
+        """Return the expected latency of an operation under this strategy: the time until enough of
+        the contacted members have answered to form a quorum.
+        """
         part = workload.read_share
         read = _sum(chance * quorum_latency(q, reads, workload) for q, chance in self.reads)
         write = _sum(chance * quorum_latency(q, writes, workload) for q, chance in self.writes)

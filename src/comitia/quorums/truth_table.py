@@ -60,8 +60,8 @@ class TruthTable:
         return digits[top]
 
     def survive(self, failures: int) -> None:
-        """Keep the sets that still satisfy the expression after losing any `failures` of their
-        members.
+        """Remove from the table every set that would stop being a quorum if some `failures` of its
+        members failed.
         """
         for _ in range(min(failures, len(self.members) + 1)):
             kept = self.bits

@@ -38,7 +38,9 @@ class AccessLevel(IntEnum):
 
 
 class UserSource(Protocol):
-    """A database of users: see `Authenticator` for the methods of the same names."""
+    """A database of users, with their passwords and access levels.  `Authenticator` delegates to
+    it, and documents the methods that both have.
+    """
 
     def set_passwords(self, passwords: Sequence[str]) -> None:
         """Replace the operators' passwords by those of the password file."""
@@ -86,8 +88,9 @@ class OperatorsOnly:
 class Authenticator:
     """Checks the passwords and access levels of a member's users.
 
-    A front end asks for the `right` of a name first, and calls `verifies` only if the name has one.
-    Other names may mean something in its own protocol, and must not count as failed logins.
+    A front end must first look up a user's access level with `right`, and check the password with
+    `verifies` only if that user has access.  An unknown name may belong to the front end's own user
+    database, and must not count as a failed login.
     """
 
     def __init__(self) -> None:
@@ -132,11 +135,15 @@ class Authenticator:
         return self._source.sasl_keys(user)
 
     def follow_users(self, changed: Callable[[], None]) -> None:
-        """Call `changed` after each change of the users, possibly in the middle of a batch."""
+        """Register the callback `changed`, which is called whenever the user database changes.  It
+        may be called while a batch of commands is still being executed.
+        """
         self._callbacks.append(changed)
 
     def users_changed(self) -> None:
-        """Notify the front ends that follow the users."""
+        """Call the callbacks registered with `follow_users`, because the user database has
+        changed.
+        """
         for changed in self._callbacks:
             changed()
 

@@ -47,7 +47,9 @@ class Backend(Protocol):
         """Execute `commands`, which took about `size` bytes, and pass the replies to `done`."""
 
     def read(self, commands: Sequence[Command], size: int, done: ReplyCallback) -> None:
-        """Like `write`, for commands that only read."""
+        """Execute the read-only `commands`, whose size is about `size` bytes, and pass the replies
+        to `done`.
+        """
 
     def sync(self, done: ReplyCallback) -> None:
         """Call `done` once this member's reads reflect every command decided before this call.
@@ -57,21 +59,27 @@ class Backend(Protocol):
 
     @property
     def level(self) -> int:
-        """The feature level that reads may use."""
+        """The feature level (version of the command set) that read commands may use."""
 
     @property
     def usable(self) -> int:
-        """The feature level that the next write, and the commands after it, may use."""
+        """The feature level (version of the command set) that the next write, and all commands
+        after it, may use.
+        """
 
     @property
     def intake(self) -> FlowControl:
         """The count of commands in flight; while it is `full`, listeners apply backpressure."""
 
     def facts(self) -> Mapping[str, str | int]:
-        """Return the main figures of the service, such as the leader's ID, by name."""
+        """Return status values of this backend by name, such as the leader's ID and the bytes in
+        flight.
+        """
 
     def stored(self) -> Mapping[str, str]:
-        """Return how much data this member holds, as a text for each database."""
+        """Return a short text for each database, by name, that says how much data this member holds
+        in it.
+        """
 
 
 class RefusingBackend:
@@ -101,7 +109,9 @@ class RefusingBackend:
 
 @old_attributes("measures")
 class BaseService(Application):
-    """The base of services: an `Application` for the host, and a `Backend` for front ends."""
+    """The base class of services that execute clients' commands.  It connects two sides: the host
+    drives it as an `Application`, and front ends call it as a `Backend`.
+    """
 
     def __init__(self, deadline_ms: int = TIMEOUT_MS) -> None:
         """A command that the cluster does not answer within `deadline_ms` times out."""
@@ -129,7 +139,9 @@ class BaseService(Application):
         return self.level
 
     def sync(self, done: ReplyCallback) -> None:
-        """Call `done` soon: without a log every read asks a quorum, and needs no read barrier."""
+        """The read barrier: by default, just call `done` in the next pass of the event loop.  A
+        protocol without a log needs no barrier, because each of its reads asks a quorum.
+        """
         asyncio.get_running_loop().call_soon(done, ())
 
     def stored(self) -> Mapping[str, str]:

@@ -125,7 +125,9 @@ class BufferPool:
         self._check_later()
 
     def _enforce(self) -> None:
-        """Measure all connections, and abort as many as the limits demand."""
+        """Measure the buffers of all tracked connections and, if their total is over the limit,
+        disconnect clients: first unauthenticated ones, then those that have been inactive longest.
+        """
         now_s = monotonic()
         for holder in [*self._held]:
             self._update(holder, now_s)

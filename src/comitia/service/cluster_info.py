@@ -22,7 +22,9 @@ if TYPE_CHECKING:
 
 
 class ClusterInfo:
-    """Answers from the member's current state, without a message to any other member."""
+    """Gives front ends information about the cluster, such as its members, leader and health.  The
+    answers come from this member's local state; no other member is asked.
+    """
 
     def __init__(self, host: Host) -> None:
         self._host = host

@@ -49,13 +49,14 @@ class CommandNaming:
     """The names of commands that are always fast: the time of a slow piece goes to the others."""
 
     def bare(self, command: Command) -> Command:
-        """Return `command` without its prefixes."""
+        """Return `command` without the words that may precede its name, such as a database number.
+        This base class knows no such prefixes, and returns it unchanged.
+        """
         return command
 
     def carried(self, command: Command) -> Sequence[Command]:
-        """Return the commands inside `command`, which is a `bundle` such as a transaction.
-
-        The commands are returned without their prefixes.
+        """Return the commands nested in `command`, such as those of a transaction, each without
+        prefixes such as a database number.  This base class returns none.
         """
         return ()
 
@@ -65,10 +66,14 @@ class CommandNaming:
 
 
 class MultiplexedNaming(CommandNaming):
-    """Counts a command of a secondary state machine under the name MACHINE.COMMAND."""
+    """Names commands for the statistics when several state machines share the log.  Commands of any
+    but the primary state machine are counted as MACHINE.COMMAND.
+    """
 
     def __init__(self, first: CommandNaming, further: Collection[bytes]) -> None:
-        """`first` names the primary machine's commands; `further` are the names of the others."""
+        """`first` is the naming rule for the commands of the primary state machine.  `further` are
+        the names of the other state machines that share the log.
+        """
         self._first, self.machines = first, frozenset(further)
         self.prefixes = first.prefixes | self.machines
         self.bundle, self.hidden, self.short = first.bundle, first.hidden, first.short
@@ -121,9 +126,10 @@ class SlowLogEntry(NamedTuple):
 
 
 class TimedBatch:
-    """Times the execution of a batch in pieces, each of which is a few consecutive commands.
+    """Measures the execution time of a batch, per group of a few consecutive commands rather than
+    per command.
 
-    The state machine calls `on_replies` after each piece.
+    The state machine calls `on_replies` after each group, which records the time.
     """
 
     __slots__ = ("on_replies", "pending", "sizes", "times")
@@ -229,7 +235,9 @@ class CommandStats:
             self.misses += misses
 
     def _count_each(self, commands: Sequence[Command], each_s: float) -> None:
-        """Count `commands`, and the commands that they wrap."""
+        """Add `commands` to the statistics, each with the duration `each_s` in seconds.  Commands
+        nested in one of them, as in a transaction, are counted too.
+        """
         names, naming = set(map(_name, commands)), self.naming
         if len(names) == 1 and names <= naming.machines:
             words = [*map(_word, commands)]

@@ -38,7 +38,9 @@ class ListenerAPI(Protocol):
 
     @property
     def intake(self) -> FlowControl:
-        """The count of the member's commands in flight."""
+        """The member's flow control, which counts the commands in flight and says when to apply
+        backpressure.
+        """
 
     @property
     def budget(self) -> ClientBudget:
@@ -55,7 +57,9 @@ class ListenerAPI(Protocol):
         """Unregister a closed connection."""
 
     def stalled(self, connection: Any) -> None:
-        """Queue `connection`, whose input has to wait for its turn."""
+        """Queue `connection` in the input scheduler, because the member is too busy to process its
+        input now.
+        """
 
 
 class ClientConnection(asyncio.Protocol):
@@ -98,7 +102,9 @@ class ClientConnection(asyncio.Protocol):
         raise NotImplementedError
 
     def resume(self) -> bool:
-        """Continue with input that `take` has put aside; return whether there was any."""
+        """Process any input that an earlier call of `take` received but postponed; return whether
+        there was any.  Subclasses that postpone input override this.
+        """
         return False
 
     @property
@@ -161,7 +167,9 @@ class ClientConnection(asyncio.Protocol):
             self.take(data)
 
     def _keep(self, data: bytes) -> None:
-        """Buffer `data` until the connection can take it; drop it if the connection is closing."""
+        """Buffer the client's input `data` until it can be processed; drop it if the connection is
+        closing.
+        """
         if self.closing:
             self._cut = True
         else:
@@ -170,7 +178,9 @@ class ClientConnection(asyncio.Protocol):
             self._hold(BACKLOG)
 
     def _hold(self, most: int) -> None:
-        """Report the buffered input to the budget; pause reading if it exceeds `most` bytes."""
+        """Report the size of the buffered input to the member's memory budget, and pause reading
+        from the socket if more than `most` bytes are buffered.
+        """
         if self._kept > BUDGETED_BYTES:
             self.port.budget.unfinished.note(self)
         if self._kept > most and not self._reads_ahead:
@@ -178,7 +188,9 @@ class ClientConnection(asyncio.Protocol):
 
     @property
     def _reads_ahead(self) -> bool:
-        """Whether to keep reading from a client that sends its whole pipeline before it reads."""
+        """Whether to keep reading input although the client is not reading its replies.  A client
+        that sends its whole pipeline before it reads anything would otherwise deadlock.
+        """
         pool = self.port.budget.unfinished
         return self._choked and not self._deferred and self.pipelines and pool.has_room
 
@@ -245,7 +257,9 @@ class ClientConnection(asyncio.Protocol):
                 self._transport.write(messages)
 
     def proceed(self) -> None:
-        """Take the buffered input, unless a reply is outstanding or the client does not read."""
+        """Process the buffered input.  Stop while a reply is outstanding, or while the client is
+        not reading its replies.
+        """
         while not (self.busy or self._choked):
             if self.closing:
                 self._hang_up()

@@ -59,7 +59,9 @@ class DescriptorBudget:
         return min(clients, self.limit)
 
     def room(self, port: DescriptorUser) -> int:
-        """Return how many more connections `port` may open; negative if it has too many."""
+        """Return how many more connections the listener `port` may open; negative if it has too
+        many.
+        """
         share = self.limit // (GUARANTEED * max(len(self.ports), 1))
         others = sum(max(each.open_files, share) for each in self.ports if each is not port)
         return self.limit - others - port.open_files

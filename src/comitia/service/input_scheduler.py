@@ -39,10 +39,12 @@ class QueuedConnection(Protocol):
 
     @property
     def intake(self) -> FlowControl:
-        """The count of the member's commands in flight."""
+        """The member's flow control, which counts the commands in flight and says when to apply
+        backpressure.
+        """
 
     def proceed(self) -> None:
-        """Take as much buffered input as the scheduler allows."""
+        """Process as much of the connection's buffered input as the scheduler allows."""
 
 
 class InputScheduler:
@@ -58,7 +60,9 @@ class InputScheduler:
         self._scheduled = False
 
     def allowance(self, connection: QueuedConnection, size: int) -> int:
-        """Return how many of its `size` bytes a connection may take now, which may be 0."""
+        """Return how many bytes of input `connection` may process now, when it has `size` bytes
+        waiting.  0 means that it must wait.
+        """
         intake = connection.intake
         if size <= SHORT and intake.size < 2 * MAX_IN_FLIGHT_BYTES:
             return size
@@ -72,7 +76,9 @@ class InputScheduler:
         return 0
 
     def enqueue(self, connection: QueuedConnection) -> None:
-        """Call `connection.proceed` when its turn comes."""
+        """Add `connection` to the round-robin queue.  The scheduler calls `connection.proceed` when
+        the connection may process input again.
+        """
         if connection not in self._queued:
             self._queued.add(connection)
             self._ports.setdefault(connection.port, deque()).append(connection)
@@ -86,9 +92,11 @@ class InputScheduler:
             self.wake()
 
     def write(self, writer: Callable[[], None], at_once: bool = False) -> None:
-        """Queue the callback `writer`, which writes a connection's output, for its turn.
+        """Queue the callback `writer`, which writes a connection's output; the queued writers are
+        called in order.
 
-        With `at_once`, call it now if no other writer waits and the time slice is not used up.
+        With `at_once`, call it now if no other writer waits and this event-loop pass still has time
+        left for writing.
         """
         if at_once and not self._writers and self._written_s < SLICE_S:
             self._timed(writer)
@@ -102,7 +110,9 @@ class InputScheduler:
         self._written_s += perf_counter() - since_s
 
     def wake(self) -> None:
-        """Serve the queues in the next pass of the loop, because there may be room again."""
+        """Schedule the waiting connections to be served in the next pass of the event loop.  Call
+        this when the member may have capacity again.
+        """
         if not self._scheduled:
             self._scheduled = True
             asyncio.get_running_loop().call_soon(self._run)

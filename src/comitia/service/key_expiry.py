@@ -22,21 +22,27 @@ class KeyExpiry:
     """Checks a state machine for expired keys, as long as any of its keys has a deadline."""
 
     def __init__(self, machine: StateMachine, advance_time: Callable[[], None]) -> None:
-        """`advance_time` proposes an empty batch, if this member leads and some key is due."""
+        """`advance_time` is a callback that proposes an empty batch, if this member leads and some
+        key has expired.  Applying that batch advances the state machine's clock, which removes
+        expired keys.
+        """
         self._machine, self._advance_time = machine, advance_time
         self._watching = False
         self._timer: asyncio.TimerHandle | None = None
         self._advanced_ms: Millis | None = None
 
     def advanced(self, time_ms: Millis) -> None:
-        """Record that an empty batch of this member, made at `time_ms`, is about to be executed."""
+        """Record that an empty batch, which this member proposed at `time_ms` to remove expired
+        keys, is about to be executed.  `watch` then checks whether it removed them all.
+        """
         self._advanced_ms = time_ms
 
     def watch(self) -> None:
-        """Continue the removal of expired keys; call this after the state machine has changed.
+        """Keep the removal of expired keys going; call this after the state machine has changed.
 
-        If this member's last empty batch left expired keys behind, propose another.  If any key has
-        a deadline, make sure that the timer runs.
+        The leader proposes empty batches to remove expired keys, a limited number per batch.  If
+        the last one left some behind, this proposes another.  It also starts the periodic check if
+        any key has an expiry time.
         """
         if self._advanced_ms is not None:
             advanced_ms, self._advanced_ms = self._advanced_ms, None
@@ -55,7 +61,9 @@ class KeyExpiry:
             self._timer.cancel()
 
     def check(self) -> None:
-        """Propose an empty batch if any key is due, and set the timer again."""
+        """Trigger the removal of any expired keys by proposing an empty batch, and schedule the
+        next check.
+        """
         self._watching = False
         self._advance_time()
         self.watch()

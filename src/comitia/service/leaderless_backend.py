@@ -48,7 +48,9 @@ NO_QUORUM = NotExecuted(Reason.NO_QUORUM, "no quorum answers; try again")
 
 
 class RegisterAdapter(Protocol):
-    """Translates commands into requests: see `comitia.frontends.redis.leaderless_commands`."""
+    """Translates client commands into requests to a leaderless register protocol, and the results
+    back into replies.  `comitia.frontends.redis.leaderless_commands` has the implementations.
+    """
 
     @property
     def supported_level(self) -> int:
@@ -56,16 +58,24 @@ class RegisterAdapter(Protocol):
 
     @property
     def level(self) -> int:
-        """The feature level that the stored registers may require."""
+        """The feature level (version of the command set) that a member must support to read the
+        values that the registers may already hold.
+        """
 
     def usable(self, known: int) -> int:
-        """Return the feature level that commands may use if all members support `known`."""
+        """Return the feature level (version of the command set) that commands may use, given that
+        all members are known to support the level `known`.
+        """
 
     def request(self, token: int, args: Command, now_ms: int) -> Request | Reply:
-        """Return the request for `args`, or the reply if no request is needed."""
+        """Translate the client command `args` into a protocol request identified by `token`.  If
+        the command can be answered without the protocol, return its reply instead.
+        """
 
     def reply(self, request: Request, result: Any) -> Reply:
-        """Return the client's reply for the `result` of `request`."""
+        """Convert `result`, which the protocol returned for `request`, into the reply for the
+        client.
+        """
 
     def expired(self, node: Node, now_ms: int, most: int) -> list[Command]:
         """Return up to `most` commands that remove expired keys."""
@@ -79,7 +89,10 @@ PENDING: Final = PendingReply()
 
 
 class PendingCall:
-    """The commands of one call: how many were `requested`, and how many replies were `sent`."""
+    """The commands that a front end passed in one call of `write` or `read`, with their replies so
+    far.  `requested` counts the commands submitted to the protocol, and `sent` the replies passed
+    back.
+    """
 
     __slots__ = ("behind", "commands", "done", "replies", "requested", "sent", "since_ms", "size")
 
@@ -93,7 +106,9 @@ class PendingCall:
         """Once a command has failed: the refusal for those that were not requested yet."""
 
     def next_replies(self) -> list[Reply] | FailedOutcomes:
-        """Return the unsent replies up to the first missing one, and count them as sent."""
+        """Return the replies that can be sent to the client next, in order, and mark them as sent.
+        The list ends before the first command that has no reply yet.
+        """
         first, count = self.sent, len(self.replies)
         while self.sent < count and self.replies[self.sent] is not PENDING:
             self.sent += 1
@@ -102,7 +117,9 @@ class PendingCall:
 
 
 class LeaderlessBackend(BaseService):
-    """Executes each command of this member's clients as a request to a register protocol."""
+    """The backend for leaderless protocols such as ABD and CASPaxos.  It executes each client
+    command as a separate request on a replicated register, without a log.
+    """
 
     def __init__(self, registers: RegisterAdapter, deadline_ms: int = TIMEOUT_MS) -> None:
         super().__init__(deadline_ms)
@@ -127,7 +144,9 @@ class LeaderlessBackend(BaseService):
     # -- the front end's side: see `Backend` --
 
     def write(self, commands: Sequence[Command], size: int, done: ReplyCallback) -> None:
-        """Queue `commands`; the next turns make a request of each."""
+        """Queue `commands`.  Later event-loop turns submit each one to the protocol as a separate
+        request, and pass the replies to `done`.
+        """
         self._waiting.append(PendingCall(commands, size, done, self.host.now_ms()))
         self.intake.came(len(commands), size)
         self.host.wake()
@@ -147,7 +166,7 @@ class LeaderlessBackend(BaseService):
         return self.registers.usable(self.host.known)
 
     def facts(self) -> Mapping[str, str | int]:
-        """Return the member's ID and the load in flight."""
+        """Return status values by name: the member's ID, and the bytes and requests in flight."""
         return {
             "member": self.host.node.id,
             "bytes_in_flight": self.intake.size,
@@ -160,7 +179,9 @@ class LeaderlessBackend(BaseService):
             self._answered.append(call)
 
     def _refuse_rest(self, call: PendingCall, behind: NotExecuted) -> None:
-        """Refuse the commands of `call` that were not requested yet, after one has failed."""
+        """After one command of `call` has failed, answer all its commands that were not submitted
+        to the protocol yet with the error `behind`.
+        """
         if call.behind is None:
             call.behind = behind
             for index in range(call.requested, len(call.commands)):
@@ -209,7 +230,9 @@ class LeaderlessBackend(BaseService):
         return self.host.timed and len(self._in_flight) + len(self._timed_out) < MAX_REQUESTS
 
     def _next(self, call: PendingCall, now_ms: int) -> Request | None:
-        """Return the request for the next command of `call`, if it needs one."""
+        """Translate the next command of `call` into a protocol request, and return it.  If the
+        command can be answered without the protocol, record its reply and return None.
+        """
         index = call.requested
         call.requested += 1
         self.intake.waiting -= 1
@@ -228,7 +251,9 @@ class LeaderlessBackend(BaseService):
             self._settle(call, index, self.registers.reply(request, result))
 
     def refused(self, request: Request, reason: str) -> None:
-        """Refuse the command of `request`, and the rest of its call."""
+        """Handle the protocol's refusal of `request`: answer its command with an error, and also
+        the commands of the same pipeline that were not submitted yet.
+        """
         if (waiting := self._take(request)) is not None:
             call, index, _ = waiting
             refusal = NotExecuted(Reason.BUSY, reason)
@@ -238,14 +263,18 @@ class LeaderlessBackend(BaseService):
             self._refuse_rest(call, refusal)
 
     def _take(self, request: Request) -> tuple[PendingCall, int, int] | None:
-        """Stop tracking `request` as in flight, and return its entry; None if it has timed out."""
+        """Stop tracking `request` as in flight.  Return (the call that it belongs to, its command's
+        index in that call, its start time), or None if it has already timed out.
+        """
         token = getattr(request, "token", 0)
         self._answer_ms = self.host.now_ms()
         self._timed_out.pop(token, None)
         return self._in_flight.pop(token, None)
 
     def after_turn(self) -> None:
-        """Send the available replies."""
+        """At the end of an event-loop turn, send clients the replies that are ready, and wake the
+        host if more queued commands can now be submitted.
+        """
         super().after_turn()
         if self._answered:
             self._send_replies()
@@ -273,7 +302,9 @@ class LeaderlessBackend(BaseService):
         self._send_replies()
 
     def expire_keys(self) -> None:
-        """Remove expired keys that no client touches."""
+        """Submit commands that delete expired keys, which would otherwise stay until a client
+        accesses them.
+        """
         if self.no_writes is None and not self._waiting:
             commands = self.registers.expired(self.host.node, self.host.now_ms(), MAX_REQUESTS)
             if commands:

@@ -63,11 +63,12 @@ class LeaseDeadlines:
     def renew(
         self, leases: Iterable[tuple[bytes, int, int]], now_ms: int, served: bool = True
     ) -> None:
-        """Advance the clock to `now_ms`, and restart the timers of the renewed `leases`.
+        """Advance the countdown of all leases to `now_ms`, and restart it for the renewed `leases`.
 
-        Each lease is a tuple of its name, its renewal number and its time to live.
+        Each of `leases` is a tuple (name, renewal number, time to live).
 
-        `served` is true if clients could renew their leases all the time since the last call.
+        `served` says whether clients could renew their leases throughout the time since the last
+        call.  If not, that time is not counted, and a grace period begins.
         """
         passed_ms, self._last_ms = now_ms - self._last_ms, now_ms
         if not self._leases:
@@ -85,7 +86,9 @@ class LeaseDeadlines:
             self._leases[name] = renewal, ttl_ms, end_ms
 
     def disturbed(self) -> None:
-        """Begin a grace period without stopping the clock: some renewals may have failed."""
+        """Give all leases a short grace period, because a disruption may have made some renewals
+        fail.  Unlike an outage, this does not stop their countdown.
+        """
         self._grant(GRACE_MS)
 
     def _grant(self, grace_ms: int) -> None:
@@ -125,7 +128,7 @@ class LeaseDeadlines:
         return found
 
     def rest_ms(self, most_ms: int) -> int:
-        """Return the time until the next lease expires, but at most `most_ms`."""
+        """Return the milliseconds until the next lease expires, capped at `most_ms`."""
         order, until_ms = self._order, self._running_ms + most_ms
         while order and order[0][0] < until_ms:
             noted_ms, name = order[0]
@@ -152,7 +155,9 @@ class LeaseDeadlines:
             heapify(self._order)
 
     def in_turn(self, count: int) -> list[tuple[bytes, int]]:
-        """Return (name, renewal number) for the next `count` leases, in round-robin order."""
+        """Return (name, renewal number) for `count` leases.  Successive calls cycle through all
+        leases, in round-robin order.
+        """
         found = [*islice(self._leases.items(), count)]
         for name, _ in found:
             self._leases[name] = self._leases.pop(name)
@@ -168,7 +173,8 @@ class LeaseDeadlines:
     def left(self, most: int) -> list[RemainingTime]:
         """Return the remaining times of up to `most` leases, to report to a restarted member.
 
-        If a grace period is running, one more entry, named `GRACE`, has its remaining time.
+        During a grace period, in which leases are kept past their deadlines, the list has one more
+        entry: it is named `GRACE`, and gives the time until that period ends.
         """
         names = dict.fromkeys(name for _, name in self._order[:most] if name in self._leases)
         found = ((name, self._leases[name]) for name in names)
@@ -177,9 +183,11 @@ class LeaseDeadlines:
         return [*left, (GRACE, 0, grace_ms)] if grace_ms > 0 else left
 
     def shorten(self, reported: Iterable[RemainingTime], known: KnownLeases) -> None:
-        """Move deadlines earlier where other members have `reported` less remaining time.
+        """Move the deadlines of leases earlier where other members have `reported` less remaining
+        time.
 
-        Leases are skipped if they were renewed after the copy `known` was taken.
+        `known` is a copy of the lease table from when they were asked.  A lease that was renewed
+        since is skipped, because the report about it is out of date.
         """
         for name, renewal, left_ms in reported:
             lease, end_ms = self._leases.get(name), self._running_ms + left_ms

@@ -64,7 +64,7 @@ class LeaseExpiry:
         return self._deadlines.left_ms(name)
 
     def present(self) -> LeaseDeadlines:
-        """Run a check, and return the deadlines, which are then up to date."""
+        """Bring the lease deadlines up to date by running an expiry check now, and return them."""
         self._check()
         return self._deadlines
 

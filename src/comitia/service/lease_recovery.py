@@ -32,7 +32,7 @@ class LeaseRecovery:
     """Asks other members for the remaining times of leases, and answers their queries."""
 
     def __init__(self, service: ReplicatedService, present: Callable[[], LeaseDeadlines]) -> None:
-        """`present` returns this member's deadlines, brought up to date."""
+        """`present` is a callback that returns this member's current lease deadlines."""
         self._service, self._present = service, present
         self._running = False
 

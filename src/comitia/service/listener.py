@@ -77,7 +77,9 @@ class Listener(Reporter, Generic[C]):
         return Summary(local={"clients": len(self.connections)}, totals=totals)
 
     def other_services(self) -> Mapping[str, Reporter]:
-        """Return further services whose clients use this port, by name, for operators."""
+        """Return a statistics `Reporter`, by service name, for each additional service that this
+        listener serves on its port.  By default there is none.
+        """
         return {}
 
     def encrypt(self, tls: ssl.SSLContext, optional: bool = False) -> None:
@@ -227,7 +229,9 @@ class Listener(Reporter, Generic[C]):
         self.strangers.pop(connection.id, None)
 
     def stalled(self, connection: C) -> None:
-        """Queue `connection`, whose input has to wait for its turn."""
+        """Queue `connection` in the input scheduler, because the member is too busy to process its
+        input now.
+        """
         self.budget.scheduler.enqueue(connection)
 
 

@@ -38,9 +38,9 @@ class MachineBackend:
     ) -> None:
         """`name` is the state machine's name in the log, and empty for the primary one.
 
-        Only members with the feature level `needs` have this state machine.  Until all do, as
-        during an upgrade, its commands are refused.  That includes reads, which go through the log
-        when keys of another state machine have expired.
+        `needs` is the feature level that introduced this state machine.  Until all members support
+        it, as during a rolling upgrade, its commands are refused.  Reads are refused too, because a
+        read goes through the log when keys of another state machine have expired.
         """
         self.service = service
         """The service that replicates all state machines of the log."""
@@ -58,7 +58,9 @@ class MachineBackend:
         """
 
     def write(self, commands: Sequence[Command], size: int, done: ReplyCallback) -> None:
-        """Execute `commands` through the log."""
+        """Replicate and execute `commands`, and pass the replies to `done`.  While the quota is
+        full, they go to `when_full` instead.
+        """
         if self.quota.full:
             self.when_full(commands, size, done)
         elif self._known or self._admits(commands, done):
@@ -91,14 +93,16 @@ class MachineBackend:
 
     @property
     def outdated(self) -> bool:
-        """Whether commands are refused because some member is too old to have the state machine."""
+        """Whether this state machine's commands are refused, because some member still runs a
+        version that lacks it.
+        """
         return self.service.usable < self._needs
 
     def report(self, summary: operator_statistics.Summary, listens: bool) -> None:
-        """Add the size of the data and the quota to `summary`.
+        """Add the size of this state machine's data, and its quota, to the status `summary`.
 
-        If the front end has a port (`listens`), also add an alarm while its clients are refused
-        because some member is too old.
+        `listens` says whether the front end accepts clients.  If so, an alarm is added while their
+        commands are refused because some member's version lacks this state machine.
         """
         summary.stored["size_bytes"] = self.quota.size
         if self.quota.limit:
@@ -129,7 +133,9 @@ class MachineBackend:
 
     @property
     def leads(self) -> bool:
-        """Whether this member is the leader, which proposes the commands that time triggers."""
+        """Whether this member is the leader.  Only the leader proposes time-driven commands, such
+        as the expiry of a lease.
+        """
         return self.service.leads
 
     def sync(self, done: ReplyCallback) -> None:
@@ -141,21 +147,23 @@ class MachineBackend:
 
     @property
     def level(self) -> int:
-        """The feature level that reads may use."""
+        """The feature level (version of the command set) that read commands may use."""
         return self.service.level
 
     @property
     def usable(self) -> int:
-        """The feature level that writes may use."""
+        """The feature level (version of the command set) that write commands may use."""
         return self.service.usable
 
     @property
     def intake(self) -> FlowControl:
-        """The count of commands in flight, over all front ends."""
+        """The member's flow control, which counts the commands in flight from all front ends."""
         return self.service.intake
 
     def facts(self) -> Mapping[str, str | int]:
-        """Return the main figures of the service, such as the leader's ID, by name."""
+        """Return status values of the replicated service by name, such as the leader's ID and the
+        bytes in flight.
+        """
         return self.service.facts()
 
     def stored(self) -> Mapping[str, str]:

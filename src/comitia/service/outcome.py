@@ -58,10 +58,11 @@ Outcome: TypeAlias = Union[Reply, NotExecuted, Unknown]  # noqa: UP007 - as `Rep
 
 @final
 class FailedOutcomes(list[Outcome]):
-    """The outcomes of a call in which some command was refused or has timed out.
+    """The list of outcomes for a client's pipeline in which some command was refused or has timed
+    out.
 
-    The client may repeat everything that it has sent, so none of its later commands may take
-    effect: the front end answers those with the refusal `behind`.
+    The client may retry the whole pipeline, so none of the commands that it sent later may take
+    effect.  The front end answers those with the error in the attribute `behind`.
     """
 
     def __init__(self, outcomes: Sequence[Outcome], behind: NotExecuted) -> None:

@@ -53,7 +53,11 @@ _decode_refused = msgspec.msgpack.Decoder(_BatchRefusal).decode
 
 
 class ProposalQueue:
-    """This member's unanswered `batches`, and at the leader the batches `held` for proposal."""
+    """Tracks batches of commands on their way into the log.
+
+    `batches` are this member's own batches that are sent but not answered yet.  `held` are the
+    batches of any member that this one, as the leader, has yet to propose.
+    """
 
     def __init__(
         self, sessions: SessionTable, coalescing: Coalescing, pacing: ProposalRule
@@ -82,7 +86,9 @@ class ProposalQueue:
         self._host, self.member = host, host.node.id
 
     def answers_soon(self) -> bool:
-        """Return whether the next batch should wait for the one in flight: see `Coalescing`."""
+        """Return whether the batch in flight is expected to be answered very soon.  If so, the next
+        batch waits for it and collects more commands meanwhile (see `Coalescing`).
+        """
         return bool(self.batches) and self.coalescing.answers_soon(self.batches[-1].sent_s)
 
     def follow(self, leader: NodeId | None) -> None:
@@ -174,7 +180,9 @@ class ProposalQueue:
         self._host.wake()
 
     def decided(self, size: int, batch: Batch | None = None) -> None:
-        """Stop counting a proposal of `size` bytes as in flight: it was decided or refused."""
+        """Record that a proposal of `size` bytes was decided or refused, so that it no longer
+        counts against the leader's limit of bytes in flight.
+        """
         if self._proposed:
             self._proposed = max(0, self._proposed - size)
             self._progress_s = time.monotonic()
@@ -186,7 +194,9 @@ class ProposalQueue:
             self.for_others = False
 
     def send_late(self, now_ms: int) -> None:
-        """Resend the batches that were refused, and the oldest one if its answer is overdue."""
+        """Resend every in-flight batch that was refused.  Also resend the oldest in-flight batch if
+        its answer is overdue.
+        """
         for outgoing in list(self.batches):
             if outgoing.refused:
                 self._send(outgoing)
@@ -247,9 +257,11 @@ class ProposalQueue:
         return first
 
     def settle(self, batch: Batch, status: BatchStatus) -> None:
-        """Arrange to resend this member's `batch`, which was decided but not executed.
+        """Arrange to resend this member's `batch`, which reached the log but was skipped by the
+        state machine.
 
-        `status` says why: an earlier batch is missing, or the batch's incarnation is outdated.
+        `status` says why: either an earlier batch of this member is missing, or the batch has an
+        outdated incarnation (the number that identifies one run of the member's process).
         """
         if batch.incarnation != self._incarnation:
             return
@@ -275,9 +287,8 @@ class ProposalQueue:
         self.resend_all = True
 
     def restored(self) -> Iterator[tuple[PendingBatch, Sequence[Reply]]]:
-        """After a snapshot is installed: remove the in-flight batches that it shows as executed.
-
-        Yield each of them together with its replies.
+        """Call this after installing a snapshot: remove the in-flight batches that the snapshot has
+        already executed, and yield each with its replies.
         """
         if self._incarnation and self.sessions.incarnation(self.member) > self._incarnation:
             self._renumber()

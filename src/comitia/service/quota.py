@@ -66,10 +66,11 @@ class Quota:
         return 0 < self.limit < self.size
 
     def use_default(self, share: int, held: int) -> None:
-        """Set the limit to its default: the larger of `share` and `GROWTH` times `held`.
+        """Set the limit for a service without a configured quota: the larger of `share` and
+        `GROWTH` times `held`.
 
-        `share` is the service's share of the memory, and `held` is the size of its data at the
-        upgrade that introduced quotas.
+        `share` is the service's share of the memory.  `held` is the size that its data had when the
+        cluster was upgraded to a version with quotas, so that existing data keeps room to grow.
         """
         self.limit = max(share, GROWTH * held)
         if self.limit > share and not self.safe:
@@ -121,7 +122,9 @@ class QuotaManager:
 
     @property
     def _used(self) -> Set[bytes]:
-        """The names of the secondary state machines that have executed a command."""
+        """The names of the state machines, other than the primary one, that have executed at least
+        one command.
+        """
         return self._multiplexer.used if self._multiplexer else frozenset()
 
     def announce(self) -> MemoryReport:
@@ -146,7 +149,9 @@ class QuotaManager:
         self._checking.stop()
 
     def check(self) -> None:
-        """Recompute all limits from the members' latest reports."""
+        """Recompute the quota of every service from the memory sizes and settings that the members
+        last reported, and update which quotas are full.
+        """
         used, held = self._used, self._baseline.held
         self._seen = len(used), len(held)
         members = [self.announce(), *self._service.host.memories]
@@ -163,7 +168,9 @@ class QuotaManager:
             quota.log_change()
 
     def spare(self) -> int:
-        """Return the bytes by which data without a quota may still grow; negative if too large.
+        """Return the bytes of memory left for data that no quota covers, after a safety margin and
+        the room reserved for services with quotas.  The result is negative if memory is
+        overcommitted.
 
         All members hold the same data, so this member's memory use serves as an estimate for the
         member with the least memory.

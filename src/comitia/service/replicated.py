@@ -129,7 +129,9 @@ class ReplicatedService(BaseService):
     # -- the front end's side: see `Backend` --
 
     def write(self, commands: Sequence[Command], size: int, done: ReplyCallback) -> None:
-        """Execute `commands` through the log."""
+        """Queue `commands` to be replicated in the log and then executed; the replies go to
+        `done`.
+        """
         writes = self._writes
         if not writes or not writes[-1].has_room(size):
             writes.append(PendingBatch(self._begin()))
@@ -140,7 +142,10 @@ class ReplicatedService(BaseService):
         self.intake.came(len(commands), size)
 
     def read(self, commands: Sequence[Command], size: int, done: ReplyCallback) -> None:
-        """Execute `commands` on this member's replica, once that is recent enough."""
+        """Queue the read-only `commands`, whose replies go to `done`.  They are executed on this
+        member's replica once it has applied the log up to their read index, or without that wait if
+        stale reads are configured.
+        """
         if not self._reads.awaited:
             self._reads.since_ms = self._begin()
         self._reads.add(commands, size, done)
@@ -183,14 +188,18 @@ class ReplicatedService(BaseService):
 
     @property
     def usable(self) -> int:
-        """The feature level that commands of the next batch may use."""
+        """The feature level (version of the command set) that the next batch may use: the highest
+        that all members are known to support, even if the log does not record it yet.
+        """
         level = self.machine.level
         if level >= self.machine.supported_level or not self.member:
             return level
         return max(level, self.host.known)
 
     def _raise_level(self, pending: PendingBatch) -> None:
-        """Add a command to `pending` that raises the feature level, if all members support more."""
+        """If all members now support a higher feature level than the log records, add the command
+        that raises it to the batch `pending`.
+        """
         if (usable := self.usable) > max(self.machine.level, pending.level):
             pending.level = usable
             pending.add([self.level_command(usable)], 0, ignore_replies)
@@ -211,7 +220,9 @@ class ReplicatedService(BaseService):
         return bool(self.member) and self._node.leader is not None and self.no_writes is None
 
     def _begin(self) -> int:
-        """Wake the host so that it will send a new batch, and return the current cluster time."""
+        """Prepare for a new batch of commands: wake the host's event loop so that it will send the
+        batch, and return the current cluster time in milliseconds.
+        """
         self.host.wake()
         if not self.intake.ticking:
             self._outside = self._is_outside()
@@ -230,7 +241,9 @@ class ReplicatedService(BaseService):
         return self.member if self._node.relays else self._node.leader
 
     def facts(self) -> Mapping[str, str | int]:
-        """Return the IDs of the member and the leader, the applied slot, and the load in flight."""
+        """Return status values by name: the IDs of this member and the leader, the last applied
+        slot, and the bytes and batches in flight.
+        """
         return {
             "member": self.member,
             "leader": self._node.leader or 0,
@@ -244,10 +257,12 @@ class ReplicatedService(BaseService):
 
     @property
     def askers(self) -> Sequence[object]:
-        """The sender of each command that has no reply yet in the batch being executed.
+        """The senders, such as client connections, of the commands that remain to be executed in
+        the current batch: one per command, in order.
 
-        The list is empty if the batch came from another member.  It begins at the first command
-        without a reply, and so lines up with the commands that the current state machine is given.
+        The first element belongs to the first command without a reply, so the list lines up with
+        the commands that the state machine is being given.  It is empty if the batch came from
+        another member.
         """
         if (timed := self._timed) is None:
             return ()
@@ -270,11 +285,15 @@ class ReplicatedService(BaseService):
 
     @property
     def time_ms(self) -> int:
-        """The latest time in the log; cluster time is never earlier."""
+        """The latest timestamp in the applied log, in milliseconds.  It is a lower bound for the
+        cluster's current time.
+        """
         return self.sessions.time_ms
 
     def requests(self) -> list[Request]:
-        """Return this turn's requests to the protocol: proposals, and one for a read index."""
+        """Return the requests to submit to the consensus protocol in this event-loop turn: the
+        batches to propose and, if reads are waiting, one request for a read index.
+        """
         if not self.member:
             return []
         self._proposals.follow(None if self._outside else self._proposer)
@@ -291,9 +310,10 @@ class ReplicatedService(BaseService):
         return asked + self._proposals.proposals() if self._proposals.held else asked
 
     def _hold_back(self) -> None:
-        """Send only the queued renewals of leases and sessions, while other writes cannot be sent.
+        """Handle queued writes that cannot be sent now, because of backpressure or a full disk.
 
-        The other writes stay queued under backpressure, or fail if the disk is full.
+        Renewals of leases and sessions are taken out and sent anyway, so that these do not expire.
+        The other writes stay queued under backpressure, and fail if the disk is full.
         """
         refusal = self.no_writes
         allowed = refusal is None or (refusal.reason is Reason.DISK_FULL and self.host.has_reserve)
@@ -402,7 +422,8 @@ class ReplicatedService(BaseService):
             self._proposals.settle(batch, status)
 
     def _take_waiting(self, batch: Batch) -> TimedBatch | None:
-        """Return a `TimedBatch` that passes the replies to `batch` on to this member's clients.
+        """Find this member's clients that wait for the decided `batch`, and return a `TimedBatch`
+        that sends them the replies and times the execution.
 
         Return None if no client of this member waits for the batch.
         """

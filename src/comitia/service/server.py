@@ -95,7 +95,9 @@ class Server:
         return [(self.listeners[name], at) for name, at in listen.items()]
 
     async def wait(self, listen: ListenSockets) -> None:
-        """Let clients on `listen` wait until `open`; call this before the host starts."""
+        """Let clients connect to the sockets `listen` while the member is starting; they are served
+        only after `open`.  Call this before the host starts.
+        """
         self._waited = True
         if self.quotas is not None:
             self.quotas.announce()
@@ -103,7 +105,9 @@ class Server:
             await listener.wait(at)
 
     async def open(self, host: Host, listen: ListenSockets) -> None:
-        """Serve clients on `listen`, including those that have waited; `host` must be running."""
+        """Start the background work, and serve clients on the sockets `listen`, including those
+        that connected during startup.  `host` must already be running.
+        """
         self.application.attach(host)
         if self.quotas is not None:
             self.quotas.start()

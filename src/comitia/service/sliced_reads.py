@@ -23,7 +23,9 @@ class SlicedReads:
         self._running: deque[tuple[SlicedWork[Any], asyncio.Future[Any]]] = deque()
 
     async def run(self, steps: SlicedWork[T]) -> T:
-        """Run the generator `steps` in turns with all other long reads, and return its result."""
+        """Run a long read to its end, and return its result.  `steps` is a generator that yields
+        between portions of the work, so that it can be interleaved with the other long reads.
+        """
         loop = asyncio.get_running_loop()
         if not self._running:
             loop.call_soon(self._work)

@@ -27,7 +27,9 @@ SAVE_EVERY: Final = 5
 
 
 class LinkControl(Protocol):
-    """The part of `FaultInjector` that admission uses."""
+    """The interface that `SimulatedAdmission`, which simulates the handshakes between hosts, needs
+    from a `FaultInjector`: to update the links and to stop a host.
+    """
 
     pairs: set[tuple[NodeId, NodeId]]
     wires: dict[NodeId, int]
@@ -37,7 +39,9 @@ class LinkControl(Protocol):
 
 
 class AdmissionEnvironment(Protocol):
-    """The part of `Simulation` that admission uses."""
+    """The interface that `SimulatedAdmission`, which simulates the handshakes between hosts, needs
+    from a `Simulation`.
+    """
 
     seed: int
     time: int
@@ -186,9 +190,11 @@ class SimulatedAdmission:
             self.sim.injector.link()
 
     def accepts(self, id: NodeId, peer: NodeId, intro: Introduction, dialled: bool = False) -> bool:
-        """Return whether host `id` accepts the introduction of `peer`.
+        """Return whether host `id` accepts `intro`, the handshake message in which `peer`
+        identifies its disk.
 
-        The host records what it learns, and stops if it finds that its own disk is outdated.
+        If so, the host remembers that identity.  If the message shows that the host's own disk is
+        outdated, the host is stopped.
         """
         admission = self.running.get(id)
         if admission is None:
@@ -210,9 +216,9 @@ class SimulatedAdmission:
     # Queries for the fault injector.
 
     def knows(self, id: NodeId, of: NodeId, disk: bytes) -> Disk | None:
-        """Return what host `id` has saved about the disk of host `of`.
+        """Return the record that host `id` has saved about the disk of its peer `of`.
 
-        Returns None if it has saved nothing, or knows a disk with another ID than `disk`.
+        Returns None if it has no such record, or if the recorded disk's ID is not `disk`.
         """
         found = dict(self.identities[id].known).get(of)
         return found if found is not None and found.id == disk else None

@@ -55,7 +55,9 @@ Make = Callable[[NodeId, Mapping[str, Any]], Node]
 
 
 def digest_of(host: Host, state: Any) -> bytes:
-    """Return the digest of the snapshot `state`; empty unless the protocol compares digests."""
+    """Return a hash of the state machine snapshot `state`, or b"" if the protocol of `host` does
+    not compare snapshots by their hashes.
+    """
     if not getattr(host.node, "keeps", False):
         return b""
     return blake2b(repr(state).encode(), digest_size=8).digest()
@@ -73,9 +75,10 @@ class Cluster:
         laws: bool = False,
         liars: frozenset[NodeId] = frozenset(),
     ) -> None:
-        """`make` returns a fresh node; with `laws`, immutability is checked after every step.
+        """`make` is a factory for nodes.  If `laws` is true, every step is checked for values that
+        the node has mutated in place.
 
-        `liars` are the Byzantine nodes, which the invariants do not cover.
+        `liars` are the IDs of the Byzantine nodes, which the invariants do not cover.
         """
         self.time = 0
         """The true virtual time in microseconds; the clocks of hosts may deviate from it."""
@@ -126,7 +129,9 @@ class Cluster:
         raise NotImplementedError
 
     def wrote(self, host: Host) -> None:
-        """Handle a new write in `host.pending`: sync it now, or schedule the sync."""
+        """Hook for subclasses: `host` has queued a disk write in `host.pending`.  The subclass
+        makes it durable now, or schedules that for later.
+        """
         raise NotImplementedError
 
     def clock(self, host: Host) -> Micros:
@@ -290,8 +295,9 @@ class Cluster:
         self.monitor.released(node, nodes)
 
     def hold_turn(self, host: Host) -> None:
-        """Finish a step without writing or sending anything, to batch it with the node's next
-        steps."""
+        """Finish a node's step, but postpone its disk write and its messages, so that they are
+        batched with those of the node's next steps.
+        """
         assert host.node is not None
         self.steps += 1
         self.check_step(host, host.node)
@@ -449,11 +455,12 @@ class Cluster:
     def execute_tentatively(
         self, host: Host, slot: Slot, value: bytes, vote: bytes, needed: int
     ) -> None:
-        """Apply `value` tentatively: the node of `host` expects it to be decided at `slot`.
+        """Execute `value` speculatively on `host`, whose node expects it to be decided at `slot`.
 
-        Every host sends the result to the client, and Byzantine nodes are assumed to confirm
-        whatever does most harm.  Once the client has `needed` matching results, the value counts as
-        decided, and no node may deliver another one at that slot.
+        Each host that does so counts as one reply to the client, and all Byzantine nodes are
+        assumed to send a matching reply, which is the worst case.  Once `needed` replies match, the
+        client accepts the result: the value counts as decided, and no node may deliver another one
+        at that slot.
         """
         expected = host.applied + len(host.ahead) + 1
         if host.id in self.liars or slot != expected or host.reads or host.parked:

@@ -48,10 +48,11 @@ class InvariantMonitor:
         before: tuple[Any, ...] | None,
         out: Out,
     ) -> tuple[Any, ...]:
-        """Check the invariants that a step of `node` affects; return its watched attributes.
+        """After a step of `node`, check the invariants that depend on an attribute that the step
+        changed.  Return the current values of all attributes that invariants watch.
 
-        `before` is the result of the previous call for this node, or None after a start.  `out`
-        supplies the node's clock.
+        The caller passes that result back as `before` at the node's next step, or None after a
+        start.  `out` supplies the node's clock.
         """
         watched = self.read_watched(node)
         if watched != before:
@@ -87,13 +88,17 @@ class InvariantMonitor:
         return concerned
 
     def released(self, node: Node, nodes: Mapping[NodeId, Node]) -> None:
-        """Check the invariants that observe only durable steps, now that `node` is on disk."""
+        """Check the invariants that apply only to durable state, now that a step of `node` has been
+        written to disk.
+        """
         for invariant in self.late:
             self.current = invariant
             invariant.on_step(node, nodes)
 
     def notify(self, hook: str, *what: Any) -> None:
-        """Call the method `hook` with `what` on every invariant that overrides it."""
+        """Call the method named `hook`, with the arguments `what`, on every invariant that
+        overrides that method.
+        """
         for invariant, callback in self.hooks[hook]:
             self.current = invariant
             callback(*what)

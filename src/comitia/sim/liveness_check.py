@@ -74,7 +74,9 @@ def recover(sim: Simulation, latest: LeaderView, bound: int = LIVENESS_BOUND) ->
 
 
 def _last_step(sim: Simulation) -> int:
-    """Return the step by which a cluster that makes progress must have recovered."""
+    """Return the deadline for recovery, as a step number of the simulation.  Larger clusters get
+    more steps.
+    """
     return sim.steps + max(STEPS_BOUND, PAIR_STEPS * len(sim.hosts) ** 2)
 
 
@@ -83,7 +85,9 @@ def _too_busy(sim: Simulation, since: int) -> str:
 
 
 def converged(sim: Simulation, core: Sequence[NodeId]) -> bool:
-    """Return whether each client has written since healing, and the hosts `core` are in sync."""
+    """Return whether the cluster has recovered: every client has completed a write since the faults
+    were healed, and all hosts in `core` have applied the log up to the same slot.
+    """
     if not all(client.served for client in sim.clients):
         return False
     if sim.workload.alone:

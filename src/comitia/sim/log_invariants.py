@@ -58,14 +58,18 @@ class LogChecker:
         self.history.append(Event("invoke", op.client, op.f, op.value, op.key, time * 1000))
 
     def handed(self, value: bytes, copies: int = 1) -> None:
-        """Record that `value` was proposed to a node, which allows it to be decided `copies` more
-        times.  `copies` is large for a Byzantine node, which may repeat the value."""
+        """Record that `value` was proposed to a node, so that it may appear in the log up to
+        `copies` more times.  `copies` is large for a Byzantine node, which may propose the value
+        repeatedly.
+        """
         self.copies[value] = self.copies.get(value, 0) + copies
 
     def spent(self, node: NodeId, value: bytes, what: str) -> None:
-        """Record that one proposal of `value` was decided or refused.
+        """Record that `node` has decided or refused one proposal of `value`; `what` says which, for
+        the error message.
 
-        Raises Violation if the value now has more decisions and refusals than proposals.
+        Raises Violation if the value has now been decided or refused more often than it was
+        proposed.
         """
         self.copies[value] = left = self.copies[value] - 1
         if left < 0:

@@ -66,9 +66,10 @@ class Mutant:
 
     @contextmanager
     def at_work(self) -> Iterator[None]:
-        """Apply the mutation to the class `owner` in place, and undo it when the `with` block ends.
+        """Monkey-patch the class `owner` with this mutation for the duration of a `with` block.
 
-        This does nothing for a mutant without an `owner`, which `infect` applies instead.
+        This does nothing if the mutant has no `owner`.  Such a mutant is applied by `infect`, which
+        subclasses the node class.
         """
         sane = {name: vars(self.owner)[name] for name in self.attributes if self.owner}
         for name in sane:

@@ -58,7 +58,7 @@ class Rng:
         return low + self.below(high - low + 1)
 
     def chance(self, threshold: int) -> bool:
-        """Return True with a chance of `threshold` in `ALWAYS`."""
+        """Return True with the probability `threshold / ALWAYS`."""
         return self.bits() < threshold
 
     def choose(self, items: Sequence[T]) -> T:

@@ -59,9 +59,10 @@ class Simulation(Cluster):
         adversary: Adversary | None = None,
         rolling: Mapping[str, Sequence[Any]] | None = None,
     ) -> None:
-        """`view` returns an operator's view of a node.
+        """`view` is a function that returns a node's status, such as its role and its leader.
 
-        `rolling` has the options that a rolling upgrade may change, each with its possible values.
+        `rolling` maps each protocol option that a simulated rolling upgrade may change to its
+        possible values.
         """
         ids = range(1, plan.voters + plan.spares + 1)
         liars = adversary.liars if adversary else frozenset()
@@ -371,7 +372,9 @@ class Simulation(Cluster):
         self.streaming = {(src, to) for src, to in self.streaming if to != host.id}
 
     def later(self, mean: int, call: Callable[[Any], None], argument: Any, rng: Rng) -> None:
-        """Schedule `call(argument)` after a random delay of `mean` times `self.unit` on average."""
+        """Schedule `call(argument)` after a random delay drawn from `rng`.  The average delay is
+        `mean * self.unit` microseconds.
+        """
         self.at(1 + rng.waiting(mean * self.unit), CALL, None, call, argument)
 
     def operator_answered(self, request: Request) -> None:
@@ -386,7 +389,9 @@ class Simulation(Cluster):
     # Clients.
 
     def resume_writes(self, think: int) -> None:
-        """Make the clients issue operations again after healing, with a mean pause of `think`."""
+        """Make the clients issue operations again after the faults are healed.  `think` is their
+        mean think time between operations.
+        """
         self.writing, self.plan = True, replace(self.plan, think=think)
         for client in self.clients:
             if client.op is None:

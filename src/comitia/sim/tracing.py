@@ -204,7 +204,7 @@ class TracingCluster(Cluster):
 
 
 class TracedReplay(TracingCluster, Replay):
-    """A replay with a trace."""
+    """A `Replay` that also records a trace of its events, including any violation that ends it."""
 
     def play(self, tape: Sequence[Input]) -> Violation | None:
         violation = super().play(tape)

@@ -31,7 +31,9 @@ Waiting = tuple[int, int, NodeId, Read | ReadRequest]
 
 
 class State(Replica):
-    """A replica's state: the attributes of figure 2, those of other sections, and group helpers."""
+    """The attributes of one replica: those in figure 2 of the paper and those that its later
+    sections add.  It also has helpers that describe the replica group, such as who is primary.
+    """
 
     stable: ClassVar[tuple[str, ...]] = (
         "lifetime",
@@ -142,7 +144,9 @@ class State(Replica):
         return tuple(n for n in self.group.configuration if n != self.id)
 
     def primary_of(self, view: View) -> NodeId:
-        """Section 4: the primary is chosen round-robin from the configuration."""
+        """Return the primary of `view`.  The role rotates round-robin through the configuration
+        (section 4).
+        """
         assert view.epoch == self.group.epoch, (view, self.group)
         return self.group.configuration[view.number % len(self.group.configuration)]
 
@@ -152,7 +156,7 @@ class State(Replica):
 
     @property
     def leader(self) -> NodeId | None:
-        """The primary, while this replica is normal."""
+        """The primary of the current view; None unless this replica's status is normal."""
         return self.primary_of(self.view) if self.status == NORMAL else None
 
     @property
@@ -168,7 +172,9 @@ class State(Replica):
         return self.log.slice(self.commit_number + 1, self.op_number)
 
     def carrying_ms(self) -> int:
-        """Return how long the uncommitted ops may take to arrive, given their size."""
+        """Estimate the milliseconds that it takes to send this replica's uncommitted ops over the
+        network, from their size in bytes.
+        """
         return sum(map(size_of, self.uncommitted())) // BYTES_A_MS
 
     def ops_after(self, base: int, limit_bytes: int) -> tuple[Op, ...]:

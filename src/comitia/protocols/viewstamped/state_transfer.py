@@ -53,11 +53,11 @@ class StateTransfer(Section):
 
     @fired("transfer")
     def on_transfer_timer(self, out: Out) -> None:
-        """GETSTATE timed out: in a state transfer, ask another replica; as the primary of a new
-        view, try again to start it.
+        """Handle a GETSTATE request that was not answered in time.
 
-        Otherwise nothing is repeated: the next message from the primary shows which ops are still
-        missing.
+        A replica in state transfer asks the next replica.  The new primary in a view change tries
+        again to start its view.  Any other replica does nothing: the next message from the primary
+        shows which ops are still missing.
         """
         self.asked = False
         if self.status == STATE_TRANSFER and self.others:
@@ -68,8 +68,11 @@ class StateTransfer(Section):
 
     @received(GetState)
     def on_get_state(self, src: NodeId, message: GetState, out: Out) -> None:
-        """Answer GETSTATE.  Any replica may send committed ops; only a normal one sends its whole
-        log.
+        """Answer GETSTATE with the ops that `src` lacks, or with a checkpoint if they are
+        compacted.
+
+        Any replica may send committed ops.  Only a replica with status normal also sends its
+        uncommitted ops.
         """
         base = message.op_number
         normal = self.status == NORMAL and self.view >= message.view
@@ -96,7 +99,11 @@ class StateTransfer(Section):
             self.go_on(src, out)
 
     def go_on(self, src: NodeId, out: Out) -> None:
-        """After some missing ops have arrived, ask for the rest or try to start the view."""
+        """Continue catching up after some missing ops have arrived from `src`.
+
+        In a view change, the new primary tries again to start its view.  Outside a view change, the
+        replica asks `src` for the remaining ops.
+        """
         if self.status != VIEW_CHANGE:
             self.ask_for_state(src, out)
         elif self.primary_of(self.view) == self.id:
@@ -107,11 +114,12 @@ class StateTransfer(Section):
         out.cancel_timer("transfer")
 
     def take_committed(self, base: int, ops: tuple[Op, ...], out: Out) -> None:
-        """Take committed `ops` that follow `base`, and keep all later ops of this log.
+        """Write the committed `ops` into the log after op-number `base`, and execute them.
 
-        Keeping them is safe even if they come from an older view than `ops`: every later view
-        change then hears of a later `last_normal_view` than this replica's, and does not choose its
-        log.  Dropping them would be unsafe: they may be committed with this replica's help.
+        Any ops that the log already has beyond them are kept.  That is safe even if they come from
+        an older view than `ops`: every later view change then hears of a later `last_normal_view`
+        than this replica's, and does not choose its log.  Dropping them would be unsafe: they may
+        have been committed with this replica's acknowledgement.
         """
         end = base + len(ops)
         if base > self.commit_number or end <= self.commit_number:

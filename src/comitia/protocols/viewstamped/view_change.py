@@ -38,8 +38,9 @@ class ViewChange(Section):
 
     @fired("silence")
     def on_silence(self, out: Out) -> None:
-        """The primary was silent for a whole timeout: allow this replica to join view changes again
-        (clear `loyal`), and start the view change timer.
+        """Handle a whole timeout without a message from the primary: start the view change timer,
+        and clear `loyal`, the flag that keeps a replica out of view changes while its primary is
+        alive.
         """
         self.loyal = False
         if self.is_member and self.status == NORMAL:
@@ -54,14 +55,14 @@ class ViewChange(Section):
 
     @fired("view-change")
     def on_view_change_timer(self, out: Out) -> None:
-        """Ask the others to leave the view, because the primary is silent or a view change is
-        stuck.
+        """Ask the other replicas to agree to a view change, because the primary is silent or the
+        current view change is stuck.
 
-        This comes before step 1: a partitioned replica must not advance through views alone, since
-        it could not return to the view in which the others continue.
+        This is a pre-vote, before the paper's step 1.  A partitioned replica must not advance its
+        view number alone, since it could not return to the view in which the others continue.
 
-        A primary that has asked without success leaves its view: replicas that do not hear it may
-        need one of those that still do to form a quorum.
+        If a primary has already asked without success, it starts the view change anyway.  That
+        frees the backups that still hear it, which the other replicas may need for a quorum.
         """
         if not self.is_member or self.status == RECOVERING:
             return
@@ -75,12 +76,11 @@ class ViewChange(Section):
 
     @received(AskToLeave)
     def on_ask_to_leave(self, src: NodeId, message: AskToLeave, out: Out) -> None:
-        """Agree to a view change if this replica no longer hears from its primary, or if the sender
-        is in a later view that has started.
+        """Answer a pre-vote for a view change.  Agree if this replica no longer hears from its
+        primary, or if the sender is already in a later view that has started.
 
-        A view that has started ends all earlier views.  The primary of an earlier view may still be
-        heard but commits nothing more, and a replica that waited for that primary could deny the
-        others a quorum.
+        In the second case, this replica's primary may still be heard but can commit nothing more.
+        A replica that stayed with it could deny the others a quorum.
         """
         if not self.loyal or (message.started and message.view > self.view):
             out.send(src, AgreeToLeave(message.view))
@@ -129,8 +129,8 @@ class ViewChange(Section):
 
     @received(StartViewChange)
     def on_start_view_change(self, src: NodeId, message: StartViewChange, out: Out) -> None:
-        """Steps 1 and 2: join the view change, and send DOVIEWCHANGE once f other replicas have
-        joined.
+        """Handle STARTVIEWCHANGE: join the view change, and send DOVIEWCHANGE once f other replicas
+        have joined (steps 1 and 2 of the view change).
         """
         if message.view > self.view:
             # Other replicas' view changes must not depose a living primary: see `loyal`.
@@ -150,17 +150,20 @@ class ViewChange(Section):
                 self.do_view_change(out)
 
     def do_view_change(self, out: Out) -> None:
-        """Step 2: send DOVIEWCHANGE, now that this replica and f others have left the old view."""
+        """Send DOVIEWCHANGE to the new primary, now that this replica and f others have left the
+        old view (step 2 of the view change).
+        """
         known = self.commit_number
         message = DoViewChange(self.view, self.last_normal_view, known, self.uncommitted())
         out.send(self.primary_of(self.view), message)
 
     @received(DoViewChange)
     def on_do_view_change(self, src: NodeId, message: DoViewChange, out: Out) -> None:
-        """Step 3: collect a DOVIEWCHANGE as the new primary.
+        """As the new primary, collect a DOVIEWCHANGE and try to start the view (step 3 of the view
+        change).
 
-        The sender has counted a quorum that left the old view, so this replica takes part even if
-        it still hears from the old primary (`loyal`).
+        The sender has seen a quorum leave the old view.  So this replica joins the view change even
+        if it still hears from the old primary (`loyal`).
         """
         if message.view > self.view:
             self.start_view_change(message.view, None, out)
@@ -173,7 +176,12 @@ class ViewChange(Section):
             self.start_view(out)
 
     def start_view(self, out: Out) -> None:
-        """Step 3: choose the log of the latest normal view, the longest if several; then step 4."""
+        """As the new primary, start the view if a quorum has sent DOVIEWCHANGE (steps 3 and 4 of
+        the view change).
+
+        It adopts the log with the latest `last_normal_view`, the longest if there are several, and
+        sends it to the other replicas in STARTVIEW.
+        """
         if not self.quorum.is_write_quorum(frozenset(self.received.keys())):
             return
         # Each replica sends one DOVIEWCHANGE, so sorting by id breaks ties the same way everywhere.
@@ -200,10 +208,11 @@ class ViewChange(Section):
         self.begin_as_primary(out)
 
     def send_start_view(self, to: NodeId, base: int, out: Out) -> None:
-        """Step 4: send the new log.
+        """Send STARTVIEW to the replica `to`, with the new view's log after op-number `base` (step
+        4 of the view change).
 
-        If a replica lacks more committed ops than fit into one message, the message leaves them all
-        out.  The replica notices the gap and fetches them by state transfer, piece by piece.
+        If that replica lacks more committed ops than fit into one message, only the uncommitted ops
+        are sent.  The replica notices the gap and fetches the committed ones by state transfer.
         """
         base = max(base, self.log.first - 1)
         if base < self.commit_number:
@@ -215,7 +224,9 @@ class ViewChange(Section):
 
     @received(StartView)
     def on_start_view(self, src: NodeId, message: StartView, out: Out) -> None:
-        """Step 5: follow the new view."""
+        """Handle STARTVIEW (step 5 of the view change): adopt the new primary's log and become its
+        backup.  If the message lacks ops that this replica needs, begin a state transfer instead.
+        """
         if message.view < self.view or self.status == RECOVERING:
             return
         if message.view == self.view and self.status == NORMAL:

@@ -134,7 +134,11 @@ class ViewstampedReplica(
             super().on_message(src, message, out)
 
     def follows(self, src: NodeId, view: m.View, out: Out) -> bool:
-        """Section 4.1: is this replica normal in `view`?  If it lags, start a state transfer."""
+        """Return whether this replica is in `view` with status normal (section 4.1).
+
+        If it has missed the start of that view, it also begins or continues a state transfer from
+        `src`.
+        """
         if view == self.view and self.status == NORMAL:
             return True
         if view > self.view or (view == self.view and self.status == VIEW_CHANGE):
@@ -146,7 +150,8 @@ class ViewstampedReplica(
 
 
 class InMemoryReplica(ViewstampedReplica):
-    """A replica with its log in memory and only its view on disk; the others restore its log.
+    """A replica that keeps its log only in memory, and its view number on disk.  After a restart it
+    recovers the log from the other replicas.
 
     If more than f replicas crash at once, the log is lost, as the paper says.
     """

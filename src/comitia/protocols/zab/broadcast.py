@@ -50,7 +50,9 @@ class Broadcast(Section):
             self.append(request.value, None)
 
     def append(self, value: bytes, configuration: Configuration | None) -> None:
-        """Step l.3.1: assign the next zxid of this epoch."""
+        """As the leader, append a value or a configuration to the history, as a transaction with
+        the next zxid of this epoch (step l.3.1).
+        """
         assert self.role == LEADING and self.is_synchronised
         last = self.last_zxid
         counter = counter_of(last) if epoch_of(last) == self.epoch else 0
@@ -81,7 +83,9 @@ class Broadcast(Section):
 
     @received(Ack)
     def on_ack(self, src: NodeId, message: Ack, out: Out) -> None:
-        """Step l.3.2: count an ACK, but only one of this epoch."""
+        """As the leader, record how much of the history follower `src` has on disk (step l.3.2),
+        and which round of pings it has answered.  An ACK of another epoch is ignored.
+        """
         if self.role != LEADING or message.epoch != self.epoch:
             return
         learner = self.note_acked(src, message.slot, out)
@@ -144,7 +148,9 @@ class Broadcast(Section):
 
     @received(Proposal)
     def on_proposal(self, src: NodeId, message: Proposal, out: Out) -> None:
-        """Step f.3.1: log the proposed transactions, then acknowledge them."""
+        """Handle the leader's PROPOSE: append its transactions to the history, and acknowledge them
+        (step f.3.1).
+        """
         if not self.is_from_leader(src, message.epoch):
             return
         if self.epoch != self.current_epoch:
@@ -159,7 +165,10 @@ class Broadcast(Section):
         self.commit_up_to(message.committed, out)
 
     def log(self, base: Slot, txns: tuple[Txn, ...]) -> None:
-        """Append new transactions.  Within an epoch every history is a prefix of the leader's."""
+        """Append to the history those of `txns` that it lacks; `txns` begin after slot `base`.
+
+        They cannot conflict with it: within an epoch, every history is a prefix of the leader's.
+        """
         history: Log[Txn] = self.history
         last = history.last
         if base < history.first:  # an old copy; the compacted part is already here
@@ -177,13 +186,17 @@ class Broadcast(Section):
 
     @received(Commit)
     def on_commit(self, src: NodeId, message: Commit, out: Out) -> None:
-        """Step f.3.2: deliver the committed transactions that this server holds."""
+        """Handle the leader's COMMIT: deliver the committed transactions, as far as this follower
+        has received them (step f.3.2).
+        """
         if self.is_from_leader(src, message.epoch) and self.is_synchronised:
             self.commit_up_to(message.slot, out)
 
     @received(CommitLd)
     def on_commit_ld(self, src: NodeId, message: CommitLd, out: Out) -> None:
-        """Step f.2.2: deliver the committed part of the history that was taken over."""
+        """Handle COMMIT-LD: deliver the committed part of the history that this follower has
+        adopted from its new leader (step f.2.2).
+        """
         if self.is_from_leader(src, message.epoch) and self.is_synchronised:
             self.commit_up_to(message.slot, out)
 
@@ -216,8 +229,8 @@ class Broadcast(Section):
                 self.repeat_synchronisation(peer, learner, out)
 
     def repeat_synchronisation(self, peer: NodeId, learner: Learner, out: Out) -> None:
-        """Resend NEWLEADER, if it was sent before, and a ping to a follower that has not
-        acknowledged the leader yet.
+        """Retry the synchronisation of follower `peer`, which has not acknowledged NEWLEADER yet:
+        resend NEWLEADER if it was already sent, and ping the follower.
         """
         if learner.told and learner.next > self.history.first:  # otherwise it receives a snapshot
             self.send_new_leader(peer, learner.next - 1, out)

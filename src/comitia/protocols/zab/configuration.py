@@ -34,5 +34,7 @@ class Configuration(Electorate):
         return Configuration(tuple(sorted(voters)), outgoing, tuple(sorted(observers)))
 
     def settled(self) -> Configuration:
-        """Return the configuration that follows a joint one."""
+        """Return this configuration without its outgoing voters, which completes a joint consensus
+        membership change.
+        """
         return Configuration(self.voters, (), self.observers)

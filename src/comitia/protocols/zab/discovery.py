@@ -15,11 +15,17 @@ from comitia.protocols.zab.state import FOLLOWING, LEADING
 
 
 class Discovery(Section):
-    """Lets a quorum agree on an epoch later than any before."""
+    """Phase 1 of ZAB: the prospective leader gets a quorum to accept a new epoch, later than any
+    that the quorum has accepted before.
+    """
 
     @received(CEpoch)
     def on_cepoch(self, src: NodeId, message: CEpoch, out: Out) -> None:
-        """Step l.1.1: collect CEPOCH from a quorum.  A late follower gets the current epoch."""
+        """As the prospective leader, record the last epoch that `src` has accepted (CEPOCH), and
+        propose a new epoch once a quorum has reported (step l.1.1).
+
+        A follower that reports after that is sent the epoch that was already proposed.
+        """
         if self.role != LEADING or src not in self.configuration.members():
             return
         self.active |= {src}
@@ -34,10 +40,11 @@ class Discovery(Section):
             self.renew_epoch(out)
 
     def propose_epoch(self, out: Out) -> None:
-        """Step l.1.1: propose an epoch later than any that a quorum has accepted.
+        """As the prospective leader, send NEWEPOCH with an epoch later than any that a quorum has
+        accepted (step l.1.1).
 
-        The leader accepts it in the same step.  Its NEWEPOCH leaves when that is on its disk, so it
-        never proposes the same epoch again after a crash.
+        The leader also accepts the epoch itself, and NEWEPOCH is sent only once that is on its
+        disk.  So it never proposes the same epoch again after a crash.
         """
         quorum = self.configuration.is_quorum(frozenset(self.cepochs.keys()))
         if self.epoch != 0 or self.loyal or not quorum:
@@ -52,7 +59,11 @@ class Discovery(Section):
 
     @received(NewEpoch)
     def on_new_epoch(self, src: NodeId, message: NewEpoch, out: Out) -> None:
-        """Step f.1.2: accept a later epoch, from one leader only, and report the history."""
+        """Handle NEWEPOCH as a follower: accept the epoch if it is later than the last accepted
+        one, and reply with ACK-E, which carries the last zxid (step f.1.2).
+
+        Each epoch is accepted from only one leader.
+        """
         if self.role != FOLLOWING or src != self.leader_id:
             return
         accepted = self.accepted_epoch, self.accepted_leader
@@ -74,7 +85,11 @@ class Discovery(Section):
 
     @received(AckE)
     def on_ack_e(self, src: NodeId, message: AckE, out: Out) -> None:
-        """Step l.1.2: collect ACK-E from a quorum; step down if a voter has a better history."""
+        """As the prospective leader, record that `src` has accepted the new epoch (ACK-E), and
+        begin synchronisation once a quorum has (step l.1.2).
+
+        If a voter reports a more recent history before then, return to leader election instead.
+        """
         if self.role != LEADING or message.epoch != self.epoch:
             return
         self.active |= {src}

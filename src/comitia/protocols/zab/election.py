@@ -122,8 +122,8 @@ class Election(Section):
             self.on_vote(src, message, out)
 
     def look_on(self, out: Out) -> None:
-        """Return to the current election round, because the server that this one chose as leader
-        votes for a better server and will not lead.
+        """Resume the current election round.  This is called when the server that this one chose as
+        its leader turns out to vote for another server, and so will not lead.
 
         This server may have decided too early: if servers know different configurations, all voters
         that this one knows may agree before the others have voted.
@@ -132,11 +132,12 @@ class Election(Section):
         self.begin_to_look(out)
 
     def on_follower(self, src: NodeId, message: Notification, out: Out) -> None:
-        """Handle a notification from `src`, which already follows a leader: contact that leader,
-        or, if it is this server, count the vote of `src`.
+        """Handle an election notification from `src`, which has already chosen a leader.
 
-        Two servers that follow each other by mistake would refer this server back and forth for
-        ever.  So it contacts each leader only once between two broadcasts of its vote.
+        If that leader is this server, count the notification as a vote.  Otherwise send this
+        server's own notification to that leader, at most once between two broadcasts of its vote:
+        two servers that follow each other by mistake would otherwise redirect it back and forth for
+        ever.
         """
         leader = message.vote.leader
         if self.role != LOOKING:
@@ -150,10 +151,11 @@ class Election(Section):
             self.count_votes(out)
 
     def second(self, src: NodeId, message: Notification, out: Out) -> None:
-        """As a non-voter, support the vote of `src` by sending the same vote back, unless this
-        server's own history is better than the candidate's.
+        """As a non-voter, echo the vote of `src` back to it, unless this server's history is more
+        recent than the candidate's.
 
-        An observer, or a server that was told to leave, may be a voter without knowing it.
+        The echo may be needed for a quorum: an observer or a removed server may have become a voter
+        in a configuration that it has not received yet.
         """
         if message.vote >= Vote(self.current_epoch, self.last_zxid, False, 0):
             out.send(src, message)
@@ -180,7 +182,7 @@ class Election(Section):
             self.count_votes(out)
 
     def supporters(self) -> frozenset[NodeId]:
-        """Return the servers that vote like this one in this round."""
+        """Return the servers whose vote in the current election round equals this server's."""
         return frozenset(n for n, vote in self.received.items() if vote == self.vote)
 
     def count_votes(self, out: Out) -> None:
@@ -218,7 +220,9 @@ class Election(Section):
 
     @fired("resend")
     def on_resend_timer(self, out: Out) -> None:
-        """Resend CEPOCH: it or NEWEPOCH was lost, or the chosen server does not lead yet."""
+        """Resend CEPOCH while this follower still waits for NEWEPOCH.  Either message may have been
+        lost, or the chosen leader may not have finished its election yet.
+        """
         if self.role == FOLLOWING and self.epoch == 0:
             self.send_cepoch(out)
 
@@ -234,8 +238,10 @@ class Election(Section):
     # Timeouts.
 
     def be_patient(self, out: Out) -> None:
-        """Restart the timeout of phases 1 and 2.  In phase 0, the same timer ends the exclusion of
-        servers that have just failed to lead (`vain`).
+        """Restart the timer after which a stalled discovery or synchronisation is abandoned.
+
+        During leader election, the same timer ends the ban on voting for servers that have just
+        failed to lead (`vain`).
         """
         out.set_timer("patience", after=(self.options.timeout_ms,) * 2)
 

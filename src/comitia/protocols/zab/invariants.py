@@ -31,7 +31,9 @@ Nodes = Mapping[NodeId, ZabServer]
 
 
 class Histories(Invariant):
-    """A base that remembers the last history of every server, to find the new transactions."""
+    """A base class for invariants that check each transaction only once.  It remembers every
+    server's history from the previous check, to find the transactions added since.
+    """
 
     watch: ClassVar[tuple[str, ...]] = ("history",)
 
@@ -44,7 +46,7 @@ class Histories(Invariant):
             self.histories = self.histories.delete(node.id)
 
     def unseen(self, node: ZabServer) -> range:
-        """Return the slots of `node` that are new since the last call."""
+        """Return the slots of `node`'s history that were added or changed since the last call."""
         history, before = node.history, self.histories.get(node.id)
         if before is history:
             return range(0)
@@ -115,7 +117,9 @@ class OnePrimary(Invariant):
 
 
 class Delivered(Invariant):
-    """Base of three invariants: records the zxid delivered at every slot, and in which epoch."""
+    """A base class for invariants about delivered transactions.  It records, for every slot, the
+    zxid that was delivered there and the epoch in which that happened.
+    """
 
     def __init__(self) -> None:
         self.zxids: Map[Slot, tuple[Zxid, int]] = Map()
@@ -205,7 +209,9 @@ class CommittedLogDurability(Delivered):
 
 
 class EpochsOnlyGrow(Invariant):
-    """f.p and f.a never fall, f.a never passes f.p, and one epoch is promised to one leader."""
+    """A server's accepted epoch (f.p) and current epoch (f.a) never decrease, and the current epoch
+    never exceeds the accepted one.  A server accepts each epoch from only one leader.
+    """
 
     watch: ClassVar[tuple[str, ...]] = ("accepted_epoch", "accepted_leader", "current_epoch")
 

@@ -32,7 +32,9 @@ class LeadershipTransfer(Section):
             self.on_caught_up(request.to, out)
 
     def on_caught_up(self, peer: NodeId, out: Out) -> None:
-        """Tell the successor to lead as soon as it has the whole history."""
+        """Complete a pending leadership transfer if `peer` is its target and has acknowledged the
+        whole history.
+        """
         request = self.transfer
         if request is not None and peer == request.to and self.acked_by(peer) == self.history.last:
             self.transfer = None
@@ -51,9 +53,10 @@ class LeadershipTransfer(Section):
             out.cancel_timer("transfer")
 
     def designate(self, heir: NodeId, out: Out) -> None:
-        """Tell all servers to follow `heir`, and follow it.
+        """Tell all servers to follow `heir` as their next leader, without an election.  This server
+        follows it too, or leads again if it is `heir` itself.
 
-        The followers are no longer loyal to this leader, so it has no lease in this epoch any more.
+        The message releases the followers from this leader, so its read lease ends.
         """
         for peer, _ in self.peers():
             out.send(peer, Designate(self.epoch, heir, self.round))

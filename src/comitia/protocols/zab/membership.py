@@ -32,12 +32,16 @@ class Membership(Section):
         return configuration_at(slot, self.snapshot.configuration, self.configurations)
 
     def may_lead(self) -> bool:
-        """Does this server vote in any configuration that may be the committed one?"""
+        """Return whether this server may stand for election: it must be a voter in the last
+        configuration known to be committed, or in a later one.
+        """
         founded = self.snapshot.configuration
         return may_be_needed(self.id, self.committed, founded, self.configurations)
 
     def adopt_configurations(self, since: Slot) -> None:
-        """Read the configurations from the history after `since`, and use the latest."""
+        """Update the list of configurations after the history has changed beyond slot `since`, and
+        switch to the latest one, committed or not.
+        """
         kept = tuple(c for c in self.configurations if self.snapshot.slot < c[0] <= since)
         since = max(since, self.snapshot.slot)
         new = changes_in(self.history.slice(since + 1, self.history.last), since + 1)
@@ -82,7 +86,11 @@ class Membership(Section):
                 self.append(b"", target)
 
     def on_committed(self, out: Out) -> None:
-        """Advance a membership change once its latest configuration is committed."""
+        """Take the next step of a membership change, if the latest configuration is now committed.
+
+        After a joint configuration, append the final one.  After the final one, answer the request,
+        drop the removed servers, and hand over the leadership if this server no longer votes.
+        """
         if self.configuration_slot > self.committed:
             return
         configuration = self.configuration

@@ -81,7 +81,9 @@ class Notification(Message):
 
 
 class CEpoch(Message):
-    """CEPOCH(f.p): a follower tells the leader that it has chosen which epoch it accepted last."""
+    """CEPOCH(f.p): a follower reports the last epoch that it has accepted to its prospective
+    leader.
+    """
 
     accepted_epoch: int
     accepted_leader: NodeId
@@ -130,7 +132,9 @@ class Trunc(Message):
 
 
 class Diff(Message):
-    """DIFF: `txns` follow the transaction `base_zxid` at slot `base`."""
+    """DIFF: the transactions `txns` that a follower lacks, sent by the leader during
+    synchronisation.  They come directly after the transaction `base_zxid` at slot `base`.
+    """
 
     epoch: int
     base: Slot
@@ -139,21 +143,27 @@ class Diff(Message):
 
 
 class Snap(Message):
-    """SNAP: the runtime delivers this when the snapshot that came with it is on disk."""
+    """SNAP: the leader's snapshot, for a follower that needs compacted transactions.  The
+    follower's runtime delivers this message only after it has stored the snapshot's data on disk.
+    """
 
     epoch: int
     snapshot: Snapshot
 
 
 class Got(Message):
-    """The sender has received the leader's history up to `slot`, but may not have it on disk."""
+    """A follower's receipt: it has the leader's history up to `slot`, though perhaps not on disk
+    yet.
+    """
 
     epoch: int
     slot: Slot
 
 
 class NewLeader(Message):
-    """NEWLEADER(e', I_e'): take over the leader's history, which ends with `zxid` at `slot`."""
+    """NEWLEADER(e', I_e'): tells a follower to adopt the leader's epoch and history.  That history
+    ends with `zxid` at `slot`.
+    """
 
     epoch: int
     slot: Slot
@@ -168,7 +178,9 @@ class AckLd(Message):
 
 
 class CommitLd(Message):
-    """COMMIT-LD: a quorum has taken over the history, which is committed up to `slot`."""
+    """COMMIT-LD: the new leader announces that a quorum has adopted its history, which is now
+    committed up to `slot`.
+    """
 
     epoch: int
     slot: Slot
@@ -216,7 +228,9 @@ class Ping(Message):
 
 
 class Designate(Message):
-    """Follow `leader` from now on; sent by a leader that hands over, or that needs a new epoch."""
+    """Tells a follower to follow `leader` from now on, without an election.  A leader sends it to
+    hand over its leadership, or to begin a new epoch under itself.
+    """
 
     epoch: int
     leader: NodeId
@@ -235,7 +249,9 @@ class Sync(Message):
 
 
 class Synced(Message):
-    """The leader's answer: reads up to `sequence` may be served once `slot` is applied."""
+    """The leader's answer to `Sync`, with the read index: the sender's reads numbered up to
+    `sequence` may be served once it has applied `slot`.
+    """
 
     incarnation: int
     sequence: int

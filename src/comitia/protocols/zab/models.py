@@ -70,10 +70,14 @@ class OracleServer(ZabServer):
         """Send nothing: this model loses no messages."""
 
     def begin_round(self, out: Out) -> None:
-        """Measure no leases: a model has no clock."""
+        """Do nothing.  A real leader pings its followers here to renew its lease, but a model has
+        no clock.
+        """
 
     def hear(self, out: Out) -> None:
-        """Grant no lease, since a model has no clock; only keep the timer that detects silence."""
+        """Restart the timer that detects a silent leader.  Unlike a real server, grant the leader
+        no lease, since a model has no clock.
+        """
         out.set_timer("silence", after=(1, 1))
 
     def send_cepoch(self, out: Out) -> None:
@@ -96,7 +100,9 @@ def broadcast(servers: int = 3, txns: int = 1, crashes: int = 0) -> Model:
 
 
 def recovery(crashes: int = 0) -> Model:
-    """n1 and n2 hold a delivered transaction of epoch 1 that n3 lacks; then n2 or n3 leads."""
+    """Return a model of recovery after epoch 1: servers n1 and n2 start with a delivered
+    transaction that n3 lacks, and either n2 or n3 becomes the next leader.
+    """
     return model(
         {1: Survivor, 2: Survivor, 3: OracleServer},
         (2, 3),
@@ -107,10 +113,11 @@ def recovery(crashes: int = 0) -> Model:
 
 
 class InTurn(OracleServer):
-    """A server of a model with a fixed order of leaders: its first election names server `first`,
-    and its second election the next server.  Each leads the epoch that equals its id.
+    """A server for model checking with a fixed order of leaders: it first chooses the server with
+    the id `first`, and in its next election the server `first + 1`.  After a crash it always
+    chooses the latter.
 
-    After a crash, the election names the second of these leaders.
+    Each leader leads the epoch that equals its id.
     """
 
     first = 1
@@ -123,13 +130,17 @@ class InTurn(OracleServer):
 
 
 class Latecomer(InTurn):
-    """A server that has missed epoch 1."""
+    """A server for model checking that has missed epoch 1, and so starts by choosing the second
+    leader.
+    """
 
     looked = 1
 
 
 class Survivor(OracleServer):
-    """A server that starts the model with one transaction, delivered in epoch 1 under n1."""
+    """A server for model checking whose initial state has one transaction, which it delivered in
+    epoch 1 under the leader n1.
+    """
 
     def __init__(self, *args: Any) -> None:
         super().__init__(*args)
@@ -140,8 +151,11 @@ class Survivor(OracleServer):
 
 
 def past(nodes: Nodes) -> Iterator[ZabServer]:
-    """Yield the states that the `Survivor` servers among `nodes` had after each phase of epoch 1,
-    which ended before the model starts.
+    """Yield the earlier states of the servers among `nodes` that begin the model with a transaction
+    of epoch 1 (`Survivor`).
+
+    Each server has three: after it accepted that epoch, after it adopted the epoch as its current
+    one, and after it logged the transaction.
     """
     survivors = [node for node in nodes.values() if isinstance(node, Survivor)]
     earlier = [ZabServer(node.id, tuple(nodes), OPTIONS) for node in survivors]
@@ -153,17 +167,23 @@ def past(nodes: Nodes) -> Iterator[ZabServer]:
 
 
 class Second(InTurn):
-    """A server that starts the model after epoch 1, so that its first election names n2."""
+    """A server for model checking that starts when epoch 1 is already over, and chooses n2 as its
+    first leader.
+    """
 
     first = 2
 
 
 class Heir(Survivor, Second):
-    """A server that starts the model after epoch 1, with a transaction delivered in that epoch."""
+    """A server for model checking whose initial state is the end of epoch 1: it has delivered one
+    transaction, and will choose n2 as its next leader.
+    """
 
 
 class EpochFirst(Second):
-    """A server that writes its epoch, and only then the history of that epoch (ZOOKEEPER-4643)."""
+    """A deliberately faulty server that reproduces ZOOKEEPER-4643: it writes its new epoch to disk
+    before that epoch's history, so a crash can separate the two.
+    """
 
     apart: ClassVar[tuple[tuple[str, ...], ...]] = (("current_epoch",),)
 
@@ -181,32 +201,43 @@ ESTABLISHED_1: tuple[ScriptedStep, ...] = (
 
 
 def epochs(txns: int = 1, crashes: int = 0) -> Model:
-    """n1 leads epoch 1 and its clients propose, n2 leads epoch 2; any server may miss either."""
+    """Return a model of one change of leader: server n1 leads epoch 1 and takes `txns` proposals,
+    then n2 leads epoch 2.  Any server may miss either epoch.
+    """
     return in_turn(dict.fromkeys((1, 2, 3), InTurn), txns, crashes)
 
 
 def succession(txns: int = 1, crashes: int = 1) -> Model:
-    """The model `epochs` from the moment when n1 leads; n3 has missed epoch 1.
+    """Return a smaller variant of the model `epochs`, in which n2 succeeds n1 as the leader.  It
+    starts when n1 already leads epoch 1, which n3 has missed.
 
-    A crash may fall within a step.
+    A server may crash in the middle of a step.
     """
     servers = {1: InTurn, 2: InTurn, 3: Latecomer}
     return dataclasses.replace(in_turn(servers, txns, crashes), prologue=ESTABLISHED_1)
 
 
 def relapse(crashes: int = 1) -> Model:
-    """n1 and n2 delivered a transaction in epoch 1; n2 leads epoch 2, then n3, which lacked it."""
+    """Return a model of two successive changes of leader.  Servers n1 and n2 start with a
+    transaction delivered in epoch 1, which n3 lacks.  Then n2 leads epoch 2, and n3 leads epoch 3.
+    """
     return in_turn({1: Heir, 2: Heir, 3: Second}, 0, crashes)
 
 
 def epoch_first(crashes: int = 1) -> Model:
-    """Must fail: after a crash n3 has the epoch of n2 without its history, and is elected."""
+    """Return a model of the bug ZOOKEEPER-4643, in which the checker must find a violation.
+
+    Server n3 crashes after it has stored the epoch of leader n2 but not that epoch's history, and
+    is then elected.
+    """
     model = in_turn({1: Heir, 2: Heir, 3: EpochFirst}, 0, crashes)
     return dataclasses.replace(model, sometimes={}, breaks="PrimaryIntegrity")
 
 
 def in_turn(servers: dict[NodeId, type[InTurn]], txns: int, crashes: int) -> Model:
-    """Return a model in which `servers` go through two epochs."""
+    """Return a model in which `servers` go through two epochs, each with a predetermined leader.
+    Clients send `txns` proposals to n1, and up to `crashes` crashes occur.
+    """
     voters = tuple(servers)
     last = servers[1].first + 1
     return Model(
@@ -220,8 +251,9 @@ def in_turn(servers: dict[NodeId, type[InTurn]], txns: int, crashes: int) -> Mod
 
 
 def dead(server: ZabServer) -> dict[str, Any]:
-    """Return constant values for the attributes of `server` that cannot affect a model's behaviour,
-    so that the model checker merges states that differ only in them.
+    """Return a fixed value for each attribute of `server` that cannot affect the model's behaviour
+    (a dead variable).  The model checker substitutes these values, and so merges states that differ
+    only in such attributes.
 
     These attributes matter only to pings or flow control, or are left over from a leader's earlier
     phase.
@@ -245,8 +277,9 @@ def dead(server: ZabServer) -> dict[str, Any]:
 def model(
     servers: dict[NodeId, type[OracleServer]], leaders: tuple[NodeId, ...], of: Model
 ) -> Model:
-    """Return a copy of the model `of` whose nodes are `servers`.  Each server chooses one of
-    `leaders` once, and at most one new epoch begins.
+    """Return a copy of the model `of`, with a node of the given class for each id in `servers`.
+    The search is bounded: each server chooses one of `leaders` once, and at most one new epoch
+    begins.
     """
     voters = tuple(servers)
 
@@ -274,12 +307,16 @@ def committed(nodes: Nodes) -> bool:
 
 
 def handed_on(nodes: Nodes) -> bool:
-    """Has n3 received the transaction that it lacked?"""
+    """Return whether server n3, which starts the model `recovery` with an empty history, has
+    received the one transaction of the other servers.
+    """
     return bool(nodes[3].history.last == 1)
 
 
 def succeeded(last: int, nodes: Nodes) -> bool:
-    """Is epoch `last` led by an established leader that has committed a transaction?"""
+    """Return whether one of `nodes` is the established leader of epoch `last`, and has committed a
+    transaction.
+    """
     return any(
         node.established and node.epoch == last and node.committed for node in nodes.values()
     )

@@ -84,9 +84,11 @@ class Reads(Section):
             self.ask(leader, out)
 
     def confirm(self, who: NodeId, question: Read | Sync, out: Out) -> None:
-        """Answer a read at once under a lease, otherwise after a round of pings.
+        """As the leader, give the server `who` a read index for `question`: at once if the lease is
+        valid, otherwise after a quorum has answered the next round of pings.
 
-        An established leader knows what is committed, because its initial history is committed.
+        The read index is the leader's commit index.  That is up to date, because a leader is
+        established only when its initial history is committed.
         """
         slot = self.committed
         if self.has_lease(out):
@@ -127,7 +129,9 @@ class Reads(Section):
 
     @fired("ask")
     def on_ask_timer(self, out: Out) -> None:
-        """Repeat the Sync: it or its answer may have been lost."""
+        """Resend the `Sync` request for a read index, because it or the leader's answer may have
+        been lost.
+        """
         if self.questions and self.leader is not None:
             self.ask(self.leader, out)
 

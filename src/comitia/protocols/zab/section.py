@@ -21,19 +21,21 @@ class Section(State, ABC):
 
     @abstractmethod
     def look(self, out: Out) -> None:
-        """Go back to phase 0."""
+        """Stop leading or following, and return to leader election (phase 0)."""
 
     @abstractmethod
     def follow(self, leader: NodeId, out: Out) -> None:
-        """End phase 0 as a follower of `leader`."""
+        """End leader election (phase 0) as a follower of `leader`."""
 
     @abstractmethod
     def lead(self, out: Out) -> None:
-        """End phase 0 as the prospective leader."""
+        """End leader election (phase 0) as the prospective leader."""
 
     @abstractmethod
     def notification(self) -> Notification:
-        """Return a notification with this server's vote, or with its leader."""
+        """Return the election message that announces this server's vote, or its leader if it has
+        already chosen one.
+        """
 
     @abstractmethod
     def send_cepoch(self, out: Out) -> None:
@@ -41,7 +43,7 @@ class Section(State, ABC):
 
     @abstractmethod
     def be_patient(self, out: Out) -> None:
-        """Restart the timeout of phases 1 and 2."""
+        """Restart the timer after which a stalled discovery or synchronisation is abandoned."""
 
     @abstractmethod
     def hear(self, out: Out) -> None:
@@ -59,11 +61,13 @@ class Section(State, ABC):
 
     @abstractmethod
     def begin_synchronisation(self, out: Out) -> None:
-        """Begin phase 2, now that a quorum has accepted the epoch."""
+        """Begin synchronisation (phase 2), now that a quorum has accepted this leader's epoch."""
 
     @abstractmethod
     def synchronise(self, peer: NodeId, zxid: Zxid, out: Out) -> None:
-        """Begin to synchronise `peer`, whose history ends with `zxid`."""
+        """Begin to bring the history of follower `peer`, which ends with `zxid`, in line with this
+        leader's.
+        """
 
     @abstractmethod
     def stream(self, peer: NodeId, learner: Learner, out: Out) -> None:
@@ -75,19 +79,25 @@ class Section(State, ABC):
 
     @abstractmethod
     def send_new_leader(self, peer: NodeId, slot: Slot, out: Out) -> None:
-        """Tell `peer` to take over this epoch's history, which ends at `slot`."""
+        """Send NEWLEADER, which tells `peer` to adopt this leader's epoch and its history up to
+        `slot`.
+        """
 
     @abstractmethod
     def establish(self, out: Out) -> None:
-        """Begin phase 3, now that a quorum has taken over the history."""
+        """Begin broadcast (phase 3), now that a quorum has adopted this leader's history."""
 
     @abstractmethod
     def receive(self, message: Diff | Proposal, out: Out) -> None:
-        """Store a part of the history that this server is to take over."""
+        """Buffer the transactions of `message`, which the leader sends during synchronisation,
+        until this follower adopts the leader's history.
+        """
 
     @abstractmethod
     def say_where(self, out: Out) -> None:
-        """Report to the leader where the history received so far ends."""
+        """Send the leader the last zxid that this follower has received, so that the leader resumes
+        sending from there.
+        """
 
     # broadcast.py
 
@@ -109,7 +119,9 @@ class Section(State, ABC):
 
     @abstractmethod
     def ping_of(self, learner: Learner) -> Ping:
-        """Return the ping for the follower that `learner` describes."""
+        """Return the heartbeat message to send to the follower whose replication state is
+        `learner`.
+        """
 
     # reads.py
 
@@ -119,7 +131,9 @@ class Section(State, ABC):
 
     @abstractmethod
     def on_round(self, out: Out) -> None:
-        """Renew the lease and serve waiting reads, if a quorum has answered a newer round."""
+        """Renew the leader's lease and serve waiting reads, if a quorum has answered a newer round
+        of pings.
+        """
 
     @abstractmethod
     def drop_reads(self, reason: str, out: Out) -> None:
@@ -137,11 +151,15 @@ class Section(State, ABC):
 
     @abstractmethod
     def may_lead(self) -> bool:
-        """Does this server vote in any configuration that may be the committed one?"""
+        """Return whether this server may stand for election: it must be a voter in the last
+        configuration known to be committed, or in a later one.
+        """
 
     @abstractmethod
     def on_committed(self, out: Out) -> None:
-        """Called when `committed` has advanced."""
+        """Called at the leader when the commit index has advanced, so that a membership change can
+        take its next step.
+        """
 
     # leadership_transfer.py
 
@@ -155,7 +173,9 @@ class Section(State, ABC):
 
     @abstractmethod
     def on_caught_up(self, peer: NodeId, out: Out) -> None:
-        """Called when `peer` has acknowledged transactions."""
+        """Called at the leader when `peer` has acknowledged transactions, so that a leadership
+        transfer to `peer` can complete.
+        """
 
     @abstractmethod
     def end_transfer(self, reason: str, out: Out) -> None:

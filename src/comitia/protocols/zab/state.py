@@ -1,4 +1,6 @@
-"""The state of a server (Medeiros, section 3): f.p, f.a, the history."""
+"""The state of a ZAB server (Medeiros, section 3): its accepted epoch (f.p in the paper), its
+current epoch (f.a), and its history of transactions.
+"""
 
 from __future__ import annotations
 
@@ -50,7 +52,9 @@ class Learner(Record):
 
 
 class Waiting(Record):
-    """A waiting read, which may be served at `slot` once a quorum has answered ping `round`."""
+    """A read that waits at the leader.  Once a quorum has answered the ping numbered `round`, the
+    leader confirms `slot` as its read index.
+    """
 
     round: int
     slot: Slot
@@ -71,7 +75,9 @@ def joined(log: Log[Txn], base: Slot, txns: tuple[Txn, ...]) -> Log[Txn]:
 
 
 class State(Replica):
-    """A server's state, under the papers' names, and the attributes that only a leader uses."""
+    """The attributes of one ZAB server, including those that it uses only as the leader.  Their
+    names follow the ZAB papers.
+    """
 
     stable: ClassVar[tuple[str, ...]] = (
         "accepted_epoch",

@@ -41,12 +41,15 @@ while the leader prepares a whole window for it.
 
 
 class Synchronisation(Section):
-    """Makes all servers take over the leader's history."""
+    """Phase 2 of ZAB: makes every follower's history equal to the new leader's."""
 
     # The leader.
 
     def begin_synchronisation(self, out: Out) -> None:
-        """Step l.2.1: begin phase 2.  The leader accepts its own NEWLEADER at once."""
+        """As the leader, begin to synchronise every follower that has accepted the epoch (phase 2,
+        step l.2.1).  The leader adopts the epoch itself at once, as if it had received its own
+        NEWLEADER.
+        """
         self.current_epoch = self.epoch
         self.initial = self.own_sent = self.history.last
         self.learners = Map({self.id: Learner(next=self.initial + 1, told=True)})
@@ -89,11 +92,11 @@ class Synchronisation(Section):
 
     @received(SyncPoint)
     def on_sync_point(self, src: NodeId, message: SyncPoint, out: Out) -> None:
-        """Restart the synchronisation of follower `src` from the zxid that it reports, after TRUNC,
-        after SNAP or because it found a gap.
+        """Restart the synchronisation of follower `src` from the last zxid that it reports.  A
+        follower reports after TRUNC, after SNAP, or when it has found a gap.
 
-        Many messages in flight may cause the same report, so only the first report after each ping
-        counts.
+        One gap can trigger a report for every message in flight, so the leader acts only on the
+        first report after each ping.
         """
         if self.role != LEADING or message.epoch != self.epoch:
             return
@@ -106,7 +109,11 @@ class Synchronisation(Section):
         self.synchronise(src, message.zxid, out)
 
     def stream(self, peer: NodeId, learner: Learner, out: Out) -> None:
-        """Send `peer` the transactions that it lacks: as DIFF, then NEWLEADER, then as PROPOSE."""
+        """Send `peer` the transactions that it lacks, as far as flow control allows.
+
+        They go out in DIFF messages until `peer` has been sent the whole history.  Then NEWLEADER
+        follows, and later transactions go out in PROPOSE messages.
+        """
         before, history = learner, self.history
         for _ in range(MESSAGES):
             full = len(learner.inflight) >= self.options.max_inflight
@@ -132,8 +139,9 @@ class Synchronisation(Section):
             self.learners = self.learners.set(peer, learner)
 
     def send_new_leader(self, peer: NodeId, slot: Slot, out: Out) -> None:
-        """Step l.2.1: send `peer` NEWLEADER(e', I_e') for the history up to `slot`.  For a follower
-        that joins late, this history includes proposals of the new epoch.
+        """Send NEWLEADER, which tells `peer` to adopt this leader's epoch and its history up to
+        `slot` (step l.2.1).  For a follower that joins late, that history includes proposals of the
+        new epoch.
         """
         assert slot >= self.initial
         out.send(peer, NewLeader(self.epoch, slot, self.history[slot].zxid))
@@ -154,7 +162,9 @@ class Synchronisation(Section):
 
     @received(AckLd)
     def on_ack_ld(self, src: NodeId, message: AckLd, out: Out) -> None:
-        """Step l.2.2: count an ACK-LD, also as an ACK; a quorum of them establishes the leader."""
+        """As the leader, record that `src` has adopted its history and has it on disk (ACK-LD).
+        The leader is established once a quorum has done so (step l.2.2).
+        """
         if self.role == LEADING and message.epoch == self.epoch:
             latecomer = self.established
             learner = self.note_acked(src, message.slot, out)
@@ -162,7 +172,9 @@ class Synchronisation(Section):
                 out.send(src, CommitLd(self.epoch, self.committed))
 
     def establish(self, out: Out) -> None:
-        """Step l.2.2: send COMMIT-LD to every server that acknowledged; phase 3 begins."""
+        """Mark this leader as established, which begins broadcast (phase 3), and send COMMIT-LD to
+        every follower that has acknowledged NEWLEADER (step l.2.2).
+        """
         self.established = True
         for peer, learner in sorted(self.learners.items()):
             if learner.acked >= 0 and peer != self.id:
@@ -172,15 +184,18 @@ class Synchronisation(Section):
     # The followers.
 
     def say_where(self, out: Out) -> None:
-        """Report to the leader where the history received so far ends."""
+        """Send the leader the last zxid that this follower has received, so that the leader resumes
+        sending from there.
+        """
         assert self.leader_id is not None
         log = self.received_history()
         out.send(self.leader_id, SyncPoint(self.epoch, log[log.last].zxid))
 
     @received(Trunc)
     def on_trunc(self, src: NodeId, message: Trunc, out: Out) -> None:
-        """Drop the transactions after the zxid in TRUNC, but only from a copy of the history in
-        memory: they may be needed again if this leader fails.
+        """Handle TRUNC as a follower: cut an in-memory copy of the history after the given zxid.
+        The stored history stays intact for now, because its tail may be needed again if this leader
+        fails.
         """
         if not self.is_from_leader(src, message.epoch) or self.is_synchronised:
             return
@@ -214,15 +229,20 @@ class Synchronisation(Section):
         out.send(self.leader_id, Got(self.epoch, self.incoming.last))
 
     def expected(self, src: NodeId, message: Message) -> bytes | None:
-        """Return None, which declines the download, for a snapshot from the leader of an older
-        epoch: it would be dropped on arrival.  Return b"", which accepts it, for any other.
+        """Decide whether to download the snapshot that `message` announces.
+
+        Returns None to decline a snapshot from the leader of an older epoch, which would be dropped
+        on arrival, and b"" to accept any other.
         """
         outdated = isinstance(message, Snap) and message.epoch < self.accepted_epoch
         return None if outdated else b""
 
     @received(Snap)
     def on_snap(self, src: NodeId, message: Snap, out: Out) -> None:
-        """Take over the snapshot at once, since all of it is committed."""
+        """Handle SNAP as a follower: install the leader's snapshot, unless this server already has
+        its transactions.  This need not wait for NEWLEADER, since a snapshot holds only committed
+        transactions.
+        """
         if not self.is_from_leader(src, message.epoch):
             return
         snapshot, history = message.snapshot, self.history
@@ -244,8 +264,8 @@ class Synchronisation(Section):
 
     @received(NewLeader)
     def on_new_leader(self, src: NodeId, message: NewLeader, out: Out) -> None:
-        """Step f.2.1: take over history and epoch in one step; ACK-LD follows when
-        both are stored.
+        """Handle NEWLEADER as a follower: adopt the leader's history and epoch atomically, and
+        reply with ACK-LD once both are on disk (step f.2.1).
         """
         if not self.is_from_leader(src, message.epoch):
             return
@@ -259,7 +279,9 @@ class Synchronisation(Section):
         out.send(src, AckLd(self.epoch, self.history.last))
 
     def take_over(self, history: Log[Txn], out: Out) -> None:
-        """Adopt the leader's history and epoch atomically: f.h := I_e' and f.a := e'."""
+        """Atomically adopt the leader's `history` and make its epoch the current one (f.h := I_e'
+        and f.a := e' in the paper).
+        """
         assert history.last >= self.committed, "a leader without something committed"
         self.history, self.incoming = history, None
         self.current_epoch = self.epoch

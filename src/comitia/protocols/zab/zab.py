@@ -30,7 +30,7 @@ class ZabServer(
     """One server of the ensemble."""
 
     def on_start(self, out: Out) -> None:
-        """Rebuild the volatile state from the stored state, then begin phase 0."""
+        """Rebuild the volatile state from the stored state, then begin leader election."""
         self.incarnation += 1
         self.committed = self.snapshot.slot
         self.configuration = self.snapshot.configuration

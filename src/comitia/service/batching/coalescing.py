@@ -16,7 +16,9 @@ class Coalescing:
     """Decides whether a member's next batch waits for the reply to the previous one."""
 
     def __init__(self, enabled: bool = True) -> None:
-        """If the rule is not `enabled`, it only measures the latency."""
+        """With `enabled` false, no batch is ever delayed, but the latency of batches is still
+        measured.
+        """
         self._enabled = enabled
         self.latency_s = SOON_S
         """The moving average of the time from sending a batch to its decision."""

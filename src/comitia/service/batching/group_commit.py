@@ -35,9 +35,11 @@ class CallerRounds:
     """
 
     def __init__(self, take: Callable[[], None], distant: Callable[[], bool]) -> None:
-        """`take` submits the queued commands; it is called when they have waited long enough.
+        """`take` is a callback that submits the queued commands; it is called when they have waited
+        long enough.
 
-        While `distant` returns true, commands do not wait for the round in flight.
+        `distant` returns whether the members are far apart on the network.  If so, commands do not
+        wait for the answers to earlier ones.
         """
         self._take, self._distant = take, distant
         self._expected = 0.0  # wait for this many commands, or until `_timer` fires
@@ -46,9 +48,10 @@ class CallerRounds:
         self._began_s = self._round_s = 0.0
 
     def due(self, waiting: int) -> bool:
-        """Return whether the `waiting` commands are enough to be submitted at once.
+        """Return whether `waiting`, the number of queued commands, is large enough to submit them
+        at once.
 
-        If they are not, the callback `take` submits them soon.
+        If it is not, the callback `take` submits them after a short wait.
         """
         return waiting >= self._expected
 
@@ -62,7 +65,10 @@ class CallerRounds:
             self._wait(math.inf, max(LONGEST_S / 10, SLOW_ROUND * self._round_s))
 
     def answered(self, waiting: int) -> None:
-        """Record the answer to one command, while `waiting` others have not been taken yet."""
+        """Record that one command was answered; `waiting` is the number of commands that are queued
+        but not submitted yet.  The last answer of a round starts the wait for the next round's
+        commands.
+        """
         self._in_flight -= 1
         self._answered += 1
         if not self._in_flight:
@@ -85,13 +91,17 @@ class CallerRounds:
 
 
 class LeaderRounds(ProposalRule):
-    """Lets the leader propose all members' batches together, once no proposal is in flight.
+    """Group commit at the leader: it holds all members' batches until no proposal is in flight, and
+    then proposes them together.
 
-    Unlike `comitia.service.batching.leader`, it also waits for small batches and on slow disks.
+    Unlike the rule in `comitia.service.batching.leader`, this one also delays small batches, and
+    also waits when disks are slow.
     """
 
     def __init__(self, distant: Callable[[], bool]) -> None:
-        """While `distant` returns true, no batch waits."""
+        """`distant` returns whether the members are far apart on the network.  If so, the leader
+        proposes every batch at once.
+        """
         self._distant = distant
         self._round_s = self._began_s = self._decided_s = 0.0
         self._expected = 0  # the number of batches that the next round should have

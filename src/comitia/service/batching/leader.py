@@ -38,7 +38,9 @@ class _MemberTiming:
 
 
 class LeaderPacing(ProposalRule):
-    """Learns how often and how much each member sends, and waits for the busy ones."""
+    """Delays the leader's proposal briefly, so that the batches of all busy members are proposed
+    together.  It finds the busy members from how often they send batches, and how large these are.
+    """
 
     def __init__(self) -> None:
         self._members: defaultdict[NodeId, _MemberTiming] = defaultdict(_MemberTiming)

@@ -24,11 +24,13 @@ class GatewayLinger:
         self._sent_s = self._answered_s = self._took_s = 0.0  # of the last request
 
     def sent(self) -> None:
-        """Record that the gateway sends a batch."""
+        """Record the time at which the BFT gateway sends a batch to the replicas."""
         self._sent_s = time.monotonic()
 
     def answered(self) -> None:
-        """Record that the replicas have answered that batch."""
+        """Record that the replicas have answered the gateway's batch in flight, and how long that
+        took.
+        """
         self._answered_s = time.monotonic()
         self._took_s = self._answered_s - self._sent_s
 

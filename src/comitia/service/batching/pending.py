@@ -78,7 +78,9 @@ class PendingBatch:
         self.awaited = True
 
     def add_sync(self, done: ReplyCallback) -> None:
-        """Add a callback that is called, without replies, when the batch is answered."""
+        """Add a read barrier: `done` is called with an empty list of replies when this batch is
+        answered.
+        """
         self._waiting.append((0, done))
         self.syncs += 1
         self.awaited = True
@@ -127,7 +129,8 @@ class PendingBatch:
     def fail(self, outcome: NotExecuted | Unknown, behind: NotExecuted) -> None:
         """Answer all unanswered commands of the batch with the failure `outcome`.
 
-        `behind` is the refusal that front ends give to the later commands of the same clients.
+        The callbacks also receive `behind`: the error with which a front end must refuse any
+        further commands that the same client has pipelined.
         """
         for count, done in self._waiting[self._answered :]:
             done(FailedOutcomes([outcome] * count, behind))

@@ -35,9 +35,11 @@ class ClientPolling:
         self._until_s = 0.0  # when the current wait ends at the latest
 
     def continues(self, heard: bool) -> bool:
-        """Return whether to read from clients once more.
+        """Return whether to poll the clients' sockets once more before proposing the queued
+        commands.
 
-        `heard` is true if this turn began with messages of peers, which may have answered clients.
+        `heard` is true if this event-loop turn began with messages from other members.  These may
+        have produced replies, so the clients may be about to send their next commands.
         """
         if not self.enabled or (not heard and not self._passes):
             return False

@@ -1,5 +1,6 @@
-"""The interface of the rules by which a leader holds batches back: `leader.py` and
-`group_commit.py`."""
+"""The interface of the rules that decide how long a leader delays batches in order to propose
+several together.  `leader.py` and `group_commit.py` implement it.
+"""
 
 from __future__ import annotations
 

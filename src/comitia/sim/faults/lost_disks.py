@@ -72,7 +72,9 @@ class DiskLossInjector:
         return [id for id in self.sim.hosts if id != host.id and id not in self.gone]
 
     def begin(self) -> None:
-        """Start the rounds of handshakes, and schedule the disk faults that the seed enabled."""
+        """Start the periodic handshakes between hosts, and schedule the disk faults that are
+        enabled for this run.
+        """
         self.admissions.round()
         on, calm = self.sim.plan.faults, self.sim.plan.calm
         for name, mean, strike in (

@@ -173,8 +173,9 @@ class Replay(Cluster):
         host.timers[timer] = after
 
     def draw(self, host: Host, options: Sequence[Any]) -> int:
-        """Return the index that the recorded step chose among `options`, or 0 if the replayed step
-        differs and no recorded choice fits."""
+        """Repeat a node's random choice among `options`: return the index that was recorded for it.
+        Return 0 if the replay has diverged, so that no index was recorded or it is out of range.
+        """
         chosen = self.input.chosen[self.drawn :]
         self.drawn += 1
         return chosen[0] if chosen and chosen[0] < len(options) else 0

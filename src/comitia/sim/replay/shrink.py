@@ -28,7 +28,9 @@ Tape = list[Input]
 
 
 def is_first_start(input: Input, index: int, tape: Tape) -> bool:
-    """Return whether `input` is a node's first start, which counterexamples do not count."""
+    """Return whether `input`, at `index` in the recording `tape`, starts a node for the first time.
+    Such inputs do not count towards the length of a counterexample.
+    """
     return input.name == "start" and not any(
         before.name == "start" and before.host == input.host for before in tape[:index]
     )
@@ -38,7 +40,10 @@ class Shrinker:
     """Shrinks a list of recorded inputs while it still violates one given invariant."""
 
     def __init__(self, fresh: Callable[[], Replay], promise: str, attempts: int = ATTEMPTS) -> None:
-        """`fresh` returns a new `Replay` for each attempt."""
+        """`fresh` returns a new `Replay` for each attempt at a shorter run.  `promise` is the name
+        of the invariant that the run must still violate, and `attempts` limits the number of
+        replays.
+        """
         self.fresh, self.promise, self.attempts = fresh, promise, attempts
 
     def fails(self, tape: Tape) -> Tape | None:
@@ -144,7 +149,9 @@ class Shrinker:
 
 
 def without_waiting(tape: Tape, gap_us: int) -> Tape:
-    """Return `tape` with at most `gap_us` between two inputs, on every clock."""
+    """Return the recorded inputs `tape` with every pause between two inputs shortened to at most
+    `gap_us` microseconds.  The hosts' clock readings are shifted to match.
+    """
     compressed: Tape = []
     saved, last = 0, tape[0].time if tape else 0
     for input in tape:

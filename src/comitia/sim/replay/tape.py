@@ -48,8 +48,9 @@ class Recording(Simulation):
         super().__init__(*arguments)
 
     def _note(self, name: str, host: Host, *arguments: Any) -> None:
-        """Record an input of `host`, unless it arises while another recorded input is being
-        handled."""
+        """Append an input of `host` to the recording.  An input that arises while another is being
+        handled is not recorded, because replaying the outer one causes it again.
+        """
         if self.depth == 0:
             self._handled = len(self.tape)
             self.tape.append(Input(name, host.id, arguments, self.time, host.now))
