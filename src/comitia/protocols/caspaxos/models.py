@@ -18,8 +18,8 @@ KEY = b"k"
 
 
 class Rival(CasPaxos):
-    """A proposer of a model: it is not also an acceptor, and when it retries it takes the next
-    ballot instead of jumping ahead.
+    """A proposer for model checking.  Unlike a real member it is no acceptor, and it retries with
+    the next ballot number instead of skipping some.
     """
 
     leap = 0
@@ -94,13 +94,17 @@ def append(acceptors: int = 3, rounds: int = 1) -> Model:
 
 
 def one_round_trip(acceptors: int = 2, rounds: int = 3) -> Model:
-    """A proposer appends twice, the second time in one round trip, beside another proposer."""
+    """Return a model of the one-round-trip optimisation: one proposer appends to a key twice and
+    may skip phase 1 the second time, while another proposer also appends.
+    """
     majority = Majority(range(1, acceptors + 1))
     return changing(majority, ((b"<a", b"<b"), (b"<c",)), rounds, True)
 
 
 def quorums_that_miss(acceptors: int = 2, quorum: int = 1, rounds: int = 1) -> Model:
-    """Must fail: quorums do not overlap, and acknowledged states do not form a chain."""
+    """Must fail: quorums need not overlap, so two acknowledged changes can be applied to the same
+    state, and one of them is lost.
+    """
     members = members_of(range(1, acceptors + 1))
     system = ReadWrite.unchecked(choose(quorum, members), choose(quorum, members))
     return changing(system, ((b"<a",), (b"<b",)), rounds, False, breaks="Chain")

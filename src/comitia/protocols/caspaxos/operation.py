@@ -28,8 +28,8 @@ class Claim(Request):
 
 
 class Operation(Record):
-    """A proposer's view of one key: the batch it is applying, and the requests that
-    wait behind it.
+    """A proposer's state for one key: the batch of requests in its current Paxos round, and the
+    requests queued for the next round.
     """
 
     batch: tuple[Request, ...] = ()

@@ -82,9 +82,9 @@ class Proposer(Section):
     def prepare(self, key: Key, operation: Operation, out: Out) -> None:
         """Phase 1: send Prepare for `key`, in a ballot never used before.
 
-        Each retry jumps further ahead in the ballots (`leap`).  The reason is the one-round-trip
-        optimisation: a competing proposer has its next ballot promised before others learn of its
-        current one, so a retry with the number just above would be too late every time.
+        Each retry skips more ballot numbers (`leap`).  With the one-round-trip optimisation, a
+        competing proposer already holds promises for its next ballot.  A retry just above the
+        ballot that it was seen to use would therefore always lose.
         """
         self.round += 1 + self.leap * operation.tries
         ballot = Ballot(self.round, self.id)
@@ -109,8 +109,10 @@ class Proposer(Section):
             self.prepare(key, operation, out)
 
     def asked(self, message: Promised | Accepted | Conflict, *phases: str) -> Operation | None:
-        """Return the operation that `message` answers; None if no operation has that key and
-        ballot, or if it is in none of `phases`.
+        """Return the operation in flight that the acceptor's reply `message` belongs to.
+
+        Returns None for a stale reply: no operation has its key and ballot, or the operation is not
+        in one of `phases`.
         """
         operation = self.operations.get(message.key)
         if operation is None or operation.ballot != message.ballot or operation.phase not in phases:
@@ -119,7 +121,9 @@ class Proposer(Section):
 
     @received(Promised)
     def on_promised(self, src: NodeId, message: Promised, out: Out) -> None:
-        """Count a promise; a read quorum of them shows the current state."""
+        """Record an acceptor's promise.  Once a read quorum has promised, start phase 2 from the
+        reported state with the highest ballot.
+        """
         if (operation := self.asked(message, PREPARING)) is None:
             return
         promises = operation.promises | {(src, message.accepted, message.state)}
@@ -169,7 +173,9 @@ class Proposer(Section):
     def apply(
         self, batch: tuple[Request, ...], value: bytes | None
     ) -> tuple[bytes | None, tuple[object, ...]]:
-        """Apply the changes of `batch`, in order; return the new value and a reply for each."""
+        """Apply the requests in `batch`, in order, to the register's `value`.  Return the new value
+        and one reply per request.
+        """
         replies: list[object] = []
         for request in batch:
             reply: object = None
@@ -193,7 +199,10 @@ class Proposer(Section):
         self.on_vote(src, key, message.ballot, out)
 
     def finish(self, key: Key, operation: Operation, out: Out) -> None:
-        """The batch is done: answer, cache the promised ballot, and continue with the queue."""
+        """Finish the accepted batch of requests for `key`: answer them, and start a round for those
+        queued meanwhile.  If a quorum has promised the next ballot in advance, cache it to skip
+        phase 1.
+        """
         # The next phase 1 is complete only if a read quorum has promised `next`.
         if operation.next != ZERO and self.system.is_read_quorum(operation.votes):
             if len(self.cache) >= self.cache_limit:
@@ -224,12 +233,12 @@ class Proposer(Section):
 
     @received(Conflict)
     def on_conflict(self, src: NodeId, message: Conflict, out: Out) -> None:
-        """Count a refusal, and retry after a short backoff, unless a quorum answers first.
+        """Record an acceptor's refusal, and retry after a short backoff unless a quorum agrees
+        first.
 
-        One refusal already means that another proposer is ahead, and the members that have not
+        The proposer does not wait for a quorum of refusals, because the members that have not
         answered may be dead.  With one of three members dead, two proposers that refused each other
-        would otherwise both wait for the dead member until `retry_ms` had passed, and serve no
-        client meanwhile.
+        would both wait `retry_ms` for it, and serve no client meanwhile.
         """
         self.round = max(self.round, message.seen.round)  # fast-forward (section 2.1)
         if (operation := self.asked(message, PREPARING, ACCEPTING)) is None:
@@ -267,5 +276,5 @@ def _timer(key: Key) -> Timer:
 
 
 def key_of(timer: Timer) -> Key:
-    """Return the key whose round `timer` restarts."""
+    """Return the register key that is encoded in the name of a retry timer."""
     return timer.removeprefix("retry ").encode("latin-1")

@@ -43,7 +43,9 @@ class Section(Member, ABC):
 
     @abstractmethod
     def on_collected(self, key: Key, operation: Operation, out: Out) -> None:
-        """Called when a quorum has accepted the state that the collector proposed for `key`."""
+        """Called when a quorum has accepted the unchanged state of `key` again, at the request of
+        the tombstone garbage collector.
+        """
 
     # membership.py
 
@@ -55,10 +57,13 @@ class Section(Member, ABC):
 
     @abstractmethod
     def on_claimed(self, wanted: Configuration, now: Configuration, out: Out) -> None:
-        """Continue the membership change, now that the configuration register is known to hold
-        `now`.
+        """Called when an attempt to write `wanted` to the register that stores the cluster's
+        configuration has ended.  `now` is what the register holds; continue the membership change
+        from there.
         """
 
     @abstractmethod
     def on_written_again(self, key: Key, out: Out) -> None:
-        """Called when a rescan has rewritten `key` at a quorum."""
+        """Called when a quorum has accepted `key` again with its value unchanged.  A membership
+        change rewrites all keys in this way.
+        """

@@ -122,7 +122,7 @@ class Member(Sections):
 
     @property
     def system(self) -> QuorumSystem:
-        """The quorums in force."""
+        """The quorum system that this proposer currently uses."""
         return self.initial if self.configuration is None else self.configuration
 
     @property
@@ -145,8 +145,8 @@ class Member(Sections):
     def proposes(self) -> bool:
         """May this proposer begin operations?
 
-        It must be a member of the configuration that it knows.  After it has joined as an acceptor
-        it must first learn the configuration that it joined: until then it knows an older one,
-        whose quorums may consist of members that were removed long ago.
+        It must be a member of the latest configuration that it knows.  A newly added member must
+        also have learnt the configuration that added it: the quorums of an older one may consist of
+        members that were removed long ago.
         """
         return self.id in self.system.members and self.current.version >= self.joined

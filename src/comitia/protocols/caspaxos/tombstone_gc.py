@@ -53,10 +53,11 @@ class Collector(Section):
         self.collecting = False
 
     def collect(self) -> None:
-        """Step (a): begin a collection of the keys that have waited longest.
+        """Start a garbage collection of the oldest tombstones.  Its first step, (a), writes each
+        tombstone to every acceptor.
 
-        A collection that is unfinished when the next one is due is abandoned, and the next begins
-        with other keys.
+        If the previous collection is unfinished, it is abandoned, and this one begins with other
+        keys.
         """
         some: dict[Key, None] = {}
         position = self.waiting.first
@@ -96,7 +97,9 @@ class Collector(Section):
             self.step_a(replace(c, votes=votes), out)
 
     def step_a(self, c: Collection, out: Out) -> None:
-        """Advance to step (b) once every acceptor has accepted every tombstone."""
+        """Once every acceptor has accepted every tombstone of the garbage collection `c`, go on to
+        its step (b): ask all proposers to invalidate their caches.
+        """
         full = [vote for vote in c.votes if vote[0] in c.keys and vote[2] >= set(self.system)]
         c = replace(
             c,
@@ -117,11 +120,13 @@ class Collector(Section):
 
     @received(Invalidate)
     def on_invalidate(self, src: NodeId, message: Invalidate, out: Out) -> None:
-        """Step (b), at each proposer: drop the cached promises and increment the age.
+        """Step (b) of tombstone garbage collection, at each proposer: drop the cached promises for
+        the keys, and increment `age`, by which acceptors will reject this proposer's older
+        messages.
 
-        A key is reported as busy while the outcome of a change to it is unknown.  Erasing its
-        register would remove the record of that change (`State.marks`), and the change could be
-        applied twice.
+        The reply lists a key as busy while the outcome of a change to it is unknown.  Erasing that
+        key would remove the record of the change (`State.marks`), which could then be applied
+        twice.
         """
         number, tombs = message.number, message.tombs
         if message.version not in (-1, self.version):

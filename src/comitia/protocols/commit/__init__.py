@@ -25,7 +25,9 @@ from comitia.protocols.commit.two_phase import ResourceManager, TransactionManag
 
 
 def make(id: NodeId, voters: tuple[NodeId, ...]) -> Node:
-    """Return a node: the last of `voters` is the transaction manager, the others hold the parts."""
+    """Return a node of two-phase commit: the transaction manager if `id` is the highest of
+    `voters`, otherwise a resource manager.
+    """
     manager = max(voters)
     if id == manager:
         return TransactionManager(id, tuple(voter for voter in voters if voter != manager))

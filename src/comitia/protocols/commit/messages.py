@@ -54,7 +54,9 @@ class Inquire(Message):
 
 
 class Phase1a(Message):
-    """Paxos Commit: a leader asks acceptors about the instances of all resource managers."""
+    """Phase 1a of Paxos Commit: a leader asks an acceptor to promise ballot `bal`, in the Paxos
+    instances of all resource managers at once.
+    """
 
     bal: Ballot
 
@@ -157,14 +159,16 @@ class Past(Record):
         return number <= self.upto and self.open[place : place + 1] != (number,)
 
     def including(self, number: int) -> Past:
-        """Return this report with one more transaction that is over."""
+        """Return a copy of this report in which transaction `number` is also marked as finished."""
         still = (*self.open, *range(self.upto + 1, number))
         return Past(
             self.coordinator, max(self.upto, number), tuple(n for n in still if n != number)
         )
 
     def is_later_than(self, other: Past) -> bool:
-        """Does this report cover more than `other`?  A transaction that is over stays so."""
+        """Does this report list more transactions as finished than `other` does?  If so it is the
+        newer one, since a finished transaction stays finished.
+        """
         return (self.upto, -len(self.open)) > (other.upto, -len(other.open))
 
 

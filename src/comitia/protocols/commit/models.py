@@ -129,7 +129,7 @@ def paxos_commit(
 
 
 def paxos_commit_quorums_that_miss() -> Model:
-    """Must fail: one acceptor of two suffices in either phase, and two leaders
+    """Must fail: a quorum is one of two acceptors, so quorums need not overlap, and two leaders
     decide differently.
     """
     members = members_of((3, 4))

@@ -31,7 +31,9 @@ Vote = tuple[NodeId, Ballot, str]
 
 
 class Participant(ResourceManager):
-    """A resource manager: proposes its own state in ballot 0 of its own instance."""
+    """A resource manager of Paxos Commit.  It proposes its vote, prepared or aborted, in ballot 0
+    of the Paxos instance that decides this vote.
+    """
 
     def __init__(self, id: NodeId, leader: NodeId, system: QuorumSystem, willing: bool = True):
         super().__init__(id, leader, willing)
@@ -73,7 +75,9 @@ class Acceptor(Sections):
 
 
 class Leader(Sections):
-    """Learns the result of every instance; takes over in its own ballot if that takes too long."""
+    """A leader of Paxos Commit.  It learns each resource manager's vote from the acceptors and
+    announces the outcome.  After a timeout it starts a higher ballot to decide the missing votes.
+    """
 
     stable: ClassVar[tuple[str, ...]] = ("bal",)
     bal: Ballot
@@ -152,7 +156,9 @@ class Leader(Sections):
             self.decide(COMMITTED, out)
 
     def decide(self, outcome: str, out: Out) -> None:
-        """Announce the outcome, which is final: every other leader learns the same."""
+        """Send the transaction's outcome to the resource managers, and answer the client.  The
+        outcome is final: any other leader reaches the same one.
+        """
         self.outcome, self.heard, self.reports = outcome, frozenset(), frozenset()
         out.cancel_timer("patience")
         out.broadcast(self.managers, Commit() if outcome == COMMITTED else Abort())

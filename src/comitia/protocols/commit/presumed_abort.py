@@ -98,14 +98,17 @@ class Ending(Seats):
         return self.past_of(coordinator).holds(number)
 
     def past_of(self, coordinator: NodeId) -> Past:
-        """Return the transactions of `coordinator` that are known to be over."""
+        """Return a report of which transactions begun by `coordinator` this member knows to be
+        finished.
+        """
         if coordinator == self.id:
             return Past(self.id, self.begun, tuple(self.mine))
         return self.past.get(coordinator) or Past(coordinator, 0, ())
 
     def learn_past(self, src: NodeId, past: Past, out: Out) -> None:
-        """Handle a report of which transactions are over: forget those that another coordinator
-        began.  If this member has a later report, send that to `src` instead.
+        """Handle `past`, a report of which of one coordinator's transactions are finished.  If it
+        is news, drop the state of those transactions.  If this member has a newer report, send that
+        to `src`.
         """
         coordinator = past.coordinator
         known = self.past_of(coordinator)
@@ -120,8 +123,9 @@ class Ending(Seats):
                 self.forget(coordinator, number, out)
 
     def forget(self, coordinator: NodeId, number: int, out: Out) -> None:
-        """Drop the state of a transaction that is over.  The resource manager's state stays until
-        the application has finished its commit or abort (see `finish`).
+        """Drop this member's state for a transaction that is finished on all members.  The state of
+        its resource manager stays until the application has carried out the commit or abort (see
+        `finish`).
         """
         for role in (MANAGER, LEADER, ACCEPTOR):
             self.drop((coordinator, number, role))
@@ -162,8 +166,8 @@ class Ending(Seats):
             out.set_timer(TIDY, after=self.tidy_ms)
 
     def tidy(self, out: Out) -> None:
-        """Remind managers of overdue acknowledgements, and ask others which
-        transactions are over.
+        """Periodic cleanup: remind resource managers of commits that they have not acknowledged,
+        and ask other coordinators which of their transactions are finished.
         """
         self.tidying = False
         owed = [n for n, role in self.mine.items() if self.state_of(n, role) == COMMITTED]
@@ -177,11 +181,11 @@ class Ending(Seats):
             self.tidy_later(out)
 
     def owed_longest(self, owed: list[int]) -> list[int]:
-        """Return the transactions among `owed`, commits that lack acknowledgements, for which to
-        send reminders now.
+        """Choose which of the unacknowledged commits in `owed` get a reminder now, and return their
+        transaction numbers.
 
-        Each call returns at most REMINDED of them, round-robin, since one may stay unacknowledged
-        for days.
+        Each call returns at most REMINDED of them, round-robin, since a commit may stay
+        unacknowledged for days.
         """
         known = [number for number in owed if number <= self.reminding]
         found = [number for number in known if number > self.reminded] or known

@@ -101,7 +101,9 @@ def timer_of(about: Transaction, role: str, timer: Timer) -> Timer:
 
 
 class Seats(Node):
-    """Runs and stores one protocol instance for each role in each transaction."""
+    """Runs this member's roles (such as resource manager or acceptor) in many transactions, with
+    separately stored state for each role in each transaction.
+    """
 
     kept: Table[Seat, Kept]
 
@@ -148,7 +150,9 @@ class Seats(Node):
     def step(
         self, about: Transaction, role: str, act: Callable[[Node, Out], None], out: Out
     ) -> None:
-        """Let the instance of `role` take a step, and store its new state."""
+        """Rebuild the node object that plays `role` in transaction `about`, call `act` on it, and
+        store its new state.
+        """
         seat = about.seat(role)
         kept = self.kept[seat]
         node = self.make(about, role)

@@ -86,7 +86,9 @@ class Transactions(Ending):
         self.attending: Attend | None = None
 
     def on_start(self, out: Out) -> None:
-        """After a restart, resume the undecided roles; the others wait until they get a message."""
+        """After a restart, resume this member's roles in undecided transactions.  Acceptors, and
+        roles that know their outcome, only wait for messages.
+        """
         for coordinator, number, role in self.kept:
             if coordinator == self.id and role in (MANAGER, LEADER):
                 self.mine = self.mine.set(number, role)
@@ -155,8 +157,8 @@ class Transactions(Ending):
             self.forget(coordinator, number, out)
 
     def answered(self, coordinator: NodeId, number: int, willing: bool, out: Out) -> None:
-        """The application has said whether it can commit: let the resource manager vote accordingly
-        on the pending Prepare.
+        """Handle the application's answer to whether it can commit (`willing`): the resource
+        manager now casts that vote in reply to the pending Prepare.
         """
         waiting = self.prepares.get((coordinator, number))
         kept = self.kept.get((coordinator, number, RESOURCE))
@@ -245,7 +247,9 @@ class Transactions(Ending):
                 self.be_ready_to_lead(about, out)
 
     def be_ready_to_lead(self, about: Transaction, out: Out) -> None:
-        """Start the leader and acceptor roles here, so that this member can take over."""
+        """Start this member's Paxos Commit leader and acceptor for transaction `about`, unless they
+        exist, so that it can finish the transaction if the coordinator fails.
+        """
         for role in (LEADER, ACCEPTOR):
             if about.seat(role) not in self.kept:
                 self.open(about, role, out)

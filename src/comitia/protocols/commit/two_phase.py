@@ -73,7 +73,9 @@ class ResourceManager(Sections):
             self.end(ABORTED, out)
 
     def end(self, state: str, out: Out) -> None:
-        """Record the outcome, and stop asking for it."""
+        """Record the transaction's outcome, and cancel the timer that asks the transaction manager
+        for it.
+        """
         self.state = state
         out.cancel_timer("ask")
 

@@ -39,7 +39,9 @@ class Acceptor(Section):
         out.send(src, P1b(ballot_num, message.first, self.performed, pvalues))
 
     def promise(self, ballot_num: Ballot, out: Out) -> None:
-        """Accept nothing below `ballot_num` from now on, and inform this member's own leader."""
+        """Promise to accept nothing below `ballot_num`.  If this member leads or campaigns with a
+        lower ballot, it steps down.
+        """
         assert ballot_num >= self.ballot_num, "a promise is never taken back"
         if ballot_num > self.ballot_num:
             self.ballot_num = ballot_num
@@ -49,7 +51,9 @@ class Acceptor(Section):
 
     @received(P2a)
     def on_p2a(self, src: NodeId, message: P2a, out: Out) -> None:
-        """Phase 2: accept unless a higher ballot is promised; accepting implies a promise."""
+        """Phase 2: accept the proposed commands, unless a higher ballot was promised.  Accepting a
+        ballot also promises it.
+        """
         if not self.follow(src, message.ballot_num, out):
             return
         self.learn_decided(src, message.ballot_num, message.decided, out)
@@ -63,7 +67,9 @@ class Acceptor(Section):
             out.send(src, P2b(message.ballot_num, message.first, last, message.round))
 
     def follow(self, src: NodeId, ballot_num: Ballot, out: Out) -> bool:
-        """Renew the lease of leader `src` and return True, unless a higher ballot is promised."""
+        """Accept `src` as the leader of `ballot_num`, renew its lease, and return True.  If a
+        higher ballot was promised, reply with Preempted and return False.
+        """
         if ballot_num < self.ballot_num:
             out.send(src, Preempted(self.ballot_num))
             return False
@@ -100,7 +106,9 @@ class Acceptor(Section):
 
     @fired("lease")
     def on_lease_timer(self, out: Out) -> None:
-        """End the lease; a leader that has heard no majority for that long steps down."""
+        """The lease that this acceptor granted has expired: start the election timer.  If this
+        member is the leader, no majority has answered it for a whole lease, and it steps down.
+        """
         self.lease_holder = None
         if self.active:
             self.step_down("this leader has lost its majority", out)
@@ -118,8 +126,8 @@ class Acceptor(Section):
         out.set_timer("patience", after=(soonest, latest))
 
     def wake_acceptor(self, out: Out) -> None:
-        """After a restart, grant a full lease to the leader of the promised ballot, since that
-        leader may still hold a lease from before the restart.
+        """After a restart, grant a new, full-length lease to the leader whose ballot this acceptor
+        last promised.  That leader may still rely on a lease granted before the restart.
         """
         holder = self.ballot_num.proposer
         if self.ballot_num == ZERO or holder == self.id:

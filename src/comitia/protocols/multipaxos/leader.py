@@ -38,7 +38,9 @@ class Leader(Section):
     """Proposes commands and decides them."""
 
     def adopted(self, out: Out) -> None:
-        """Become the active leader, now that a majority has promised."""
+        """Become the active leader, now that a majority of the acceptors has promised this ballot
+        in phase 1.
+        """
         self.scouting, self.active = False, True
         self.promise(self.leader_ballot_num, out)
         self.slot_in = self.slot_out
@@ -104,10 +106,12 @@ class Leader(Section):
             self.told, self.round_due = self.performed, False
 
     def next_commands(self) -> tuple[Command, ...]:
-        """Take the commands for slot_in and the slots after it, for one P2a in one configuration.
+        """Take the commands for the next phase 2a message.  They fill consecutive slots from
+        `slot_in`, the first free one, and all these slots belong to one configuration.
 
-        The commands that the scout learned of come first, with no-ops in the holes.  Clients'
-        commands follow, and then no-ops while a configuration waits for its first slot.
+        Commands recovered in phase 1 come first, with no-ops in the gaps.  Clients' commands
+        follow.  If a decided membership change is not in force yet, no-ops fill the slots until it
+        is.
         """
         first = self.slot_in
         end = self.slot_out + self.window
@@ -153,8 +157,9 @@ class Leader(Section):
         return slot + self.window
 
     def tell_decided(self, out: Out) -> None:
-        """Send the replicas a `Decision` if a heartbeat is due, or if slots were decided that no
-        P2a has announced yet: clients wait for those slots.
+        """Send the replicas a `Decision` message if a heartbeat is due, or if newly decided slots
+        have not been announced yet.  Announcing them cannot wait, because clients wait for those
+        slots.
         """
         if self.round_due or self.decision_due or self.told < self.performed:
             asked = self.round if self.round_due or self.decision_due else 0
@@ -183,7 +188,9 @@ class Leader(Section):
         self.note_round(src, message.round, out)
 
     def has_accepted(self, configuration: Configuration, accepted: frozenset[NodeId]) -> bool:
-        """Is a command chosen when the acceptors in `accepted` have accepted it?"""
+        """Do the acceptors in `accepted` form a write quorum of `configuration`, so that a command
+        they have all accepted is chosen?
+        """
         return configuration.quorum.is_write_quorum(accepted)
 
     def decide(self, out: Out) -> None:
@@ -251,8 +258,8 @@ class Leader(Section):
         self.commanders = tuple(aged)
 
     def missed(self, commander: Commander) -> list[NodeId]:
-        """Return the acceptors that have probably lost the P2a of `commander`: they have answered a
-        later heartbeat without accepting it.
+        """Return the acceptors that probably never received the phase 2a message tracked by
+        `commander`: they have answered a later heartbeat, but not that message.
         """
         return [
             acceptor

@@ -37,10 +37,11 @@ class LeadershipTransfer(Section):
         return self.performed_by.get(request.to, 0) >= self.performed
 
     def tell_to_take_over(self, request: Transfer, out: Out) -> None:
-        """Every proposal is decided: ask the successor to take over.
+        """Send TakeOver to the target of the leadership transfer, now that all proposals are
+        decided.
 
-        Once that message is out, acceptors may promise to others at any time, so this ballot no
-        longer gives a lease.
+        This leader gives up its lease, because acceptors may promise the target's ballot as soon as
+        the message is sent.
         """
         self.transfer_told = True
         self.lease_given_up = True

@@ -61,9 +61,11 @@ class Membership(Section):
             self.propose_change(out)
 
     def propose_change(self, out: Out) -> None:
-        """Propose a change once a majority of the new acceptors has promised and caught up.
+        """Propose the pending membership change, once a majority of the new acceptors has promised
+        this ballot and caught up.
 
-        Proposed earlier, it would stop the log WINDOW slots later, until they have caught up.
+        The change takes effect WINDOW slots later.  If the new acceptors still lagged then, the log
+        would stall.
         """
         wanted = self.wanted
         if wanted is not None and not self.proposed and self.has_promised(wanted):
@@ -74,7 +76,9 @@ class Membership(Section):
                 self.requests += (Command(configuration=wanted),)
 
     def behind(self, wanted: Configuration) -> tuple[NodeId, ...]:
-        """Return the voters of `wanted` that are silent, or lag by more than WINDOW slots."""
+        """Return the voters of configuration `wanted` that have not reported their progress, or lag
+        behind this leader by more than WINDOW slots.
+        """
         warm = self.performed - self.window
         known = self.performed_by.set(self.id, self.performed)
         return tuple(n for n in wanted.voters if n not in known or known[n] < warm)
@@ -89,8 +93,8 @@ class Membership(Section):
     def end_reconfigure(self, waits: bool, reason: str, out: Out) -> None:
         """Drop the pending membership change.
 
-        If it has not been proposed for a slot yet, the request is refused with `reason`.  Otherwise
-        the request gets no answer, and the next leader determines its outcome.
+        If it has not been assigned a log slot yet, the request is refused with `reason`.  Otherwise
+        the request gets no answer, because the next leader may still complete the change.
         """
         request, self.reconfigure, self.wanted = self.reconfigure, None, None
         if request is not None:
@@ -107,8 +111,8 @@ class Membership(Section):
             self.send_p1a(out)
 
     def on_in_force(self, out: Out) -> None:
-        """The old configuration has decided its last slot: notify the removed members and drop
-        them.
+        """Called when a new configuration takes effect.  The leader tells the removed members which
+        slots are decided, and then stops sending to them.
         """
         if self.active:
             before, self.peers = self.peers, self.audience
@@ -130,9 +134,11 @@ class Membership(Section):
             self.changed(now, out)
 
     def changed(self, now: Configuration, out: Out) -> None:
-        """Complete a membership change, now that configuration `now` is in force and a majority of
-        its members knows all earlier decisions: answer the request, and hand over leadership if
-        this member is no voter any more.
+        """Complete a membership change: answer the operator's request, and hand over leadership if
+        this member was removed.
+
+        Called when the new configuration `now` is in force, and a majority of its members knows all
+        earlier decisions.
         """
         request, self.reconfigure = self.reconfigure, None
         if request is not None:

@@ -30,7 +30,7 @@ class Configuration(Record):
 
 
 def in_force(configurations: tuple[Configuration, ...], slot: Slot) -> tuple[Configuration, ...]:
-    """Return those of `configurations` that decide `slot` or a later one."""
+    """Return the configurations from the one that is in force at `slot` onwards."""
     first = max(i for i, c in enumerate(configurations) if c.since <= slot)
     return configurations[first:]
 
@@ -97,7 +97,9 @@ class P1a(Message):
 
 
 class P1b(Message):
-    """The acceptor's promise, with its pvalues from slot max(`first`, `decided` + 1) on."""
+    """Phase 1b: the acceptor promises `ballot_num`.  `pvalues` are the proposals that it has
+    accepted, from slot `first` on; those up to slot `decided` are left out.
+    """
 
     ballot_num: Ballot
     first: Slot

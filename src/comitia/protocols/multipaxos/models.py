@@ -30,7 +30,9 @@ class Timeless(MultiPaxos):
         """Grant no lease."""
 
     def wait(self, out: Out, size: int = 0) -> None:
-        """Let this member try to lead at any moment, once."""
+        """Set the election timer, unless this member has already tried to lead.  The model checker
+        may fire it at any moment.
+        """
         if self.leader_ballot_num.round == 0:
             out.set_timer("patience", after=(1, 1))
 
@@ -41,12 +43,14 @@ class Timeless(MultiPaxos):
         """Begin no rounds."""
 
     def behind(self, wanted: Configuration) -> tuple[NodeId, ...]:
-        """Return no voter: members of this model do not report what they have performed."""
+        """Report no voter as lagging: members of this model do not report their progress."""
         return ()
 
 
 class Silent(Timeless):
-    """A member that never announces decisions; its peers cannot distinguish this from delay."""
+    """A member that never announces decisions.  This is legal behaviour, since to its peers the
+    announcements only seem delayed.
+    """
 
     def end_of_turn(self, out: Out) -> None:
         self.propose(out)
@@ -83,7 +87,9 @@ def agreement(acceptors: int = 3, crashes: int = 0) -> Model:
 
 
 def holes(acceptors: int = 3, commands: int = 2, crashes: int = 0) -> Model:
-    """n1 has proposed for several slots at once, and n2 takes over the unfinished ones."""
+    """Return a model in which a leader change can leave gaps in the log: n1 has proposed commands
+    for several slots at once, and n2 becomes leader while some are undecided.
+    """
     asked = tuple(Propose(b"1.%d" % number) for number in range(commands))
     return replace(
         _model(acceptors, crashes, slots=commands, commands=(commands, 0)),
@@ -111,8 +117,9 @@ def forgotten_pvalues(acceptors: int = 3, crashes: int = 1) -> Model:
 
 
 def reconfiguration(member: type[MultiPaxos] = Timeless, breaks: str = "") -> Model:
-    """n1 and n2 hand over to n3, with a WINDOW of 2: n1 has proposed the change for slot 1, and its
-    command for slot 2 is decided.
+    """Return a model of a membership change from n1 and n2 to n3 that takes effect two slots later
+    (WINDOW = 2).  At the start, n1 has proposed the change for slot 1, and a client's command is
+    decided for slot 2.
     """
     options = Options(reads="index", window=2, trailing_slots=0)
     change, command = Reconfigure(1, frozenset({3})), Propose(b"1")
@@ -173,8 +180,8 @@ def _model(
     commands: tuple[int, int],
     member: type[MultiPaxos] = Silent,
 ) -> Model:
-    """Return a model in which only n1 and n2 try to lead: n1 with a ballot of round 1, and n2 with
-    a ballot of round 2.
+    """Return a model in which only n1 and n2 try to lead, once each, and n2 has the higher
+    ballot.
     """
     voters = tuple(range(1, acceptors + 1))
     options = Options(reads="index", window=slots, trailing_slots=0)

@@ -73,8 +73,8 @@ class MultiPaxos(
             self.wait(out)  # this member has just become an acceptor, and there is no leader
 
     def on_progress(self, out: Out) -> None:
-        """Continue a leadership transfer or membership change after slots were performed or
-        promised.
+        """Try to advance a pending leadership transfer or membership change.  Called when commands
+        were executed or an acceptor has promised.
         """
         if self.transfer is not None and self.may_be_told(self.transfer):
             self.tell_to_take_over(self.transfer, out)

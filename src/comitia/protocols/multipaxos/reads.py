@@ -31,8 +31,8 @@ class Reads(Section):
     # The leader.
 
     def begin_lease(self, out: Out) -> None:
-        """For a new ballot, drop the lease and clear `settled`: no read is served until this leader
-        has performed all earlier decisions.
+        """Reset the read lease at the start of a new ballot.  The new leader serves no read until
+        it has executed all commands that earlier leaders may have decided (`settled`).
         """
         self.settled = False
         self.lease_given_up = False
@@ -50,16 +50,19 @@ class Reads(Section):
             self.lease_rounds = (*self.lease_rounds[: ROUNDS - 1], (self.round, out.now))
 
     def confirmed_round(self) -> int:
-        """Return the last heartbeat round that a majority of every configuration has answered."""
+        """Return the latest heartbeat round that a majority has answered.  During a membership
+        change, this takes a majority of each configuration.
+        """
         return min(map(self.round_of, self.configurations))
 
     def round_of(self, configuration: Configuration) -> int:
         return configuration.quorum.reached(lambda voter: self.heard.get(voter, 0))
 
     def on_round(self, out: Out, before: int = 0) -> None:
-        """Renew the lease and serve waiting reads after a replica has answered a later round.
+        """Called when a replica has answered a newer heartbeat round: renew the lease, and serve
+        the reads that a majority has now confirmed.
 
-        `before` is the last round that a majority had answered until now.
+        `before` is the latest round that a majority had answered before this reply.
         """
         confirmed = self.confirmed_round()
         if confirmed > before:
@@ -105,8 +108,8 @@ class Reads(Section):
             out.send(asker, ReadReply(question.lifetime, question.sequence, self.performed))
 
     def begin_wanted_round(self, out: Out) -> None:
-        """At the end of an event-loop turn, begin one heartbeat round if reads wait for a majority
-        to confirm this leader.
+        """At the end of an event-loop turn, start a round of heartbeats if reads are waiting for a
+        majority to confirm that this member still leads.
         """
         if not self.settled:
             self.settle(out)

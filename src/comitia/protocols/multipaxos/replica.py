@@ -42,7 +42,9 @@ class Performer(Section):
             self.perform(pvalue.command, out)
 
     def perform(self, command: Command, out: Out) -> None:
-        """Deliver `command`, the decision for slot_out, and advance slot_out."""
+        """Deliver `command` to the state machine as the decision for `slot_out`, the next slot to
+        execute, and advance `slot_out`.
+        """
         slot = self.slot_out
         self.slot_out += 1
         out.deliver(slot, command.value)
@@ -128,11 +130,11 @@ class Performer(Section):
         self.on_performed(out)
 
     def learn(self, pvalue: PValue, out: Out) -> None:
-        """Store and perform `pvalue`, which was decided in some ballot.
+        """Execute the decided command in `pvalue`, a (ballot, slot, command) triple, and store it
+        as accepted.
 
-        This is safe, since every higher ballot proposes the same command.  A pvalue that the
-        acceptor held from a higher ballot is equal, and one from a lower ballot does not
-        matter any more.
+        It replaces only a pvalue of a lower ballot, which no longer matters.  A pvalue of a higher
+        ballot stays: Paxos guarantees that it holds the same command.
         """
         held = self.pvalue_at(pvalue.slot)
         if held is None or held.ballot_num < pvalue.ballot_num:
@@ -142,7 +144,9 @@ class Performer(Section):
         self.perform(pvalue.command, out)
 
     def caught_up(self, out: Out) -> None:
-        """End the pending CatchUp, which was answered, and let a waiting scout continue."""
+        """Called when a request for missing decisions (CatchUp) was answered: cancel its timeout,
+        and resume phase 1 if that was waiting for them.
+        """
         self.catching_up = False
         out.cancel_timer("catch_up")
         if self.scouting:

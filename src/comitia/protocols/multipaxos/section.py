@@ -24,11 +24,15 @@ class Section(State, ABC):
 
     @abstractmethod
     def follow(self, src: NodeId, ballot_num: Ballot, out: Out) -> bool:
-        """Renew the lease of leader `src` and return True, unless a higher ballot is promised."""
+        """Accept `src` as the leader of `ballot_num`, renew its lease, and return True.  Return
+        False if a higher ballot was promised.
+        """
 
     @abstractmethod
     def accept(self, message: P2a) -> None:
-        """Store the proposals of this member's own leader."""
+        """As an acceptor, store the commands of a phase 2a message that this member has proposed as
+        leader.
+        """
 
     @abstractmethod
     def hear(self, leader: NodeId, out: Out) -> None:
@@ -42,7 +46,9 @@ class Section(State, ABC):
 
     @abstractmethod
     def perform(self, command: Command, out: Out) -> None:
-        """Deliver `command`, the decision for slot_out, and advance slot_out."""
+        """Deliver `command` to the state machine as the decision for `slot_out`, the next slot to
+        execute, and advance `slot_out`.
+        """
 
     @abstractmethod
     def learn_decided(self, src: NodeId, ballot_num: Ballot, decided: Slot, out: Out) -> None:
@@ -54,7 +60,9 @@ class Section(State, ABC):
 
     @abstractmethod
     def caught_up(self, out: Out) -> None:
-        """End the pending CatchUp, which was answered, and let a waiting scout continue."""
+        """Called when a request for missing decisions (CatchUp) was answered: cancel its timeout,
+        and resume phase 1 if that was waiting for them.
+        """
 
     # compaction.py
 
@@ -80,8 +88,8 @@ class Section(State, ABC):
 
     @abstractmethod
     def try_adopt(self, out: Out) -> None:
-        """Become leader if a majority has promised and all slots it reports as decided are
-        performed.
+        """Finish phase 1 and become leader, if a majority has promised and this member has executed
+        every slot that those acceptors report as decided.
         """
 
     # leader.py
@@ -100,7 +108,7 @@ class Section(State, ABC):
 
     @abstractmethod
     def begin_round(self, out: Out) -> None:
-        """Ask every replica whether it still follows this ballot."""
+        """Start a round of heartbeats, whose answers confirm that this member still leads."""
 
     @abstractmethod
     def performed_by_majority(self) -> Slot:
@@ -110,8 +118,8 @@ class Section(State, ABC):
 
     @abstractmethod
     def begin_lease(self, out: Out) -> None:
-        """For a new ballot, drop the lease and clear `settled`: no read is served until this leader
-        has performed all earlier decisions.
+        """Reset the read lease at the start of a new ballot.  The new leader serves no read until
+        it has executed all commands that earlier leaders may have decided (`settled`).
         """
 
     @abstractmethod
@@ -126,7 +134,9 @@ class Section(State, ABC):
 
     @abstractmethod
     def confirmed_round(self) -> int:
-        """Return the last heartbeat round that a majority of every configuration has answered."""
+        """Return the latest heartbeat round that a majority has answered.  During a membership
+        change, this takes a majority of each configuration.
+        """
 
     @abstractmethod
     def on_round(self, out: Out, before: int = 0) -> None:
@@ -136,8 +146,8 @@ class Section(State, ABC):
 
     @abstractmethod
     def confirm_questions(self, out: Out) -> None:
-        """As the new leader, handle the local reads that were waiting for the previous leader's
-        answer.
+        """After becoming leader, handle this member's own reads that were still waiting for a read
+        index from the previous leader.
         """
 
     @abstractmethod
@@ -156,7 +166,9 @@ class Section(State, ABC):
 
     @abstractmethod
     def end_reconfigure(self, waits: bool, reason: str, out: Out) -> None:
-        """Drop the pending membership change; `waits` is true if it has no slot yet."""
+        """Drop the pending membership change.  `waits` is true if it has not been assigned a log
+        slot yet; then the request is refused with `reason`.
+        """
 
     @abstractmethod
     def tell_heirs(self, out: Out) -> None:
@@ -178,6 +190,6 @@ class Section(State, ABC):
 
     @abstractmethod
     def on_progress(self, out: Out) -> None:
-        """Continue a leadership transfer or membership change after slots were performed or
-        promised.
+        """Try to advance a pending leadership transfer or membership change.  Called when commands
+        were executed or an acceptor has promised.
         """

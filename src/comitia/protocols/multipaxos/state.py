@@ -167,7 +167,7 @@ class State(Replica):
 
     @property
     def performed(self) -> Slot:
-        """The last slot performed: it and all before it are decided."""
+        """The last slot that this replica has executed.  All slots up to it are decided."""
         return self.slot_out - 1
 
     def config_at(self, slot: Slot) -> Configuration:
@@ -194,7 +194,9 @@ class State(Replica):
         return self.configurations if self.wanted is None else (*self.configurations, self.wanted)
 
     def may_lead(self) -> bool:
-        """Is this member an acceptor now, or about to become one?"""
+        """May this member lead?  It may if it is a voter in the current configuration, or in a
+        decided one that takes effect later.
+        """
         return any(self.id in c.voters for c in self.configurations)
 
     def pvalue_at(self, slot: Slot) -> PValue | None:

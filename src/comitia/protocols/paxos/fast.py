@@ -36,7 +36,9 @@ from comitia.quorums import Majority, QuorumSystem
 
 
 class FastPaxos(Node):
-    """A member in all roles of Fast Paxos; the first of the voters starts with a fast round."""
+    """A Fast Paxos member: proposer, coordinator, acceptor and learner in one process.  The first
+    of the voters coordinates the initial fast round.
+    """
 
     stable: ClassVar[tuple[str, ...]] = ("rnd", "vrnd", "vval", "crnd")
     rnd: Round
@@ -146,9 +148,11 @@ class FastPaxos(Node):
         out.set_timer("retry", after=patience(self.retry_ms, self.rnd.count))
 
     def propose(self, reports: frozenset[Vote], out: Out) -> None:
-        """Phase 2a of `crnd`: propose the value that may have been chosen before, if any.
+        """Phase 2a of this coordinator's round: if the phase 1 `reports` show a value that may have
+        been chosen, propose it.
 
-        Otherwise a fast round sends `Any`, and a classic round a value that was proposed.
+        Otherwise, in a fast round, let the acceptors vote for any proposer's value (the paper's
+        `Any`); in a classic round, pick one of the proposed values.
         """
         v = pick(reports, self.fast)
         if v is None and self.crnd.classic:  # any value is safe
@@ -170,7 +174,9 @@ class FastPaxos(Node):
             self.propose(cast, out)
 
     def collided(self, cast: frozenset[Vote]) -> bool:
-        """Have enough acceptors voted to show that fast round `crnd` can choose no value?"""
+        """Do the votes in `cast` show a collision: has a read quorum voted in this coordinator's
+        fast round, with the votes so split that no value can be chosen?
+        """
         heard = {acceptor for acceptor, _, _ in cast}
         return self.system.is_read_quorum(heard) and hopeless(self.crnd, cast, self.fast)
 

@@ -67,13 +67,15 @@ class Chosen(Invariant):
 
 
 class FastChosen(Invariant):
-    """Only a single value is chosen by votes of Fast Paxos, whether or not anybody learns it."""
+    """In Fast Paxos, at most one value ever gets the votes of a quorum in a round, whether or not
+    any learner notices.
+    """
 
     watch: ClassVar = ("vrnd",)
 
     def __init__(self, system: QuorumSystem, fast: QuorumSystem | None) -> None:
-        """`fast`: the quorums of fast rounds; by default those with the fewest votes
-        that are safe.
+        """`system` has the quorums of classic rounds, and `fast` those of fast rounds.  `fast`
+        defaults to the smallest quorums that are safe.
         """
         self.system = system
         self.fast = fast_majority(system) if fast is None else fast

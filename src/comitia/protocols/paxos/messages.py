@@ -62,9 +62,9 @@ class Chosen(Message):
 class Round(Record, order=True):
     """A round number of Fast Paxos.
 
-    Every coordinator owns pairs of adjacent rounds: the fast one, then the classic one that
-    recovers it.  No other coordinator's round lies between the two: coordinated recovery
-    rests on that.
+    Each fast round is directly followed by a classic round of the same coordinator, which resolves
+    a collision in the fast one.  The paper's coordinated recovery requires that no other round lies
+    between the two.
     """
 
     count: int

@@ -40,7 +40,9 @@ def synod(
     breaks: str = "",
     symmetric: bool = True,
 ) -> Model:
-    """Return a model of acceptors 1, 2, ... and further nodes that propose different values."""
+    """Return a model of single-decree Paxos, with the acceptors of `system` and `proposers`
+    separate nodes that each propose a different value.
+    """
     first = max(system) + 1
     ids = range(first, first + proposers)
 
@@ -104,7 +106,8 @@ def fast(
     coordinators: int = 1,
     member: type[FastPaxos] = VotesForItsCoordinator,
 ) -> Model:
-    """Two proposals race in a fast round; `fast_quorum` other than 0 replaces the safe size.
+    """Return a model in which proposals race in a fast round.  If `fast_quorum` is not 0, it
+    overrides the size of fast quorums, even with an unsafe one.
 
     The first of the `coordinators` begins with the fast round, the others with classic ones.
     """

@@ -48,7 +48,9 @@ def fast_constants(nodes: Mapping[int, Any]) -> dict[str, Any]:
 
 
 def round_number(rnd: Round) -> int:
-    """Return an even number for a fast round, and the next one for the round that recovers it."""
+    """Map `rnd` to an integer for the TLA+ specification: a fast round gets an even number, and the
+    classic round after it the next odd number.
+    """
     return rnd.count * 1000 + 2 * rnd.coordinator + rnd.classic
 
 

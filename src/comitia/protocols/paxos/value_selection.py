@@ -46,8 +46,8 @@ def chosen(votes: Iterable[Vote], system: QuorumSystem) -> Value | None:
 
 
 def _possible(k: Round, reports: frozenset[Vote], fast: QuorumSystem) -> list[Value]:
-    """Return the values that a fast quorum has voted for in round `k`, or still may,
-    given `reports`.
+    """Return the values that may be chosen in fast round `k`: those whose votes in `reports`,
+    together with the acceptors that have not reported, make a fast quorum.
     """
     silent = set(fast) - {acceptor for acceptor, _, _ in reports}
     by_value = _by_value(vote for vote in reports if vote[1] == k)

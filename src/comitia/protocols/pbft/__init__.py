@@ -75,7 +75,9 @@ def lie(
     keys: Keys | None = None,
     **options: object,
 ) -> Liar:
-    """Return a Byzantine replica that colludes with `liars`; see `byzantine_nodes.py`."""
+    """Return a Byzantine replica for simulations, which runs `attacks` in collusion with the
+    Byzantine replicas whose ids are in `liars`.
+    """
     chosen = Options(**options)  # type: ignore[arg-type]
     return make_liar(id, voters, keys or Symbolic(id), chosen, liars, seed, attacks)
 

@@ -53,7 +53,9 @@ def is_one_correct(ids: set[NodeId], members: tuple[NodeId, ...]) -> bool:
 
 
 class Authenticators(Section):
-    """Replaces signed proofs by matching messages from f + 1 replicas."""
+    """Lets replicas work with MACs instead of signatures.  A MAC proves nothing to a third party,
+    so a replica believes a claim when f + 1 replicas make it.
+    """
 
     # Which batches are committed.
 
@@ -81,10 +83,11 @@ class Authenticators(Section):
         self.execute_committed(out)
 
     def vote_again(self, to: NodeId, message: Status, out: Out) -> None:
-        """Resend this replica's votes to the stuck replica `to`, for the batches above the stable
-        checkpoint that `to` has not executed.
+        """Resend this replica's votes to the stalled replica `to`, for the batches after the stable
+        checkpoint that are executed here but not there.
 
-        Perhaps only this replica has executed them, so that `to` cannot get f + 1 reports.
+        `to` could also catch up from f + 1 matching reports of a batch, but fewer replicas than
+        that may have executed it.
         """
         for number, proposal in self.accepted.items():
             chosen = proposal.pre_prepare
@@ -103,13 +106,16 @@ class Authenticators(Section):
     # Batches that may change the members.
 
     def may_end(self, batch: Batch) -> bool:
-        """May `batch` be the last of its configuration, so that its COMMITs need signatures?"""
+        """Do the COMMITs for `batch` need signatures although replicas use MACs?  They do if it
+        contains a request for a membership change, and so may end the current configuration.
+        """
         return self.by_macs and any(request.operation.startswith(WISH) for request in batch)
 
     def commit_to(self, chosen: PrePrepare) -> Commit | None:
-        """Return this replica's COMMIT for a prepared batch.
+        """Return this replica's COMMIT for the prepared batch of the PRE-PREPARE `chosen`.
 
-        Returns None if the batch may end the configuration and earlier ones are not executed yet.
+        Returns None if the COMMIT must be held back: the batch may change the membership, and
+        earlier batches are not executed yet.
         """
         vote = Commit(chosen.view, chosen.sequence, chosen.digest, self.id)
         if not self.may_end(self.accepted[chosen.sequence].batch):
@@ -117,8 +123,8 @@ class Authenticators(Section):
         return self.shown(vote) if chosen.sequence <= self.executed.sequence + 1 else None
 
     def commit_next(self, out: Out) -> None:
-        """After a batch was executed, send the COMMIT for the next batch if it was held back
-        because that batch may end the configuration.
+        """Send the COMMIT for the next batch if it was held back.  With MACs, the COMMIT for a
+        batch that may change the membership waits until all earlier batches are executed.
         """
         proof = self.prepared.get(self.executed.sequence + 1) if self.by_macs else None
         if proof is None or not self.entered or proof.pre_prepare.view != self.view:
@@ -129,7 +135,9 @@ class Authenticators(Section):
     # Which checkpoints are stable.
 
     def hear_stable(self, src: NodeId, message: Status, out: Out) -> None:
-        """Record the stable checkpoint of `src`, and adopt one that f + 1 replicas have reached."""
+        """Record the stable checkpoint that `src` reports in its STATUS.  Treat a checkpoint as
+        stable here too once f + 1 other replicas report it or a later one.
+        """
         self.lows = self.lows.set(src, max(message.stable, self.lows.get(src, 0)))
         told = sorted((self.lows.get(id, 0) for id in self.others), reverse=True)
         if len(told) > self.faults:
@@ -146,12 +154,12 @@ class Authenticators(Section):
         return Stable((Checkpoint(sequence, b"", self.id),) if sequence else ())
 
     def forget_prepared(self) -> None:
-        """Forget the prepared batches up to the latest checkpoint that this replica and a quorum
-        report as stable.
+        """Discard the records of prepared batches up to the latest checkpoint that is stable both
+        here and at a quorum.
 
-        The next view continues from a checkpoint that f + 1 replicas call stable, and needs a
-        quorum that reports all batches prepared since (`view_change_macs.py`).  A replica that
-        forgot them at its own stable checkpoint could not be in that quorum.
+        A checkpoint that is stable only here is not enough.  The next view may start from an
+        earlier one, and then needs a quorum to report all batches prepared since
+        (`view_change_macs.py`).
         """
         told = sorted((self.low, *(self.lows.get(id, 0) for id in self.others)), reverse=True)
         kept = min(self.low, told[self.quorum - 1])
@@ -159,7 +167,9 @@ class Authenticators(Section):
             self.keep_from(kept)
 
     def keep_from(self, sequence: int) -> None:
-        """Keep the record of prepared and pre-prepared batches above `sequence`, and no others."""
+        """Discard the records of prepared and pre-prepared batches with sequence numbers up to
+        `sequence`.
+        """
         self.kept_from = sequence
         self.prepared = above(self.prepared, sequence)
         self.pre_prepared = above(self.pre_prepared, sequence)

@@ -145,18 +145,22 @@ class Liar(PbftReplica):
             out.send(src, self.signed(Commit(*place)))
 
     def other(self, batch: Batch) -> Batch:
-        """Return a batch that differs from `batch` but has only requests that clients have made."""
+        """Return `batch` shortened or reversed: a conflicting batch whose requests still have valid
+        client signatures.
+        """
         return batch[:-1] if self.below(2) or len(batch) < 2 else batch[::-1]
 
     def propose(self, chosen: PrePrepare, batch: Batch) -> Proposal:
-        """Return a proposal with the view and sequence number of `chosen`, but for `batch`
-        instead.
+        """Return a conflicting proposal: `batch` under the view and sequence number of the
+        PRE-PREPARE `chosen`.
         """
         return Proposal(self.signed(replace(chosen, digest=digest(batch))), batch)
 
 
 class Mouth(Out):
-    """A Byzantine node's output: it passes messages through the current attack."""
+    """The output interface (`Out`) of a Byzantine node.  The node's current attack may alter or
+    drop each message before it is sent.
+    """
 
     def __init__(self, liar: Liar, out: Out) -> None:
         self.liar, self.out = liar, out
@@ -204,8 +208,9 @@ class Mouth(Out):
 
 
 class Whisper(Mouth):
-    """The output of a twin: the second replica that a Byzantine node runs under its own identity.
-    The twin's messages reach only the twin itself and the members chosen by `Liar.is_deceived`.
+    """The output interface (`Out`) for the "twins" attack, in which a Byzantine node runs a second
+    replica under the same identity.  That replica's messages reach only itself and the members that
+    the attack deceives.
     """
 
     def send(self, to: NodeId, message: Message) -> None:
@@ -223,23 +228,23 @@ class Whisper(Mouth):
         self.out.cancel_timer(TWIN + timer)
 
     def send_snapshot(self, to: NodeId, message: Message) -> None:
-        """Do nothing: the second replica of a Byzantine node has no state machine and no
-        snapshots.
+        """Do nothing: the duplicate replica that a Byzantine node runs in the "twins" attack has no
+        snapshots to send.
         """
 
     def install(self, slot: Slot) -> None:
-        """Do nothing: the second replica of a Byzantine node has no state machine and no
-        snapshots.
+        """Do nothing: the duplicate replica that a Byzantine node runs in the "twins" attack has no
+        state machine to install a snapshot in.
         """
 
     def keep(self, slot: Slot) -> None:
-        """Do nothing: the second replica of a Byzantine node has no state machine and no
-        snapshots.
+        """Do nothing: the duplicate replica that a Byzantine node runs in the "twins" attack has no
+        state machine to take a snapshot of.
         """
 
     def deliver(self, slot: Slot, value: bytes) -> None:
-        """Do nothing: the second replica of a Byzantine node has no state machine and no
-        snapshots.
+        """Do nothing: the duplicate replica that a Byzantine node runs in the "twins" attack has no
+        state machine to deliver to.
         """
 
 
@@ -247,7 +252,7 @@ class Whisper(Mouth):
 
 
 def equivocate(liar: Liar, to: NodeId, message: Message) -> Said:
-    """a primary gives one part of the members another batch than the rest, and votes for both"""
+    """as primary, sends different batches to two groups of replicas, and votes for both"""
     if isinstance(message, Proposal) and liar.is_deceived(to):
         batch = message.batch[:-1]
         return (liar.propose(message.pre_prepare, batch),)
@@ -273,7 +278,7 @@ def silence(liar: Liar, to: NodeId, message: Message) -> Said:
 
 
 def choosy(liar: Liar, to: NodeId, message: Message) -> Said:
-    """talks to some members only"""
+    """drops all its messages to some of the correct replicas"""
     return () if liar.is_deceived(to) else (message,)
 
 
@@ -306,7 +311,7 @@ def forge(liar: Liar, to: NodeId, message: Message) -> Said:
 
 
 def recast(liar: Liar, to: NodeId, message: Message) -> Said:
-    """sends the PREPAREs of others as their COMMITs, signature and all"""
+    """resends other replicas' PREPAREs as COMMITs, keeping their signatures"""
     votes = [heard for heard in liar.heard if isinstance(heard, Prepare)]
     cast = [Commit(v.view, v.sequence, v.digest, v.replica, v.signature) for v in votes[-6:]]
     return (message, *cast)
@@ -326,7 +331,7 @@ def oversize(liar: Liar, to: NodeId, message: Message) -> Said:
 
 
 def jump(liar: Liar, to: NodeId, message: Message) -> Said:
-    """a primary leaves out sequence numbers, up to the end of the window and beyond"""
+    """as primary, skips sequence numbers, even beyond the high water mark"""
     if isinstance(message, Proposal):
         chosen = message.pre_prepare
         far = replace(chosen, sequence=chosen.sequence + liar.below(2 * liar.options.window))
@@ -345,7 +350,7 @@ def hide(liar: Liar, to: NodeId, message: Message) -> Said:
 
 
 def desert(liar: Liar, to: NodeId, message: Message) -> Said:
-    """lets a batch prepare at only one member, if it can, and denies it in view changes"""
+    """tries to let only one correct replica prepare a batch, then hides it in view changes"""
     honest = [member for member in liar.members if member not in liar.liars]
     # with the PREPAREs of the other Byzantine nodes
     enough = honest[: liar.quorum - len(liar.liars)]
@@ -357,7 +362,7 @@ def desert(liar: Liar, to: NodeId, message: Message) -> Said:
 
 
 def fabricate(liar: Liar, to: NodeId, message: Message) -> Said:
-    """changes views with fabricated proofs: too few votes, duplicates, or another batch"""
+    """sends view change messages with forged proofs: too few votes, duplicates, a wrong batch"""
     if isinstance(message, ViewChange) and message.prepared:
         at = liar.below(len(message.prepared))
         proof = message.prepared[at]
@@ -378,7 +383,7 @@ def fabricate(liar: Liar, to: NodeId, message: Message) -> Said:
 
 
 def outdate(liar: Liar, to: NodeId, message: Message) -> Said:
-    """begins views with the VIEW-CHANGEs of too few, or of older views"""
+    """sends NEW-VIEW with too few VIEW-CHANGEs, or with those of older views"""
     if isinstance(message, NewView):
         old = tuple(heard for heard in liar.heard if isinstance(heard, ViewChange))
         fewer = message.view_changes[: liar.faults + 1]
@@ -388,7 +393,7 @@ def outdate(liar: Liar, to: NodeId, message: Message) -> Said:
 
 
 def misstate(liar: Liar, to: NodeId, message: Message) -> Said:
-    """reports false checkpoints, and sends false batches and states to lagging replicas"""
+    """lies about its checkpoints, and sends lagging replicas wrong batches and snapshot metadata"""
     if isinstance(message, Checkpoint):
         return (liar.signed(replace(message, digest=digest(liar.seed))),)
     if isinstance(message, Stable) and message.proof:
@@ -439,7 +444,7 @@ def twins(liar: Liar, to: NodeId, message: Message) -> Said:
 
 
 def mutate(liar: Liar, to: NodeId, message: Message) -> Said:
-    """shifts views or sequence numbers by one, and duplicates or drops messages"""
+    """alters view or sequence numbers by one, and duplicates or drops messages"""
     chance = liar.below(6)
     if chance < 2:
         return (message,) * chance * 2

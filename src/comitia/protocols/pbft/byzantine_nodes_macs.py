@@ -19,7 +19,9 @@ if TYPE_CHECKING:
 
 
 def hiding(liar: Liar, message: Message) -> Message:
-    """Return `message` without some of its prepared batches, different ones each time."""
+    """Return the VIEW-CHANGE or NEW-VIEW `message` with some of its batches left out, to hide that
+    they were prepared.  Other messages are returned unchanged.
+    """
     if isinstance(message, UnsignedViewChange):
         kept = message.prepared[: liar.below(len(message.prepared) + 1)]
         return replace(message, prepared=kept, pre_prepared=())
@@ -55,7 +57,9 @@ def fabricated(liar: Liar, message: Message) -> Message:
 
 
 def outdated(liar: Liar, message: Message) -> Message:
-    """Return NEW-VIEW with too few VIEW-CHANGEs, as if nothing had prepared."""
+    """If `message` is a NEW-VIEW, return a forged copy with too few VIEW-CHANGEs and no
+    PRE-PREPAREs.  Other messages are returned unchanged.
+    """
     if isinstance(message, UnsignedNewView):
         fewer = message.view_changes[: liar.faults + 1]
         return replace(message, view_changes=fewer, pre_prepares=())

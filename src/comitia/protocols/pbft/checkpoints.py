@@ -27,8 +27,8 @@ class Checkpoints(Section):
             self.begin_configuration(out)
 
     def hand_over(self, committed: Committed, out: Out) -> None:
-        """Deliver the batch's new operations to the state machine, and answer the reads ordered in
-        it.
+        """Deliver the operations of a committed batch to the state machine, skipping duplicates.
+        Answer the reads that waited for this batch, and take a checkpoint if one is due.
         """
         slot = self.executed.slot
         executed, new = execute(self.executed, committed.batch)
@@ -55,11 +55,12 @@ class Checkpoints(Section):
         return due or self.has_ended
 
     def keep_state(self, out: Out) -> None:
-        """Ask the runtime (`Host`) for a snapshot if enough bytes were executed since the last one,
-        or if a configuration has ended, since new members then need one.
+        """At a checkpoint, ask the runtime (`Host`) for a snapshot if one is due: when enough bytes
+        were executed since the last one, or when the membership has changed, since new members need
+        one.
 
-        The other replicas do so at the same checkpoint, since the executed batches determine it.
-        `snapshot_schedule.py` handles replicas that are still writing an earlier snapshot.
+        This depends only on the executed batches, so it is due at the same checkpoint on all
+        replicas.  A replica that writes too slowly skips some snapshots (`snapshot_schedule.py`).
         """
         if not self.pass_moment():
             return
@@ -72,8 +73,9 @@ class Checkpoints(Section):
             out.keep(now.slot)
 
     def pass_moment(self) -> bool:
-        """Return whether a snapshot is due at this checkpoint; if so, record the checkpoint in the
-        snapshot schedule (`moments`).
+        """If a snapshot is due at the checkpoint just reached, record that in the snapshot schedule
+        and return True.  One is due after `snapshot_bytes` of batches, and after a membership
+        change.
         """
         now = self.executed
         large = now.weight >= self.options.snapshot_bytes or self.has_ended
@@ -106,8 +108,8 @@ class Checkpoints(Section):
         self.resumed = None
 
     def answer_asked(self, timestamp: int, slot: int, out: Out) -> None:
-        """Answer the reads that waited for this replica's empty request with `timestamp` to be
-        executed: they may be served at `slot`.
+        """Answer waiting reads with the read index `slot`.  This replica orders reads by submitting
+        a no-op request, and the one with `timestamp` has now been executed.
         """
         for asked, question in self.asked:
             if asked == timestamp:

@@ -19,19 +19,23 @@ from comitia.protocols.pbft.state import VIEWS
 
 
 class Successions(Section):
-    """Proves which configuration follows which."""
+    """Collects and verifies signed proofs of membership changes, from which a replica that missed
+    some can learn the current members.
+    """
 
     @property
     def is_proved(self) -> bool:
-        """Does this replica hold the signatures that prove its current configuration to a replica
-        that knows only the previous configuration?
+        """Can this replica prove the last membership change to others?  That takes the signatures
+        of f + 1 members of the previous configuration.  Also true if it knows no previous
+        configuration.
         """
         return len(self.lineage) >= self.configuration.epoch or self.former is None
 
     @property
     def believed(self) -> tuple[tuple[tuple[NodeId, ...], Keys], ...]:
-        """The configurations from whose members this replica trusts f + 1 matching votes, each as
-        (members, keys): its current one, and the latest proved one if that is newer.
+        """The configurations whose members this replica believes when f + 1 of them agree, each as
+        (members, public keys).  These are its current configuration and, if it has the proof of a
+        newer one, the newest.
         """
         present = self.members, self.keys
         if len(self.lineage) <= self.configuration.epoch:

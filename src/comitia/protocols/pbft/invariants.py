@@ -10,8 +10,8 @@ from comitia.protocols.pbft.messages import Digest, Executed
 
 
 class ViewsNeverGoBack(Invariant):
-    """Section 4.4: a correct replica that left a view never returns to it.  After losing its disk,
-    it does not even return to the view that it was in.
+    """Section 4.4: a correct replica never returns to a view that it has left.  After losing its
+    disk, it enters only views later than its last one.
     """
 
     watch: ClassVar = ("view", "entered")
@@ -38,8 +38,8 @@ class ViewsNeverGoBack(Invariant):
 
 
 class OnePreparedAView(Invariant):
-    """Section 4.2: where prepared(m, v, n) is true at a correct replica, prepared(m', v, n) is
-    true at none.
+    """Section 4.2: correct replicas never prepare two different batches with the same view and
+    sequence number.
     """
 
     watch: ClassVar = ("prepared",)
@@ -98,9 +98,11 @@ class StatesAgree(Invariant):
         self.reached: Map[NodeId, int] = Map()
 
     def on_restart(self, node: Any) -> None:
-        """Forget states that only the crashed replica had reached: no other relies on them.
+        """After `node` has crashed, forget the states recorded for sequence numbers that no replica
+        has executed any more.  No other replica relies on them.
 
-        `ExecutedAgree` still remembers its deliveries.
+        The invariant `ExecutedAgree` still checks the operations that `node` delivered before the
+        crash.
         """
         before = self.reached.get(node.id, 0)
         self.reached = self.reached.set(node.id, node.executed.sequence)

@@ -45,7 +45,9 @@ class Keys(Protocol):
         """Did `signer` sign `statement`?"""
 
     def knowing(self, public: Iterable[tuple[NodeId, bytes]]) -> Keys:
-        """Return these keys with the `public` keys in place of those known for the same owners."""
+        """Return a copy with the public keys in `public` added.  Each replaces any key already
+        known for the same owner.
+        """
 
     def public_of(self, member: NodeId) -> bytes | None:
         """Return the public key of `member`, if it is known."""

@@ -42,8 +42,8 @@ class Rejoining(Section):
     """Lets a replica that has lost its disk take part again, with the help of the others."""
 
     def may_enter(self, view: int) -> bool:
-        """May this replica enter `view`?  After losing its disk, it may only if `view` is later
-        than every view that it can have voted in or left before.
+        """May this replica enter `view`?  Normally yes.  After losing its disk, it may enter only a
+        view later than any that it could have taken part in before.
         """
         if not self.forgotten:
             return True
@@ -51,11 +51,11 @@ class Rejoining(Section):
         return len(told) >= self.quorum and view > told[self.quorum - 1]
 
     def hear_of_view(self, src: NodeId, message: Status, out: Out) -> None:
-        """Start a view change if `src` is up to date but cannot take part in the current view.  If
-        this replica has lost its own disk, only record the view that `src` reports.
+        """Handle the view in a STATUS from `src`.  Start a view change if `src` has caught up but
+        is locked out of the current view, because it lost its disk or left the view on its own.
+        Otherwise one more crash would stall the cluster until the replicas found a common view.
 
-        `src` cannot take part if it has lost its disk, or is the only one to have left this view.
-        While it is out, the next crash would stop the others until they had found a common view.
+        If this replica has lost its own disk, it only records the reported view.
         """
         if self.forgotten:
             if not message.forgotten and src not in self.views_told:
@@ -71,7 +71,9 @@ class Rejoining(Section):
             self.start_view_change(self.view + 1, out)
 
     def remember(self) -> None:
-        """End the recovery from a lost disk once the new view's batches have prepared here."""
+        """End the recovery from a lost disk, if this replica has prepared and executed all batches
+        that the current view's NEW-VIEW carried over.
+        """
         if not self.forgotten or not self.entered or self.new_view is None:
             return
         first = self.start_of(self.new_view)

@@ -64,7 +64,9 @@ class Membership(Section):
     # These results follow from the executed batches, so they are equal on all replicas.
 
     def with_wishes(self, executed: Executed, new: tuple[ClientRequest, ...]) -> Executed:
-        """Return `executed` after applying the membership requests (wishes) among `new`."""
+        """Return the state `executed`, updated with the requests for membership changes among the
+        newly executed requests `new`.  A change takes effect once f + 1 members have requested it.
+        """
         for request in new:
             wish, now = wish_in(request.operation), executed.configuration
             if wish is None or wish.epoch != now.epoch:
@@ -122,7 +124,9 @@ class Membership(Section):
     # The progress of members and guests.
 
     def hear_of_member(self, src: NodeId, message: Status, out: Out) -> None:
-        """Record the progress that `src` reports, whether or not it is a member."""
+        """Record the progress in a STATUS from `src`, which may be a member or a replica that is
+        about to join.
+        """
         self.send_lineage(src, message, out)
         if self.is_current(message.view) and src in self.members:
             self.begun |= {src}
@@ -131,8 +135,8 @@ class Membership(Section):
             self.guests = self.guests.set(src, message.executed)
 
     def cold(self, members: tuple[NodeId, ...]) -> tuple[NodeId, ...]:
-        """Return those of `members` that are not in the cluster yet, and have either not reported
-        their progress or lag by more than a window.
+        """Return the joining replicas among `members` that have not caught up: they have not
+        reported their progress, or lag by more than `options.window` batches.
         """
         warm = self.executed.sequence - self.options.window
         newcomers = [id for id in members if id not in self.members]
@@ -164,8 +168,9 @@ class Membership(Section):
             out.set_timer("members", after=(PATIENCE_MS, PATIENCE_MS))
 
     def see_change_through(self, out: Out) -> None:
-        """At the end of an event-loop turn, advance the membership change that the operator
-        requested.
+        """At the end of an event-loop turn, advance the operator's pending membership change:
+        submit it once the new replicas have caught up, and answer the operator once it has
+        succeeded or failed.
         """
         request = self.reconfigure
         if request is None:
@@ -195,7 +200,9 @@ class Membership(Section):
         self.ask_for(operation_of(wish))
 
     def has_wished(self, wish: Wish) -> bool:
-        """Is `wish` this member's latest executed request for a membership change?"""
+        """Is `wish` the membership change that this member has most recently requested, according
+        to the executed log?
+        """
         return dict(self.configuration.wishes).get(self.id) == digest(wish)
 
     def end_change(self, out: Out) -> None:

@@ -30,9 +30,10 @@ def digest(value: object) -> Digest:
 
 
 class ClientRequest(Message):
-    """REQUEST: client c asks, in its request number t, to execute an operation.
+    """REQUEST: `client` asks to execute `operation`; `timestamp` numbers the client's requests.
 
-    An empty operation only takes a position in the order; reads wait for it.
+    An empty operation is a no-op.  A replica submits one to order its reads after all earlier
+    writes.
     """
 
     client: NodeId
@@ -90,7 +91,9 @@ class Proposal(Message):
 
 
 class Prepare(Message):
-    """PREPARE: the sender has accepted this PRE-PREPARE, and will accept no other for (v, n)."""
+    """PREPARE: the sender has accepted the batch with `digest` at this view and sequence number,
+    and will accept no other batch there.
+    """
 
     view: int
     sequence: int
@@ -100,7 +103,9 @@ class Prepare(Message):
 
 
 class Commit(Message):
-    """COMMIT: the sender has the proof that a quorum accepted this PRE-PREPARE."""
+    """COMMIT: the sender has seen a quorum accept the batch with `digest` at this view and sequence
+    number.
+    """
 
     view: int
     sequence: int
@@ -110,7 +115,9 @@ class Commit(Message):
 
 
 class Prepared(Record):
-    """A prepared certificate: the proof of the predicate prepared(m, v, n)."""
+    """A prepared certificate: a batch with its PRE-PREPARE and the matching PREPAREs, which
+    together show that a quorum accepted it (the paper's prepared(m, v, n)).
+    """
 
     pre_prepare: PrePrepare
     batch: Batch
@@ -216,9 +223,10 @@ class State(Message):
 
 
 class Wish(Record):
-    """A member's request to replace configuration number `epoch` by one with these `members`.
+    """A member's request to change the membership to `members`.  `epoch` is the number of the
+    configuration to be replaced.
 
-    With no `members`, it withdraws that member's earlier request.
+    If `members` is empty, it withdraws the member's earlier request.
     """
 
     epoch: int
@@ -228,7 +236,9 @@ class Wish(Record):
 
 
 class Succession(Message):
-    """A signed statement that `configuration` follows the one in which the sender was a member."""
+    """A member's signed statement that `configuration` is the result of a membership change.  The
+    signer belongs to the configuration before that change.
+    """
 
     configuration: Configuration
     replica: NodeId
@@ -236,7 +246,9 @@ class Succession(Message):
 
 
 class Lineage(Message):
-    """The proof of all configurations so far: matching SUCCESSIONs of f + 1 for each change."""
+    """The proofs of all membership changes so far.  Each proof consists of matching `Succession`
+    messages, signed by f + 1 members of the configuration before the change.
+    """
 
     successions: tuple[tuple[Succession, ...], ...]
 
@@ -296,7 +308,9 @@ class ViewChangeAck(Message):
 
 
 class UnsignedNewView(Message):
-    """NEW-VIEW: acknowledged VIEW-CHANGEs, and the PRE-PREPAREs that follow from them."""
+    """NEW-VIEW for replicas that use MACs: the VIEW-CHANGEs that enough replicas have acknowledged,
+    and the PRE-PREPAREs that the new primary derives from them.
+    """
 
     view: int
     start: int
@@ -339,7 +353,7 @@ class Status(Message):
 
 
 class CatchUp(Message):
-    """Batches that the receiver has not executed, in order, each with its proof."""
+    """Committed batches for a lagging replica, in order, each with its commit certificate."""
 
     committed: tuple[Committed, ...]
 

@@ -55,13 +55,15 @@ class Bounded(PbftReplica):
         self.start_view_change(self.view + 1, out)
 
     def be_patient(self, out: Out) -> None:
-        """Set no timer: the model decides when a replica times out."""
+        """Set no view change timer: the model decides when a replica times out."""
 
     def suspect(self, member: NodeId, lie: str) -> None:
         """Record nothing: suspicions are for operators and do not affect the replica."""
 
     def execute_tentatively(self, out: Out) -> None:
-        """Execute nothing early: that does not affect the protocol's state."""
+        """Skip tentative execution, which does not affect the protocol state that the model
+        checks.
+        """
 
 
 class Impatient(Bounded):
@@ -71,9 +73,10 @@ class Impatient(Bounded):
 
 
 class Remaining(Bounded):
-    """A replica that stays through a membership change.
+    """A replica that remains a member in the model of a membership change.
 
-    n2 and n3 send only to each other, and n4 receives only from the Byzantine node.
+    To keep the model small, n2 and n3 send only to each other, and n4 receives only from the
+    Byzantine node.
     """
 
     @property
@@ -92,7 +95,7 @@ class Traitor(Bounded):
         self.script = script
 
     def on_message(self, src: NodeId, message: Message, out: Out) -> None:
-        """Ignore the message: a Byzantine node need not react to it."""
+        """Ignore the message: this Byzantine node only sends a fixed list of messages."""
 
     def on_start(self, out: Out) -> None:
         for to, message in self.script:
@@ -104,7 +107,9 @@ def _signer(id: NodeId) -> PbftReplica:
 
 
 def normal(replica: type[Bounded] = Bounded) -> Model:
-    """The primary gives one sequence number to two batches, and votes for both."""
+    """Return a model of the normal case with an equivocating primary: it assigns one sequence
+    number to two batches, and votes for both.
+    """
     liar = _signer(1)
     script: list[tuple[NodeId, Message]] = []
     for number, operation in enumerate((b"a", b"b"), 1):
@@ -123,9 +128,10 @@ def _executed(nodes: Nodes) -> bool:
 
 
 def view_change(replica: type[Bounded] = Impatient) -> Model:
-    """n1 has executed a request in view 0 with the help of n4, and died.
+    """Return a model of a view change after the primary n1 has executed a request and crashed.
 
-    Now n4 claims that no batch has prepared, and votes for any other one in its place.
+    The Byzantine n4 voted for that request, but now claims that no batch was prepared, and also
+    votes for a different batch at the same sequence number.
     """
     liar = _signer(4)
     first = (_signer(1).signed(ClientRequest(1, 1, b"x")),)
@@ -161,8 +167,11 @@ def view_change(replica: type[Bounded] = Impatient) -> Model:
 
 
 def acknowledged(replica: type[Bounded] = Impatient, hides: bool = False) -> Model:
-    """The model `view_change` without signatures. n4 vouches for n3's messages and reports that it
-    accepted the batch that n1 executed.  If it `hides` this, the next view must not begin.
+    """Return a model of a view change with MACs, after the primary n1 has executed a batch and
+    crashed.
+
+    The Byzantine n4 acknowledges the VIEW-CHANGE of n3, and reports that it accepted that batch.
+    With `hides` it omits this report, and then the next view must not begin.
     """
     first = (_signer(1).signed(ClientRequest(1, 1, b"x")),)
     other = (_signer(4).signed(ClientRequest(4, 1, b"y")),)
@@ -217,8 +226,9 @@ def _succeeded(nodes: Nodes) -> bool:
 
 
 def succession(replica: type[Bounded] = Remaining) -> Model:
-    """n2 and n3 remove their primary n1, which gets a batch committed after the end of its
-    configuration: n2 and n3, a quorum of the remaining members, voted for that batch as well.
+    """Return a model in which n2 and n3 remove the Byzantine primary n1 from the cluster.  n1 has
+    also collected their votes for a batch after the membership change.  That batch is void,
+    although n2 and n3 are a quorum of the new configuration.
     """
     liar = _signer(1)
     wish = operation_of(Wish(0, (2, 3, 4)))

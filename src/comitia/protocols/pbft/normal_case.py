@@ -60,20 +60,22 @@ class NormalCase(Section):
             self.check(self.last, out)
 
     def lacks_checkpoint(self) -> bool:
-        """Must null requests force a checkpoint, to make room in the window for a large batch?
+        """Should the primary propose null requests to reach the next checkpoint?  Asked when a
+        large batch does not fit until a checkpoint frees log space.
 
-        No checkpoint comes by itself if too little was executed since the last one and no batch is
-        in flight.  Then null requests fill the sequence numbers up to the next checkpoint.
+        If too little was executed since the last checkpoint and no batch is in flight, the next one
+        would otherwise never come.
         """
         if self.last % self.options.checkpoint_every == 0 or not self.executed.unchecked:
             return False
         return self.last == self.executed.sequence or not self.accepted[self.last].batch
 
     def may_order(self) -> bool:
-        """May the primary order another batch?  It uses only the lower half of the window between
-        the water marks (section 4.3).
+        """May the primary propose another batch?  It limits the batches in flight, and uses only
+        the lower half of the sequence numbers between the water marks (section 4.3).
 
-        Other replicas may have a lower water mark h, and would drop batches above their window.
+        The upper half is a margin for backups whose water marks lag: they drop batches above their
+        high water mark.
         """
         under_way = self.last - self.executed.sequence
         room = self.last < self.low + self.options.window // 2
@@ -92,7 +94,9 @@ class NormalCase(Section):
 
     @received(Proposal)
     def on_pre_prepare(self, src: NodeId, message: Proposal, out: Out) -> None:
-        """Accept one PRE-PREPARE for each (v, n), and send PREPARE."""
+        """Accept a valid PRE-PREPARE and send PREPARE, unless one was already accepted for this
+        view and sequence number.
+        """
         chosen = message.pre_prepare
         if (
             self.entered
@@ -151,11 +155,12 @@ class NormalCase(Section):
     def counted(
         self, votes: Map[int, Map[NodeId, V]], src: NodeId, vote: V, late: bool
     ) -> Map[int, Map[NodeId, V]]:
-        """Return `votes` with `vote` added, even if it overtook its PRE-PREPARE or NEW-VIEW.
+        """Return `votes` with `vote` added if it is valid, even if its PRE-PREPARE or NEW-VIEW has
+        not arrived yet.
 
-        For each sequence number one vote per member is kept, whatever a Byzantine node sends.  A
-        `late` vote arrives when there are enough already: it can only show that its sender
-        equivocates.
+        At most one vote is kept per member and sequence number, whatever a Byzantine node sends.
+        `late` means that there are enough votes already; then `vote` is only checked for
+        equivocation.
         """
         there = votes.get(vote.sequence, Map())
         known = there.get(vote.replica)
@@ -180,7 +185,9 @@ class NormalCase(Section):
         )
 
     def check(self, sequence: int, out: Out) -> None:
-        """Send COMMIT once prepared(m, v, n) holds, and execute once committed-local does."""
+        """Count the votes for the batch at `sequence`.  Send COMMIT once it is prepared, and
+        execute it, in order, once a quorum has sent COMMITs (the paper's committed-local).
+        """
         proposal = self.accepted.get(sequence)
         if proposal is None or not self.entered:
             return

@@ -56,15 +56,17 @@ class Proofs(State):
         return all(self.is_awaited(request) or self.is_signed(request) for request in batch)
 
     def is_awaited(self, request: ClientRequest) -> bool:
-        """Is this exact request already waiting here, so that its signature was checked?"""
+        """Is an identical request already waiting for execution here?  If so, its signature need
+        not be verified again.
+        """
         _, known = self.waiting.get((request.client, request.timestamp), (0, None))
         return known == request
 
     def is_prepared(self, proof: Prepared) -> bool:
-        """Section 4.2: does `proof` hold the primary's PRE-PREPARE and PREPAREs of *backups*?
+        """Is `proof` a valid prepared certificate: the primary's PRE-PREPARE and matching PREPAREs
+        of backups, which together make a quorum (section 4.2)?
 
-        Together they are a quorum.  The PRE-PREPARE is the primary's vote: a PREPARE from it would
-        count it twice.
+        A PREPARE from the primary is invalid, since its PRE-PREPARE already counts as its vote.
         """
         chosen, prepares = proof.pre_prepare, proof.prepares
         primary = self.primary_of(chosen.view)
@@ -88,11 +90,15 @@ class Proofs(State):
         )
 
     def is_stable(self, stable: Stable) -> bool:
-        """Section 4.3: does a quorum have the same state after that sequence number?"""
+        """Is `stable` a valid proof of a stable checkpoint: matching, signed CHECKPOINTs of a
+        quorum (section 4.3)?  The initial state needs no proof.
+        """
         return not stable.proof or self.are_votes(stable.proof, self.quorum)
 
     def is_view_change(self, message: ViewChange) -> bool:
-        """Section 4.4: does `message` prove all its claims?"""
+        """Is this VIEW-CHANGE signed, with valid proofs of its stable checkpoint and of every
+        prepared batch (section 4.4)?
+        """
         low = self.height(message.stable)
         sequences = [proof.pre_prepare.sequence for proof in message.prepared]
         return (

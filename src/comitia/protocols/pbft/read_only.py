@@ -28,7 +28,9 @@ OTHERS = "the members are others than the client knows"
 
 
 class ReadOnlyRequests(Section):
-    """Answers reads without asking other replicas."""
+    """Handles a client's read-only request locally, without ordering it.  The client compares the
+    answers of a quorum.
+    """
 
     @property
     def known(self) -> int:
@@ -46,7 +48,9 @@ class ReadOnlyRequests(Section):
             self.looks += ((self.known, request),)
 
     def answer_read_only(self, out: Out) -> None:
-        """At the end of an event-loop turn, answer the reads whose batches are now executed."""
+        """At the end of an event-loop turn, answer each read-only request for which this replica
+        has now executed all batches that were prepared when the request arrived.
+        """
         if not self.looks:
             return
         now, waiting = self.executed, []

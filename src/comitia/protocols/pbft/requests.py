@@ -66,7 +66,9 @@ class Requests(Section):
         self.wait_for(request)
 
     def on_read(self, request: Read, out: Out) -> None:
-        """Order a read like any request: neither a single replica nor its clock can be trusted."""
+        """Queue a read until a no-op request has gone through consensus.  No single replica or
+        clock is trusted, so there is no shortcut by a lease.
+        """
         if self.id not in self.members:
             out.refuse(request, "this replica is no member")
         elif self.forgotten:
@@ -78,8 +80,8 @@ class Requests(Section):
             self.question_due = True
 
     def send_requests(self, out: Out) -> None:
-        """At the end of an event-loop turn, send this replica's new requests to the others.  If
-        reads wait, add one empty request, which gives them a position in the order.
+        """At the end of an event-loop turn, broadcast this replica's new client requests.  If reads
+        are waiting, add one no-op request; they are served when it is executed.
         """
         if self.question_due and not self.is_full:
             self.question_due = False
@@ -157,10 +159,11 @@ class Requests(Section):
         return after, after
 
     def be_patient(self, out: Out) -> None:
-        """Run the view change timer for the request that has waited longest, and for no other.
+        """Start the view change timer for the oldest waiting request, unless it already runs for a
+        request that still waits.
 
-        If every executed request restarted the timer, a primary could serve some clients and never
-        the others.
+        Executing other requests does not restart the timer.  Otherwise a faulty primary could
+        starve some clients while it serves the rest.
         """
         if not self.entered:
             return

@@ -100,11 +100,15 @@ class CatchingUp(Section):
         return self.ticks % self.beats(weight) == 0
 
     def is_overdue(self, arrival: int, weight: int) -> bool:
-        """Should the request with arrival number `arrival` and `weight` bytes be resent now?"""
+        """Has a client request waited long enough to be resent now?  `arrival` is its position in
+        the order of arrival, and `weight` its size in bytes; larger requests wait longer.
+        """
         return self.is_time(weight) and arrival <= self.arrived[self.beats(weight) - 1]
 
     def tell_again(self, out: Out) -> None:
-        """Repeat the VIEW-CHANGE, which may be large, after one tick, two, four, and so on."""
+        """Resend this replica's VIEW-CHANGE with exponential backoff, since it may be large.
+        Called on each tick of the status timer.
+        """
         self.waits += 1
         carried = 0 if self.told is None else carried_by([self.told])
         if self.waits >= max(1 << min(self.tellings, 6) >> 1, self.beats(carried)):
@@ -131,12 +135,12 @@ class CatchingUp(Section):
                 self.send_commit(chosen, out)
 
     def remind(self, out: Out) -> None:
-        """Section 4.1: resend overdue requests.  This replica's own go to all replicas; those of
-        other clients are forwarded to the primary.
+        """Section 4.1: resend client requests that have waited too long.  Those that this replica
+        made go to all replicas; the others are forwarded to the primary.
 
-        A request is forwarded even if it came from the primary, because a Byzantine client may have
-        sent it to only some replicas.  Own requests go to all because a replica that alone has left
-        the view has no primary, while the others continue.
+        Even a request that came from the primary is forwarded, because a Byzantine client may have
+        sent it to only some replicas.  This replica's own requests go to all, because it may have
+        left the view on its own, and then has no primary while the others continue.
         """
         passes_on, told = self.entered and not self.is_primary, 0
         for arrival, request in sorted(self.waiting.values(), key=lambda item: item[0]):
@@ -162,7 +166,9 @@ class CatchingUp(Section):
             self.send_executed(src, message, message.executed > before, out)
 
     def tell_where_we_are(self, src: NodeId, message: Status, out: Out) -> None:
-        """Send `src` what it has missed of this view, and the proof of the stable checkpoint."""
+        """Answer a STATUS from `src` with what it lacks: the proof of the stable checkpoint, the
+        current NEW-VIEW and, with MACs, this replica's votes.
+        """
         if src in self.members and self.id in self.members:
             self.hear_of_view(src, message, out)
             if self.by_macs:
@@ -193,8 +199,8 @@ class CatchingUp(Section):
 
     @received(CatchUp)
     def on_catch_up(self, src: NodeId, message: CatchUp, out: Out) -> None:
-        """Execute the batches that follow the last one executed here; their proofs hold
-        in every view.
+        """Catch up by executing the committed batches that another replica has sent.  A commit
+        certificate is valid whichever view this replica is in.
         """
         before = self.executed.sequence
         if self.by_macs:

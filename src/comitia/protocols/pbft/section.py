@@ -35,10 +35,10 @@ class Section(Proofs, ABC):
 
     @abstractmethod
     def begin_life(self, lives: int = 1) -> None:
-        """At a start, advance the restart counter by `lives`, so that this replica's requests get
-        later timestamps than ever before.
+        """Advance the restart counter by `lives`, so that the timestamps of this replica's requests
+        exceed all that it used before.
 
-        After a lost disk `lives` is more than 1, to cover starts that are no longer on record.
+        After a lost disk, `lives` is more than 1, to skip the restarts whose record was lost.
         """
 
     @abstractmethod
@@ -53,8 +53,8 @@ class Section(Proofs, ABC):
 
     @abstractmethod
     def patience(self, weight: int = 0) -> tuple[int, int]:
-        """Return how long to wait for a request, or for a view to begin, with this
-        `weight` in bytes.
+        """Return the timeout range for a request or a view change.  It grows with `weight`, the
+        number of bytes in flight.
         """
 
     @abstractmethod
@@ -71,7 +71,9 @@ class Section(Proofs, ABC):
 
     @abstractmethod
     def send_commit(self, chosen: PrePrepare, out: Out) -> None:
-        """The batch that the primary has chosen has prepared here: send COMMIT."""
+        """Send COMMIT for the batch of the PRE-PREPARE `chosen`, which is now prepared at this
+        replica.
+        """
 
     @abstractmethod
     def check(self, sequence: int, out: Out) -> None:
@@ -101,8 +103,8 @@ class Section(Proofs, ABC):
 
     @abstractmethod
     def answer_asked(self, timestamp: int, slot: int, out: Out) -> None:
-        """Answer the reads that waited for this replica's empty request with `timestamp` to be
-        executed: they may be served at `slot`.
+        """Answer waiting reads with the read index `slot`.  This replica orders reads by submitting
+        a no-op request, and the one with `timestamp` has now been executed.
         """
 
     @abstractmethod
@@ -120,8 +122,8 @@ class Section(Proofs, ABC):
     @property
     @abstractmethod
     def unproved(self) -> Slot:
-        """The slot of this replica's snapshot that still lacks its proof because other replicas may
-        be writing theirs; 0 if there is no such snapshot.
+        """The slot of this replica's newest snapshot, if it still waits for other replicas to write
+        and sign the same snapshot; otherwise 0.
         """
 
     @abstractmethod
@@ -130,15 +132,17 @@ class Section(Proofs, ABC):
 
     @abstractmethod
     def repeat_saved(self, number: int, out: Out) -> None:
-        """Resend the SAVED message of one of this replica's older snapshots; `number` selects it,
-        round-robin.
+        """Announce one of this replica's older snapshots again, by resending its signed digest
+        (SAVED).  The counter `number` selects the snapshot, round-robin.
         """
 
     # membership.py
 
     @abstractmethod
     def with_wishes(self, executed: Executed, new: tuple[ClientRequest, ...]) -> Executed:
-        """Return `executed` after applying the membership requests (wishes) among `new`."""
+        """Return the state `executed`, updated with the requests for membership changes among the
+        newly executed requests `new`.
+        """
 
     @abstractmethod
     def begin_configuration(self, out: Out) -> None:
@@ -146,15 +150,17 @@ class Section(Proofs, ABC):
 
     @abstractmethod
     def hear_of_member(self, src: NodeId, message: Status, out: Out) -> None:
-        """Record the progress that `src` reports, whether or not it is a member."""
+        """Record the progress in a STATUS from `src`, which may be a member or a replica that is
+        about to join.
+        """
 
     # configuration_proofs.py
 
     @property
     @abstractmethod
     def believed(self) -> tuple[tuple[tuple[NodeId, ...], Keys], ...]:
-        """The configurations from whose members this replica trusts f + 1 matching votes, each as
-        (members, keys).
+        """The configurations whose members this replica believes when f + 1 of them agree, each as
+        (members, public keys).
         """
 
     @property
@@ -164,7 +170,9 @@ class Section(Proofs, ABC):
 
     @abstractmethod
     def tell_succession(self, out: Out) -> None:
-        """Broadcast a signed SUCCESSION for the current configuration."""
+        """Broadcast this replica's signed statement (`Succession`) that the last membership change
+        led to the current configuration.
+        """
 
     @abstractmethod
     def send_lineage(self, src: NodeId, message: Status, out: Out) -> None:
@@ -205,7 +213,9 @@ class Section(Proofs, ABC):
     def enter(
         self, stable: Stable, chosen: tuple[PrePrepare, ...], batches: tuple[Batch, ...], out: Out
     ) -> None:
-        """Enter this view, starting with the batches that its NEW-VIEW carries over."""
+        """Enter the new view, starting with the batches that its NEW-VIEW carries over from earlier
+        views.
+        """
 
     @abstractmethod
     def follow(
@@ -221,18 +231,22 @@ class Section(Proofs, ABC):
 
     @abstractmethod
     def may_end(self, batch: Batch) -> bool:
-        """May `batch` be the last of its configuration, so that its COMMITs need signatures?"""
+        """Do the COMMITs for `batch` need signatures although replicas use MACs?  They do if it
+        contains a request for a membership change, and so may end the current configuration.
+        """
 
     @abstractmethod
     def commit_to(self, chosen: PrePrepare) -> Commit | None:
-        """Return this replica's COMMIT for a batch that has prepared here; None if the batch may
-        end the configuration and earlier batches are not executed yet.
+        """Return this replica's COMMIT for the prepared batch of the PRE-PREPARE `chosen`.
+
+        Returns None if the COMMIT must be held back: the batch may change the membership, and
+        earlier batches are not executed yet.
         """
 
     @abstractmethod
     def commit_next(self, out: Out) -> None:
-        """Send the COMMIT for the next batch, if it was held back until the earlier batches were
-        executed.
+        """Send the COMMIT for the next batch if it was held back.  With MACs, the COMMIT for a
+        batch that may change the membership waits until all earlier batches are executed.
         """
 
     @abstractmethod
@@ -251,7 +265,9 @@ class Section(Proofs, ABC):
 
     @abstractmethod
     def stable_at(self, sequence: int) -> Stable:
-        """Return a checkpoint that is known to be stable."""
+        """Return a `Stable` record, without a proof, for the checkpoint at `sequence`.  The caller
+        knows that checkpoint to be stable.
+        """
 
     @abstractmethod
     def forget_prepared(self) -> None:
@@ -259,7 +275,9 @@ class Section(Proofs, ABC):
 
     @abstractmethod
     def keep_from(self, sequence: int) -> None:
-        """Keep the prepared batches above `sequence`, and no others."""
+        """Discard the records of prepared and pre-prepared batches with sequence numbers up to
+        `sequence`.
+        """
 
     # view_change_macs.py
 

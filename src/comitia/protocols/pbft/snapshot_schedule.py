@@ -27,8 +27,10 @@ WAIT = 32
 
 
 class Moments(Record):
-    """The snapshot schedule of one replica: the recent slots at which a snapshot was due, each with
-    a priority (rank), and the share of these snapshots that the replica has time to write.
+    """The snapshot schedule of one replica.  It holds the recent slots at which a snapshot was due,
+    and how many of them this replica must skip because it writes too slowly.
+
+    Each such slot has a priority (rank), so that slow replicas all keep the same snapshots.
     """
 
     passed: tuple[tuple[Slot, int], ...] = ()
@@ -37,26 +39,27 @@ class Moments(Record):
     """The host has time for one snapshot in this many moments."""
 
     def after(self, slot: Slot) -> Moments:
-        """Return a new schedule for a replica that continues from the snapshot at `slot`."""
+        """Return a fresh snapshot schedule, for a replica that has just loaded the snapshot at
+        `slot`.
+        """
         return Moments(((slot, HIGHEST),), self.share)
 
     def then(self, before: Slot, slot: Slot) -> Moments:
-        """Return a copy that records a snapshot due at `slot`; the previous snapshot was due at
-        slot `before`.
+        """Return a copy of the schedule, extended by a snapshot that is due at `slot`.  Its
+        priority is computed from `slot` and `before`, the slot at which the previous one was due.
         """
         rank = (before ^ slot).bit_length()
         return Moments((*self.passed, (slot, rank))[-REMEMBERED:], self.share)
 
     def since(self, slot: Slot) -> int:
-        """Return how many snapshots have fallen due after `slot`."""
+        """Return at how many slots later than `slot` a snapshot was due."""
         return sum(later > slot for later, _ in self.passed)
 
     def is_taken(self, unproved: Slot) -> bool:
-        """Should this replica take the snapshot that has just fallen due?
+        """Should this replica take the snapshot that has just become due, or skip it?
 
-        If `unproved` is not 0, it is the slot of a snapshot that this replica has and others may
-        still be writing.  For a while, only a snapshot with a higher priority (rank) may replace
-        that one.
+        `unproved` is the slot of an earlier snapshot that still waits for the signatures of other
+        replicas, or 0.  For a while, only a snapshot with a higher priority may replace that one.
         """
         waited = self.since(unproved) if unproved else 0
         among = max(self.share, waited + 1 if waited <= WAIT else 1)
@@ -64,16 +67,16 @@ class Moments(Record):
         return all(rank > other for _, other in self.passed[-among:-1])
 
     def written(self, slot: Slot) -> Moments:
-        """Return a copy with `share` adapted to how long the snapshot at `slot` took to write.
+        """Return a copy of the schedule, adapted to how long the snapshot at `slot` took to write.
 
-        The number of snapshots that fell due meanwhile shows this replica's speed; a quarter is
-        added as a margin.
+        If n more snapshots became due meanwhile, this replica now takes only one in n + 1.  A
+        quarter of n is added as a margin.
         """
         missed = self.since(slot)
         return Moments(self.passed, missed + missed // 4 + 1)
 
     def highest(self, after: Slot) -> Slot:
-        """Return the slot with the highest priority (rank) among the later slots than `after` at
-        which a snapshot was due; 0 if there is no such slot.
+        """Among the slots later than `after` at which a snapshot was due, return the one with the
+        highest priority, or 0 if there is none.
         """
         return max(((rank, slot) for slot, rank in self.passed if slot > after), default=(0, 0))[1]

@@ -97,7 +97,9 @@ def is_new(latest: tuple[int, ...], timestamp: int) -> bool:
 
 
 def take_new(clients: dict[NodeId, tuple[int, ...]], batch: Batch) -> Batch:
-    """Return the requests of `batch` that were not executed yet, and add them to `clients`."""
+    """Return the requests of `batch` that were not executed before, and record their timestamps in
+    `clients`, the table that detects duplicates.
+    """
     new: list[ClientRequest] = []
     for request in batch:
         latest = clients.get(request.client, ())
@@ -108,8 +110,8 @@ def take_new(clients: dict[NodeId, tuple[int, ...]], batch: Batch) -> Batch:
 
 
 def execute(executed: Executed, batch: Batch) -> tuple[Executed, Batch]:
-    """Return the state after executing `batch` at the next sequence number, and
-    its new requests.
+    """Return the protocol state after executing `batch` at the next sequence number, and the
+    requests of `batch` that are not duplicates.
     """
     clients = dict(executed.clients)
     new = take_new(clients, batch)
@@ -316,11 +318,13 @@ class State(Replica):
 
     @property
     def has_ended(self) -> bool:
-        """Is the last executed batch the last of its configuration?"""
+        """Did the last executed batch complete a membership change, and so end a configuration?"""
         return 0 < self.executed.sequence == self.configuration.since
 
     def adopt(self, executed: Executed) -> None:
-        """Set the executed state, which also determines the members."""
+        """Replace the protocol state that results from execution by `executed`.  If its
+        configuration differs, update the members and their keys.
+        """
         before, self.executed = self.configuration, executed
         if (now := self.configuration) != before:
             self.members = now.members or self.founders
@@ -337,9 +341,9 @@ class State(Replica):
         self.first_keys, self.keys = self.first_keys.knowing(new), self.keys.knowing(new)
 
     def is_current(self, view: int) -> bool:
-        """Does `view` belong to the current configuration?
+        """Is `view` in the range of view numbers that belongs to the current configuration?
 
-        Only the members of that configuration can verify the messages of a view.
+        Messages of other views cannot be verified against the current members.
         """
         return view // VIEWS == self.configuration.epoch
 
@@ -368,13 +372,15 @@ class State(Replica):
         return self.height(self.checkpoint)
 
     def height(self, stable: Stable) -> int:
-        """Return the sequence number of the checkpoint `stable`, or the one at which the current
-        configuration began if that is higher.
+        """Return the sequence number of the checkpoint `stable`, but at least the sequence number
+        at which the current configuration began.
         """
         return max(stable.sequence, self.configuration.since)
 
     def start_of(self, new_view: NewView | UnsignedNewView) -> int:
-        """Return the checkpoint after which the PRE-PREPAREs of `new_view` begin: min-s."""
+        """Return the sequence number of the checkpoint from which `new_view` starts (the paper's
+        min-s).
+        """
         if isinstance(new_view, UnsignedNewView):
             return new_view.start
         return max(self.height(each.stable) for each in new_view.view_changes)
@@ -388,28 +394,30 @@ class State(Replica):
 
     @property
     def window_bytes(self) -> int:
-        """The size of the window in bytes: VIEW-CHANGE carries all batches in it, and NEW-VIEW the
-        VIEW-CHANGEs of a quorum.
+        """The limit in bytes for all batches after the stable checkpoint.  A VIEW-CHANGE carries
+        these batches, and a NEW-VIEW must have room for the VIEW-CHANGEs of a whole quorum.
         """
         return NEW_VIEW_BYTES // self.quorum
 
     def has_room(self, batch: Batch, room: int) -> bool:
-        """Do `batch` and the accepted batches above the stable checkpoint together fit into `room`
-        bytes?  If there are no such batches, any batch up to LARGEST_BATCH fits.
+        """Do `batch` and the batches accepted since the stable checkpoint fit into `room` bytes
+        together?  If none were accepted, any batch of up to LARGEST_BATCH bytes fits.
         """
         held = [weight_of(self.accepted[number].batch) for number in self.accepted]
         weight = weight_of(batch)
         return weight <= LARGEST_BATCH and (not held or sum(held) + weight <= room)
 
     def write_archive(self) -> None:
-        """Write the executed batches to disk together with this event-loop turn's other changes, so
-        that they cost no extra sync.
+        """Move the recently executed batches from memory to the log on disk (`archive`).  They are
+        written with this event-loop turn's other changes, and so share their fsync.
         """
         if self.unwritten:
             self.archive, self.unwritten = self.archive.append(self.unwritten), ()
 
     def accept(self, proposal: Proposal) -> None:
-        """Accept a PRE-PREPARE, and no other for (v, n)."""
+        """Record `proposal` as the batch accepted for its view and sequence number.  This replica
+        must accept no other batch there.
+        """
         self.write_archive()
         chosen = proposal.pre_prepare
         self.accepted = self.accepted.set(chosen.sequence, proposal)
@@ -421,8 +429,8 @@ class State(Replica):
 
     @property
     def by_macs(self) -> bool:
-        """Do replicas use MACs, and so rely only on messages that come directly
-        from their author?
+        """Do replicas authenticate messages with MACs instead of signatures?  If so, a forwarded
+        message proves nothing.
         """
         return self.options.authenticator == "macs"
 
@@ -437,8 +445,8 @@ class State(Replica):
         return message if self.by_macs and not isinstance(message, SHOWN) else self.shown(message)
 
     def shown(self, message: S) -> S:
-        """Return `message` with this replica's signature, even where replicas use MACs, so that it
-        can be passed on as a proof.
+        """Return `message` signed by this replica, so that others can forward it as a proof.
+        Unlike `signed`, this also signs when replicas use MACs.
         """
         return signed(message, self.keys, self.options.cluster, self.options.epoch)
 

@@ -20,10 +20,11 @@ class StateTransfer(Section):
     """Proves snapshots, and installs them."""
 
     def on_compact(self, request: Compact, out: Out) -> None:
-        """Announce a snapshot that the runtime (`Host`) has written to disk.
+        """Announce to the other replicas a snapshot that the runtime (`Host`) has written to disk.
 
-        It replaces the previous snapshot only when it is proved.  Replicas differ in speed, and may
-        have taken different snapshots: a lagging replica then gets the last one that all had.
+        It replaces the previous snapshot only once f + 1 replicas have signed it.  Until then, a
+        lagging replica is sent the previous one, since replicas of different speeds may have taken
+        different snapshots.
         """
         if not request.trailing:
             self.begin_with(request)
@@ -37,7 +38,9 @@ class StateTransfer(Section):
         self.send_saved(out)
 
     def begin_with(self, request: Compact) -> None:
-        """Start a new cluster from an imported snapshot, as if no batch had been executed."""
+        """Initialise a new cluster from an imported snapshot: the state machine starts from it,
+        while views and sequence numbers start from zero.
+        """
         self.base = self.saved = Executed(slot=request.slot, kept=request.slot)
         self.adopt(self.base)
         self.moments = self.moments.after(request.slot)
@@ -56,10 +59,10 @@ class StateTransfer(Section):
                 out.broadcast(self.members, self.signed(Saved(each[0].sequence, of, self.id)))
 
     def repeat_saved(self, number: int, out: Out) -> None:
-        """Resend the SAVED message of one of this replica's older snapshots; `number` selects it,
-        round-robin.
+        """Announce one of this replica's older snapshots again, by resending its signed digest
+        (SAVED).  The counter `number` selects the snapshot, round-robin.
 
-        A replica that was slow or down may have that snapshot, and can then prove it.
+        A slow replica may still hold that snapshot, and need this signature to prove it.
         """
         own = self.saves.get(self.id, ())
         older = [vote for vote in own if vote.sequence < self.saved.sequence]
@@ -78,10 +81,10 @@ class StateTransfer(Section):
 
     @property
     def unproved(self) -> Slot:
-        """The slot of this replica's new snapshot that still lacks its proof, if enough other
-        replicas may yet sign the same snapshot; otherwise 0.
+        """The slot of this replica's newest snapshot, if it still lacks f + 1 signatures and enough
+        replicas may yet sign it; otherwise 0.
 
-        A replica that has reported a later snapshot, but not this one, never will sign it.
+        A replica that has announced a later snapshot, but not this one, will never sign it.
         """
         if self.offered is None:
             return 0
@@ -93,7 +96,9 @@ class StateTransfer(Section):
         return state.slot if hoped >= self.faults else 0
 
     def proving(self, state: Executed, content: Digest) -> tuple[Saved, ...]:
-        """Return the members' SAVEDs that prove this snapshot."""
+        """Return the SAVED messages in which replicas have signed the snapshot with protocol state
+        `state` and digest `content`.  f + 1 of them prove that it is correct.
+        """
         of = state.sequence, proved_by(state, content)
         return tuple(
             vote
@@ -103,8 +108,8 @@ class StateTransfer(Section):
         )
 
     def forget_batches(self) -> None:
-        """Drop the batches before this replica's snapshot once that is proved: no
-        replica needs them.
+        """Compact the log: once f + 1 replicas have signed this replica's snapshot, drop the
+        batches that it covers.
         """
         if self.offered is not None and len(self.proving(*self.offered)) > self.faults:
             (self.saved, self.content), self.offered = self.offered, None
@@ -124,9 +129,11 @@ class StateTransfer(Section):
         """
 
     def expected(self, src: NodeId, message: Message) -> Digest | None:
-        """Return the digest that the snapshot must have; None refuses the snapshot.
+        """Return the digest that the snapshot offered in `message` must have, or None to decline
+        the download.
 
-        It is accepted only if it is ahead of this replica, and f + 1 members have signed it.
+        A snapshot is accepted only if it is ahead of this replica's state, and f + 1 members have
+        signed it.
         """
         return message.content if isinstance(message, State) and self.is_vouched(message) else None
 
@@ -160,7 +167,9 @@ class StateTransfer(Section):
             self.take_over(message, out)
 
     def take_over(self, state: State, out: Out) -> None:
-        """Continue from a proved state, as if every batch before it had been executed here."""
+        """Install a verified snapshot from another replica, and continue as if all batches that it
+        covers had been executed here.
+        """
         executed, epoch = state.executed, self.configuration.epoch
         self.base = self.saved = executed
         self.adopt(executed)
@@ -184,5 +193,7 @@ class StateTransfer(Section):
 
 
 def proved_by(executed: Executed, content: Digest) -> Digest:
-    """Return the digest that SAVED signs: it covers `executed` and the snapshot's digest."""
+    """Return the digest that replicas sign to vouch for a snapshot.  It covers the protocol state
+    `executed` and `content`, the digest of the state machine's data.
+    """
     return digest((executed, content))

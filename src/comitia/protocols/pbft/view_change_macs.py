@@ -40,10 +40,14 @@ from comitia.protocols.pbft.section import Section
 
 
 class AcknowledgedViewChanges(Section):
-    """Changes views without the proofs that `view_change.py` uses."""
+    """The view change protocol for replicas that use MACs.  Replicas acknowledge each other's
+    VIEW-CHANGEs, in place of signed proofs.
+    """
 
     def account(self) -> UnsignedViewChange:
-        """Return this replica's VIEW-CHANGE, with its report on the earlier views."""
+        """Return this replica's VIEW-CHANGE, which lists the batches that it prepared or accepted
+        in earlier views.
+        """
         return UnsignedViewChange(
             self.view,
             self.low,
@@ -98,29 +102,35 @@ class AcknowledgedViewChanges(Section):
             self.go_on(out)
 
     def is_settled(self, view: int) -> bool:
-        """Is it pointless to handle view change messages for `view`, because this replica has
-        entered or passed it, or it belongs to another configuration?
+        """Can view change messages for `view` be ignored?  They can if this replica has already
+        entered or passed that view, or if it belongs to another configuration.
 
         A replica that missed the start of a view learns of it through STATUS.
         """
         return not self.is_current(view) or view < self.view or (view == self.view and self.entered)
 
     def vouching(self, sender: NodeId, of: Digest) -> set[NodeId]:
-        """Return the replicas that received the VIEW-CHANGE with this digest from `sender`."""
+        """Return the replicas, other than `sender`, that confirm having received from `sender` the
+        VIEW-CHANGE whose digest is `of`.
+        """
         acks = {
             id for (id, whose), ack in self.acks.items() if whose == sender and ack.digest == of
         }
         return (acks | ({self.id} if self.accounts.get(sender) == of else set())) - {sender}
 
     def go_on(self, out: Out) -> None:
-        """Try to start or enter the new view, after a message that it may depend on has arrived."""
+        """Try to complete the view change: as the new primary send NEW-VIEW, or as a backup accept
+        one.  Called when a view change message has arrived.
+        """
         self.begin_acknowledged_view(out)
         self.take_offer(out)
 
     # The new primary.
 
     def begin_acknowledged_view(self, out: Out) -> None:
-        """Send NEW-VIEW once the VIEW-CHANGEs that others have acknowledged allow a decision."""
+        """As the new primary, send NEW-VIEW and enter the view, once the acknowledged VIEW-CHANGEs
+        suffice to decide which batches to carry over.
+        """
         if self.entered or self.primary_of(self.view) != self.id or not self.may_enter(self.view):
             return
         asking = tuple(
@@ -203,7 +213,7 @@ class AcknowledgedViewChanges(Section):
             self.take_offer(out)
 
     def take_offer(self, out: Out) -> None:
-        """Enter a view once its NEW-VIEW is known to be authentic and valid."""
+        """Enter a new view as a backup, if one of the received NEW-VIEWs can now be verified."""
         for _, offer in sorted(self.offers.items()):
             saying = {id for id, other in self.offers.items() if other == offer}
             if not self.is_settled(offer.view) and self.is_right(offer, saying):
@@ -249,7 +259,9 @@ class AcknowledgedViewChanges(Section):
         return sender in self.members and (heard or len(vouching) > self.faults)
 
     def forget_accounts(self) -> None:
-        """A view has begun: drop the messages that served to begin it or an earlier one."""
+        """After entering a view, drop the stored view change messages for that view and earlier
+        ones.
+        """
         self.accounts = Map({id: of for id, of in self.accounts.items() if id in self.view_changes})
         self.acks = Map({key: ack for key, ack in self.acks.items() if ack.view > self.view})
         self.offers = Map({id: each for id, each in self.offers.items() if each.view > self.view})

@@ -63,8 +63,9 @@ class Compaction(Section):
         self.progress = self.progress.set(peer, replace(progress, state=SNAPSHOT))
 
     def expected(self, src: NodeId, message: Message) -> bytes | None:
-        """Return None, which declines the download, for a snapshot from the leader of an older
-        term: it would be dropped on arrival.  Return b"", which accepts it, for any other.
+        """Decide whether to download an offered snapshot.  Return None to decline one from the
+        leader of an older term, since it would be dropped on arrival.  Return b"" to accept any
+        other.
         """
         outdated = isinstance(message, InstallSnapshot) and message.term < self.current_term
         return None if outdated else b""

@@ -94,8 +94,8 @@ class Election(Section):
         self.count_vote(self.id, True, out)  # this vote promises nothing: no disk is needed
 
     def stand(self, leader_transfer: bool, out: Out) -> None:
-        """Become a candidate in a new term: cast this server's own vote and ask the others for
-        theirs.
+        """Become a candidate in a new term: vote for this server, and send RequestVote to the other
+        voters.
         """
         self.current_term += 1
         self.voted_for = self.id

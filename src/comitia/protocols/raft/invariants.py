@@ -222,11 +222,10 @@ class CommittedOnAMajority(Invariant):
 class ElectableCompleteness(Committed):
     """No server that lacks a committed entry could win the next election.
 
-    This is LeaderCompleteness, one election ahead: the running servers that would vote for such a
-    server in a new term must not be a quorum of its configuration.  It is checked while
-    configurations differ, and is the reason why majorities must overlap across a change (section
-    4.1).  Two leaders that each changed one member violate it long before an election shows the
-    fault.
+    That is, the running servers that would vote for it are no quorum of its configuration.  This is
+    checked while servers use different configurations, where it depends on majorities that overlap
+    (section 4.1).  It detects a violation of LeaderCompleteness before any election takes place,
+    for example after two leaders have each changed one member.
     """
 
     watch: ClassVar[tuple[str, ...]] = ("configuration", "commit_index")

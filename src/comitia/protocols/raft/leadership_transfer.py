@@ -42,8 +42,8 @@ class LeadershipTransfer(Section):
 
     @fired("transfer")
     def on_transfer_timeout(self, out: Out) -> None:
-        """Step 3: abort a transfer that took longer than an election timeout, and serve clients
-        again.
+        """Abort a leadership transfer that took longer than an election timeout, and serve clients
+        again (section 3.10).
         """
         self.end_transfer("the target did not catch up in time", out)
 

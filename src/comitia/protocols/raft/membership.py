@@ -56,7 +56,9 @@ class Membership(Section):
             self.follow_members((*self.peers, *self.configuration.members()))
 
     def follow_members(self, members: tuple[NodeId, ...]) -> None:
-        """Replicate to exactly these members from now on."""
+        """Make `members` the set of servers to which this leader replicates, adding and dropping
+        their `Progress` records.
+        """
         self.peers = tuple(sorted({*members} - {self.id}))
         for peer in self.peers:
             if peer not in self.progress:

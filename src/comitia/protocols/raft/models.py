@@ -72,8 +72,11 @@ COMMITS: tuple[ScriptedStep, ...] = (
 
 
 def figure_8(terms: int = 4, crashes: int = 0) -> Model:
-    """Figure 3.7 (figure 8 of the paper), from the third election on: n1 has led term 1 and n2 term
-    2, each has an entry that no other server has, and n1 stands again.
+    """Return a model of figure 8 of the Raft paper (3.7 of the thesis), where an entry stored on a
+    majority can still be overwritten.
+
+    At the start, n1 has led term 1 and n2 term 2, each has an entry that no other server has, and
+    n1 is a candidate again.
     """
     value = Propose(b"0")
     return replaced(
@@ -113,7 +116,9 @@ def snapshots(rounds: int = 2) -> Model:
 
 
 def members(terms: int = 2) -> Model:
-    """n4 and n5 replace n2 and n3 in one change, while n2 and n3 may elect n2."""
+    """Return a model of joint consensus: the leader n1 replaces n2 and n3 by n4 and n5 in one
+    change, while n2 and n3 may elect n2 in the old configuration.
+    """
     change = Reconfigure(1, frozenset({1, 4, 5}))
     sometimes = {"the change is done": lambda nodes: nodes[1].configuration.voters == (1, 4, 5)}
     if terms > 1:
@@ -140,7 +145,9 @@ def elections(servers: int = 3, terms: int = 1, crashes: int = 1) -> Model:
 
 
 def elects(servers: int = 3, terms: int = 1, lossy: bool = False) -> Model:
-    """Liveness: the last term elects a leader if no further timer fires after it begins."""
+    """Return a liveness model: a leader is eventually elected, provided that no timer fires after
+    the last term has begun.
+    """
     return Model(
         nodes=_servers(servers),
         within=_in_turn(terms, 1),

@@ -67,7 +67,9 @@ class Reads(Section):
 
     @property
     def knows_commits(self) -> bool:
-        """Has this leader committed an entry of its own term?  Section 6.4, step 1."""
+        """Has this leader committed an entry of its own term?  Only then is its commit index known
+        to be up to date (section 6.4, step 1).
+        """
         return self.commit_index >= self.term_start
 
     def begin_wanted_round(self, out: Out) -> None:

@@ -63,11 +63,15 @@ class Section(State, ABC):
 
     @abstractmethod
     def adopt_configurations(self, since: int) -> None:
-        """Update the configurations after the log has changed beyond index `since`."""
+        """Reread the cluster configurations from the log entries after index `since`, which have
+        changed, and use the latest.
+        """
 
     @abstractmethod
     def use_configurations(self, configurations: Changes[Configuration]) -> None:
-        """Store the log's configurations after the snapshot, and use the last of them."""
+        """Record `configurations`, the cluster configurations in the log entries after the
+        snapshot, and use the latest.
+        """
 
     @abstractmethod
     def configuration_at(self, index: int) -> Configuration:

@@ -17,7 +17,9 @@ This is before a master frees the lock, as long as all clocks run alike and no c
 
 
 class Client(Node):
-    """A client that makes one attempt after another."""
+    """A Redlock client.  It numbers its attempts to acquire the lock, so that it can ignore late
+    answers to earlier ones.
+    """
 
     stable = ("attempt",)
     attempt: int

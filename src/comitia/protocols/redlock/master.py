@@ -24,7 +24,9 @@ class Master(Node):
     """The highest token that was written on this master."""
 
     def __init__(self, id: NodeId, counts: bool = False) -> None:
-        """With `counts`, every grant increments the counter, for clients that use `one_round`."""
+        """If `counts` is true, the master increments its fencing token counter whenever it grants
+        the lock.  Clients with `one_round` take their token from that, without a second round trip.
+        """
         super().__init__(id)
         self.holder, self.count = FREE, 0
         self.counts = counts

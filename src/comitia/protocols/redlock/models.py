@@ -73,16 +73,16 @@ def one_is_refused(nodes: Nodes) -> bool:
 
 
 def fenced(master: type[Master] = Master) -> Model:
-    """The lock may expire anywhere: two clients hold it, and the resource accepts
-    no stale write.
+    """Return a model in which the lock may expire on any master at any time.  Two clients can then
+    hold it at once, but fencing tokens make the resource refuse the stale write.
     """
     seen = {"both hold it": both_hold, "one is refused": one_is_refused}
     return _world(MASTERS, master=master, sometimes=seen)
 
 
 def no_time_passes() -> Model:
-    """No client is paused, no clock jumps, no master forgets: then only one client
-    holds the lock.
+    """Return a model in which the lock never expires and no master loses data.  Under these
+    assumptions, only one client holds the lock.
     """
     return _world(invariants=(OneHolder,), sometimes={"held": lambda up: up[CLIENTS[0]].holds})
 
@@ -99,24 +99,30 @@ PAUSED: tuple[ScriptedStep, ...] = (
 
 
 def pause() -> Model:
-    """Must fail: a client is paused for longer than the lock lasts, and does not notice it."""
+    """Must fail: a client is paused until its lock expires, and still believes that it holds the
+    lock while another client has acquired it.
+    """
     return _world(MASTERS, invariants=(OneHolder,), prologue=PAUSED, breaks="OneHolder")
 
 
 def clock_jump() -> Model:
-    """Must fail: one master's clock jumps, and the first client had only a bare majority."""
+    """Must fail: a clock jump expires the lock on one master of the first client's bare majority,
+    so a second client acquires it too.
+    """
     return _world(MASTERS[:1], invariants=(OneHolder,), breaks="OneHolder")
 
 
 def forgetful_master() -> Model:
-    """Must fail: one master restarts without its data: two clients hold the lock,
-    with one token.
+    """Must fail: one master restarts without its data, so two clients hold the lock and get the
+    same fencing token.
     """
     return _world(invariants=(OneHolder,), master=ForgetfulMaster, crashes=1, breaks="TokensGrow")
 
 
 def one_round() -> Model:
-    """Must fail: each master counts while it locks, and two clients get the same token."""
+    """Must fail: clients take their fencing token from the masters' answers to the lock request,
+    without a second round trip, and two clients get the same token.
+    """
     return _world(MASTERS, one_round=True, breaks="TokensGrow")
 
 

@@ -34,7 +34,8 @@ def make(
     handshake: int = 3,
     dawn_ms: int = 1_000,
 ) -> General:
-    """Return a general who attacks when every messenger it waits for has come by dawn.
+    """Return a general who attacks only if all messengers that it expects arrive before the
+    deadline, `dawn_ms`.  `handshake` is the number of messengers in both directions together.
 
     Raises ValueError unless there are two generals and at least one messenger.
     """

@@ -13,15 +13,18 @@ DAWN: Final = "dawn"
 
 
 def awaited(handshake: int, first: bool) -> int:
-    """Return how many of `handshake` messengers go to the first general, or to the second."""
+    """Return how many messengers one general should receive when `handshake` are sent in turn.
+    `first` selects the general who sends first.
+    """
     return handshake // 2 if first else (handshake + 1) // 2
 
 
 class General(Node):
-    """A general with a handshake of any length and any rule of decision.
+    """One of the two generals.  They exchange a fixed number of messengers, and at the deadline
+    (dawn) each decides whether to attack.
 
-    A deterministic general can decide only by the number of messengers that came, since it knows in
-    advance what each says.
+    The decision depends only on how many messengers arrived.  That covers every deterministic rule,
+    since the content of each message is known in advance.
     """
 
     stable = ("received", "decision")
@@ -37,8 +40,9 @@ class General(Node):
         attacks_after: frozenset[int] | None = None,
         dawn_ms: int = 1_000,
     ) -> None:
-        """`attacks_after`: the general attacks if the number of received messengers is among these;
-        by default it has to receive all that it expects.
+        """`handshake` is the number of messengers in both directions together.  The general attacks
+        if the number that reached it is in the set `attacks_after`; by default, only if all that it
+        expects did.
         """
         super().__init__(id)
         if len(generals) != 2 or id not in generals or handshake < 1:

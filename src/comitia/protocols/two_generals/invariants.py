@@ -1,4 +1,6 @@
-"""The requirements of coordinated attack; no protocol that ever attacks meets both."""
+"""The two requirements of the Two Generals problem: both attack or neither does, and the second
+never attacks without a message.  No protocol that ever attacks meets both.
+"""
 
 from __future__ import annotations
 

@@ -15,8 +15,8 @@ TOGETHER = "both attack"
 def handshake(
     messengers: int, first: frozenset[int], second: frozenset[int], breaks: str = ""
 ) -> Model:
-    """Return a model with this many `messengers`; `first` and `second` are the numbers of received
-    messengers after which each general attacks.
+    """Return a model in which the generals exchange `messengers` messages.  `first` and `second`
+    are their rules: a general attacks if the number of messages that it received is in its set.
     """
     rules = dict(zip(GENERALS, (first, second), strict=True))
     return Model(
@@ -35,16 +35,16 @@ def both_attack(nodes: Nodes) -> bool:
 
 
 def cautious(messengers: int = 3) -> Model:
-    """Must fail: each attacks if all expected messengers came; if the last is lost, its
-    sender is alone.
+    """Must fail: each general attacks only if all its expected messengers arrived.  If the last
+    messenger is lost, its sender attacks alone.
     """
     first, second = (frozenset((awaited(messengers, is_first),)) for is_first in (True, False))
     return handshake(messengers, first, second, breaks="AttackTogether")
 
 
 def hopeful(messengers: int = 3) -> Model:
-    """Must fail: the first always attacks, the second only if informed; losing the first
-    messenger is enough.
+    """Must fail: the first general always attacks, and the second only if a messenger arrived.  If
+    the first messenger is lost, the first general attacks alone.
     """
     first = frozenset(range(awaited(messengers, True) + 1))
     second = frozenset(range(1, awaited(messengers, False) + 1))

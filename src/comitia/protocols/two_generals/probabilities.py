@@ -6,11 +6,11 @@ from fractions import Fraction
 
 
 def chance_of_lone_attack(handshake: int, loss: Fraction) -> Fraction:
-    """Return the probability that one attacks alone, if each needs all expected messengers.
+    """Return the probability that one general attacks alone, if each attacks only after receiving
+    all its messengers, and each messenger is lost with probability `loss`.
 
-    A messenger leaves only when the previous one has arrived, so at most one is caught.  The
-    generals decide differently only if it is the last one: all that its sender expected have come,
-    but not all that its receiver expected.
+    A messenger leaves only when the previous one has arrived.  So the generals disagree only if the
+    very last one is lost: its sender has received all that it expected, but its receiver has not.
     """
     assert handshake >= 1
     assert 0 <= loss <= 1

@@ -26,9 +26,10 @@ class Compaction(Section):
 
     @received(InstallCheckpoint)
     def on_install_checkpoint(self, src: NodeId, message: InstallCheckpoint, out: Out) -> None:
-        """Section 5.1: replace committed ops by another replica's checkpoint.
+        """Install a checkpoint (snapshot) from another replica, in place of the log up to its
+        op-number (section 5.1).
 
-        `take_committed` explains why later ops are kept.
+        Later ops of the same epoch stay in the log; `take_committed` explains why.
         """
         checkpoint = message.checkpoint
         end = checkpoint.op_number

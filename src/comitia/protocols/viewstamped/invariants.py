@@ -20,7 +20,9 @@ from comitia.protocols.viewstamped.state import NORMAL
 
 
 class ViewsNeverGoBack(Invariant):
-    """A replica's view only grows; it is normal only in a view that it entered."""
+    """A replica's view never decreases, and whenever its status is normal, `last_normal_view` is
+    its current view.
+    """
 
     watch: ClassVar = ("view", "last_normal_view", "status")
 

@@ -81,8 +81,8 @@ class Membership(Section):
             out.broadcast((*everybody, self.id), EpochStarted(group.epoch))
 
     def recall_group(self, members: tuple[NodeId, ...]) -> None:
-        """Add the replica group with `members` to `groups` if it is missing, when its
-        RECONFIGURATION is executed again after a restart.
+        """Record the replica group of `members` in `groups`, unless it is known.  Called when a
+        RECONFIGURATION op is replayed after a restart.
 
         A replica that lost its log lost its record of that group too, and a checkpoint may need the
         record.
@@ -94,7 +94,9 @@ class Membership(Section):
             self.groups = (*before, group, *later)
 
     def begin_epoch(self, out: Out) -> None:
-        """Become normal in the epoch's first view; this replica holds all ops of earlier epochs."""
+        """Enter view 0 of a new epoch (configuration) with status normal.  The replica must already
+        hold all ops of earlier epochs.
+        """
         waiting, self.reconfigure = self.reconfigure, None
         self.leave_normal("a new epoch has begun", out)
         self.reconfigure, self.started = waiting, frozenset()
@@ -114,11 +116,12 @@ class Membership(Section):
 
     @fired("hand-on")
     def on_hand_on_timer(self, out: Out) -> None:
-        """Section 7.1.2: repeat STARTEPOCH until a quorum of the new group has started.
+        """Section 7.1.2: resend STARTEPOCH until a quorum of the new replica group has started the
+        epoch.
 
-        A replaced replica repeats it because it may be the only one that knows of the new epoch.
-        The replica that received the reconfiguration request repeats it because an answer may be
-        lost.
+        Removed replicas do this, because they may be the only ones that know of the new epoch.  So
+        does the replica that received the reconfiguration request, because an acknowledgement may
+        be lost.
         """
         owes = self.reconfigure is not None or not self.is_member
         if owes and not self.quorum.is_write_quorum(self.started):

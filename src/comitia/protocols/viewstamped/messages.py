@@ -27,7 +27,9 @@ class Group(Record):
 
 
 class View(Record, order=True):
-    """A view; views of a later epoch come after all views of an earlier one."""
+    """A view number, qualified by its epoch (configuration).  Views are ordered by epoch first,
+    then by number.
+    """
 
     epoch: int
     number: int
@@ -200,8 +202,9 @@ class InstallCheckpoint(Message):
 
 
 class ReadRequest(Message):
-    """Asks the primary up to which op-number the sender must execute before it serves a read.  The
-    pair (`lifetime`, `sequence`) identifies the request, and is never reused.
+    """Asks the primary for a read index: the op-number that the sender must have executed before it
+    serves a read.  `lifetime` grows with each restart of the sender, so (`lifetime`, `sequence`) is
+    never reused.
     """
 
     view: View

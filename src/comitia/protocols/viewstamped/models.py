@@ -83,16 +83,20 @@ class Dropping(Impatient):
 
 
 def views(replicas: int = 3, views: int = 1, ops: int = 1, crashes: int = 0) -> Model:
-    """Clients send requests to the primary of view 0, and views change."""
+    """Return a model of view changes: clients send requests to the first primary, and any replica
+    may time out at any moment.
+    """
     return _model(Impatient, replicas, views, ops, crashes)
 
 
 def crashes(
     replicas: int = 3, views: int = 1, ops: int = 1, crashes: int = 1, of: int = 1
 ) -> Model:
-    """The model `views`, where one replica crashes and returns with its disk.
+    """Return a model of view changes in which replica `of` also crashes and restarts with its disk
+    intact.
 
-    By default it is the primary, whose PREPAREs may have overtaken its disk.
+    By default that is the primary, which may have sent PREPAREs for ops that were not on its disk
+    yet.
     """
     model = _model(Impatient, replicas, views, ops, crashes)
     return replace(
@@ -106,9 +110,11 @@ def forgotten_log(replicas: int = 3, views: int = 1, ops: int = 1, crashes: int 
 
 
 def dropping_transfer(views: int = 2) -> Model:
-    """Must fail: the paper's state transfer (section 5.2) loses a committed op from n1 and n3.
+    """Must fail: the paper's state transfer (section 5.2) truncates the log too early, and so loses
+    a committed op.
 
-    View 1 has begun without n3, n1 crashed, and both hear of that view before it sends its log.
+    Only n1 and n3 hold the op.  Both learn of view 1, and drop the op, before they receive that
+    view's log.
     """
     first, second = Propose(b"0"), Propose(b"1")
     return replace(

@@ -62,7 +62,9 @@ class NormalOperation(Section):
         return last is not None and bool(last.members)
 
     def prepare(self, out: Out) -> None:
-        """Steps 2 and 3: send all proposals of this event-loop turn in one PREPARE."""
+        """As the primary, append all proposals of this event-loop turn to the log, and send them in
+        one PREPARE (section 4.1, steps 2 and 3).
+        """
         if not self.is_primary:
             self.proposed = ()
             return
@@ -84,7 +86,9 @@ class NormalOperation(Section):
             self.tell_commit(out)  # at once, since clients of backups wait for it
 
     def refuse_what_is_too_much(self, out: Out) -> None:
-        """Refuse proposals that would make the uncommitted ops too large for a view change."""
+        """Backpressure: refuse the proposals that would take the uncommitted ops beyond
+        `max_uncommitted_bytes`.  A view change has to carry all uncommitted ops.
+        """
         taken: list[Op] = []
         waiting = self.log.slice(self.commit_number + 1, self.op_number)
         total, full = sum(map(size_of, waiting)), False
@@ -100,7 +104,9 @@ class NormalOperation(Section):
         self.proposed = tuple(taken)
 
     def tell_commit(self, out: Out) -> None:
-        """Step 6: send COMMIT, when no PREPARE carries the commit-number."""
+        """Send the backups a COMMIT, which announces the commit-number when there is no PREPARE to
+        carry it (section 4.1, step 6).
+        """
         self.told_commit = self.commit_number
         commit = Commit(self.view, self.commit_number, self.next_round(out))
         for replica in (*self.others, *self.joining):
@@ -114,7 +120,9 @@ class NormalOperation(Section):
         self.note_prepared(src, message.op_number, out)
 
     def note_prepared(self, src: NodeId, op_number: int, out: Out) -> None:
-        """Step 5: record that `src` has every op up to `op_number` on disk."""
+        """Record that `src` has every op up to `op_number` on disk, and commit the ops that a
+        quorum now has (section 4.1, step 5).
+        """
         if op_number > self.op_number:
             return  # it knows ops that a later view has committed, and refers to those
         self.note_started(src, out)  # first, in this epoch: this answer may begin the next one
@@ -126,8 +134,8 @@ class NormalOperation(Section):
         self.order_when_warm(out)
 
     def advance_commit_number(self, out: Out) -> None:
-        """Step 5: an op is committed once f backups and the primary's disk hold it and
-        all before it.
+        """Commit and execute the longest prefix of the log that a quorum has on disk (section 4.1,
+        step 5).
         """
         # Distinct members count; a replica that is warming up (section 7.5) is not a member yet.
         self.execute(self.quorum.reached(lambda n: self.prepared.get(n, 0)), out)
@@ -142,10 +150,9 @@ class NormalOperation(Section):
         self.tell_commit(out)
 
     def lags(self, replica: NodeId) -> bool:
-        """Does `replica` lack so much that it would drop every PREPARE?
+        """Is `replica` so far behind that sending it new PREPAREs is useless?
 
-        If so, it gets only COMMITs, which make it ask for the missing ops without useless
-        PREPAREs before them.
+        If so, the primary sends it only COMMITs, which prompt it to request the missing ops.
         """
         known = self.prepared.get(replica)
         if known is None or self.op_number - known < FEW:
@@ -156,9 +163,10 @@ class NormalOperation(Section):
         return last < self.op_number
 
     def repeat_lost(self, out: Out) -> None:
-        """Resend overdue, unacknowledged ops to the replicas that have answered a later round.
+        """Resend overdue ops to the backups that have answered a later heartbeat without
+        acknowledging those ops.
 
-        For other replicas they may still be in flight.  Larger ops are allowed more time.
+        To other backups the ops may still be in flight.  Larger ops are allowed more time.
         """
         if self.commit_number < self.silent_since:
             self.silent_ms += self.options.commit_ms
@@ -177,14 +185,16 @@ class NormalOperation(Section):
         self.watch_what_is_sent()
 
     def watch_what_is_sent(self) -> None:
-        """Restart the retransmission timeout for the ops up to the current end of the log."""
+        """Restart the retransmission timeout, which now covers all ops that are in the log."""
         self.silent_since, self.silent_round, self.silent_ms = self.op_number, self.round, 0
 
     # Backups.
 
     @received(Prepare)
     def on_prepare(self, src: NodeId, message: Prepare, out: Out) -> None:
-        """Step 4: append the ops in order and acknowledge them; fill a gap by state transfer."""
+        """As a backup, append the ops of a PREPARE and acknowledge them (section 4.1, step 4).  If
+        earlier ops are missing, request them by state transfer.
+        """
         self.hear(out)
         last, before = message.first + len(message.ops) - 1, self.op_number
         if message.first > self.op_number + 1:
@@ -199,7 +209,9 @@ class NormalOperation(Section):
 
     @received(Commit)
     def on_commit(self, src: NodeId, message: Commit, out: Out) -> None:
-        """Step 7: execute the ops up to the primary's commit-number."""
+        """As a backup, answer a COMMIT and execute the ops up to its commit-number (section 4.1,
+        step 7).
+        """
         self.hear(out)
         out.send(src, CommitOk(self.view, self.op_number, message.round))
         if message.commit_number > self.op_number:

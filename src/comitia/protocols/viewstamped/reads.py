@@ -105,11 +105,11 @@ class Reads(Section):
 
     @fired("question")
     def send_question(self, out: Out) -> None:
-        """Send the primary one ReadRequest for all waiting reads, and repeat it until it is
-        answered.
+        """Send the primary one ReadRequest for all waiting reads, and set a timer that resends it
+        until it is answered.
 
-        A timer repeats it, never a COMMIT: a request begins a round and a round is a COMMIT, so the
-        two would trigger each other for ever.
+        Resending on each COMMIT instead would loop for ever, because every ReadRequest makes the
+        primary send a COMMIT.
         """
         self.question_due = False
         if self.questions and self.leader is not None:

@@ -19,8 +19,8 @@ class RecoveryProtocol(Section):
     """Recovers a lost log from the other replicas."""
 
     def recover(self, out: Out) -> None:
-        """Step 1: begin recovery.  Until it ends, the replica gives no answers and joins no view
-        change.
+        """Start recovering a lost log by sending RECOVERY (section 4.3, step 1).  Until recovery
+        ends, the replica answers no requests and joins no view change.
         """
         self.status = RECOVERING
         self.send_recovery(out)
@@ -35,7 +35,9 @@ class RecoveryProtocol(Section):
 
     @received(Recovery)
     def on_recovery(self, src: NodeId, message: Recovery, out: Out) -> None:
-        """Step 2: answer RECOVERY, but only as a normal replica."""
+        """Answer a recovering replica's RECOVERY, if this replica's status is normal (section 4.3,
+        step 2).  If the sender is in a later view, a primary starts a view change instead.
+        """
         if self.is_primary and message.view > self.view:
             # `src` promised to leave this view and cannot return to it: begin a later one.
             self.start_view_change(message.view, self.view, out)
@@ -45,8 +47,8 @@ class RecoveryProtocol(Section):
 
     @received(RecoveryResponse)
     def on_recovery_response(self, src: NodeId, message: RecoveryResponse, out: Out) -> None:
-        """Step 3: wait for f + 1 answers, including one from the primary of the latest view in
-        them.
+        """Collect answers to RECOVERY (section 4.3, step 3).  Once f + 1 replicas have answered,
+        including the primary of the latest view that they report, fetch the log from that primary.
         """
         if self.status != RECOVERING or message.nonce != self.lifetime:
             return
@@ -62,22 +64,23 @@ class RecoveryProtocol(Section):
             self.ask_for_state(self.primary_of(latest), out)
 
     def may_take_state(self, view: View) -> bool:
-        """May this recovering replica accept ops from `view`?
+        """May this replica, which is recovering its lost log, accept ops from `view`?
 
-        Once it has found the view to recover into, it accepts ops from that view and later ones.
-        Before that it accepts only ops of a later epoch, in which it cannot have promised anything.
+        Once the answers to RECOVERY have shown the current view, it accepts ops of that view and
+        later ones.  Before that, it accepts only ops of a later epoch, in which it cannot have
+        taken part.
         """
         if self.recover_into is not None:
             return view >= self.recover_into
         return view.epoch > self.group.epoch
 
     def holds_enough(self, view: View, op_number: int) -> bool:
-        """Does the log of `view` up to `op_number` include every op that this replica may have
-        acknowledged before it lost its log?
+        """May recovery end with the log of `view` up to `op_number`?  That log must include every
+        op that this replica may have acknowledged before it lost its own.
 
-        In the view of the primary that answered RECOVERY, that takes the primary's whole log at the
-        time of its answer, since every op that this replica acknowledged came from there.  Any
-        later view was formed without this replica, so its log suffices at any length.
+        If `view` is that of the primary that answered RECOVERY, the log must be as long as the
+        primary's was at that time, since all those ops came from it.  A later view was formed
+        without this replica, so its log suffices at any length.
         """
         assert self.recover_into is not None
         return view > self.recover_into or op_number >= self.recover_until

@@ -52,30 +52,34 @@ class Section(State, ABC):
 
     @abstractmethod
     def start_view_change(self, view: View, given_up: View | None, out: Out) -> None:
-        """Leave the current view for `view`.  `given_up` is the view whose own primary has asked
-        for this change, if any.
+        """Start a view change to `view`.  If a primary has asked for the change itself, and so
+        given up its lease, `given_up` is that primary's view.
         """
 
     @abstractmethod
     def start_view(self, out: Out) -> None:
-        """Choose the new view's log, if enough logs have arrived."""
+        """As the new primary, choose the best log and start the view, once a quorum has sent
+        DOVIEWCHANGE.
+        """
 
     @abstractmethod
     def follow(self, view: View, base: int, ops: tuple[Op, ...], src: NodeId, out: Out) -> None:
-        """Enter `view` as a backup with status normal.  The view's log equals this replica's up to
-        op-number `base`, and continues with `ops`.
+        """Enter `view` as a backup with status normal.  Keep the local log up to op-number `base`,
+        and continue it with `ops`.
         """
 
     # recovery.py
 
     @abstractmethod
     def may_take_state(self, view: View) -> bool:
-        """May a recovering replica take the log of `view`?"""
+        """May this replica, which is recovering its lost log, accept ops from `view` by state
+        transfer?
+        """
 
     @abstractmethod
     def holds_enough(self, view: View, op_number: int) -> bool:
-        """Does the log of `view` up to `op_number` include every op that this replica may have
-        acknowledged before it lost its log?
+        """May recovery end with the log of `view` up to `op_number`?  That log must include every
+        op that this replica may have acknowledged before it lost its own.
         """
 
     # state_transfer.py
@@ -94,7 +98,9 @@ class Section(State, ABC):
 
     @abstractmethod
     def go_on(self, src: NodeId, out: Out) -> None:
-        """After some missing ops have arrived, ask for the rest or try to start the view."""
+        """Continue a state transfer after part of the missing log has arrived from `src`: request
+        the rest, or try to start the new view.
+        """
 
     # reads.py
 
@@ -124,13 +130,15 @@ class Section(State, ABC):
 
     @abstractmethod
     def recall_group(self, members: tuple[NodeId, ...]) -> None:
-        """Add the replica group with `members` to `groups` if it is missing, when its
-        RECONFIGURATION is executed again after a restart.
+        """Record the replica group of `members` in `groups`, unless it is known.  Called when a
+        RECONFIGURATION op is replayed after a restart.
         """
 
     @abstractmethod
     def begin_epoch(self, out: Out) -> None:
-        """Become normal in the epoch's first view; this replica holds all ops of earlier epochs."""
+        """Enter view 0 of a new epoch (configuration) with status normal.  The replica must already
+        hold all ops of earlier epochs.
+        """
 
     # viewstamped.py
 

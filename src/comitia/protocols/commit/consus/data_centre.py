@@ -129,7 +129,9 @@ class Consus(CatchingUp):
         self.hear(src, message.execution.name, message.ballot, message.votes, out)
 
     def hear(self, acceptor: NodeId, name: Name, ballot: Ballot, votes: Votes, out: Out) -> None:
-        """Count accepted votes: commit on a majority of yes, abort once that is impossible."""
+        """Record the `votes` on transaction `name` that `acceptor` has accepted.  Commit once yes
+        votes of a majority of the data centres are chosen; abort once that is impossible.
+        """
         if name not in self.open:
             return
         heard = self.heard.get(name, frozenset()) | {(acceptor, ballot, *vote) for vote in votes}

@@ -1,4 +1,4 @@
-"""The guarantees of Consus.  They see only steps that are on disk."""
+"""The invariants of Consus.  They are checked only against state that has reached the disk."""
 
 from __future__ import annotations
 
@@ -12,7 +12,9 @@ from comitia.protocols.commit.consus.state import ABSENT, State, timer_of
 
 
 class VotesStand(Invariant):
-    """A centre's vote never changes, and a yes keeps its locks until the outcome is known."""
+    """A data centre never changes its vote on a transaction.  After voting yes, it keeps the
+    transaction's locks until it knows the outcome.
+    """
 
     released: ClassVar[bool] = True
 
@@ -36,7 +38,9 @@ class VotesStand(Invariant):
 
 
 class OneOutcome(Invariant):
-    """All centres learn the same outcome, and a commit only if a majority could commit."""
+    """All data centres learn the same outcome of a transaction, and it commits only if a majority
+    of them voted yes.
+    """
 
     released: ClassVar[bool] = True
 

@@ -37,11 +37,11 @@ class Execution(Record):
 
 
 class Vote(Message):
-    """The sender's vote on a transaction; the sender, as an acceptor, has already accepted this
-    vote.
+    """A data centre's vote on a transaction, which the sender has already accepted as a Paxos
+    acceptor.
 
-    Of a commit's three wide-area message delays, the yes of the centre that ran the transaction is
-    the first, and the votes of the other centres are the second.
+    A commit takes three wide-area message delays.  The first is the vote of the data centre that
+    ran the transaction, and the second is the votes of the others.
     """
 
     execution: Execution
@@ -49,8 +49,8 @@ class Vote(Message):
 
 
 class Accepted(Message):
-    """Phase 2b: all votes that the sender has accepted in `ballot`.  This is the third wide-area
-    message delay of a commit.
+    """Phase 2b: the data centres' votes on a transaction that the sender has accepted in `ballot`.
+    This is the last of a commit's three wide-area message delays.
     """
 
     execution: Execution
@@ -59,14 +59,18 @@ class Accepted(Message):
 
 
 class TakeOver(Message):
-    """Phase 1a of Paxos, for all votes on a transaction that has taken too long."""
+    """Phase 1a of Paxos: the sender takes over a transaction that has stayed undecided too long.
+    One ballot covers the votes of all data centres.
+    """
 
     execution: Execution
     ballot: Ballot
 
 
 class Promised(Message):
-    """Phase 1b: the sender accepts nothing below `ballot`; it has accepted `votes` in `last`."""
+    """Phase 1b: the sender promises to accept nothing below `ballot`, and reports the `votes` that
+    it accepted in the earlier ballot `last`.
+    """
 
     name: Name
     ballot: Ballot
@@ -75,8 +79,8 @@ class Promised(Message):
 
 
 class Proposal(Message):
-    """Phase 2a: proposes a vote for every centre.  A centre whose vote no promise has reported gets
-    a vote of no.
+    """Phase 2a: proposes each data centre's vote on a transaction.  If phase 1 found no vote of a
+    data centre, "no" is proposed for it.
     """
 
     execution: Execution

@@ -31,7 +31,9 @@ class Modelled(Consus):
 
 
 def outcomes(nodes: Nodes) -> set[bool]:
-    """Return the outcomes that some centre knows: True for a commit."""
+    """Return the transaction outcomes that any data centre knows: True for a commit, False for an
+    abort.
+    """
     return {kept.committed for node in nodes.values() for _, kept in node.ended.items()}
 
 
@@ -70,7 +72,9 @@ BEGUN: Script = ((1, WRITE),)
 
 
 def consus(centres: int = 3, taker: int = 0, refuser: int = 3, crashes: int = 0) -> Model:
-    """One transaction: centre `refuser` votes no, and `taker` may take over; 0 is nobody."""
+    """Return a model of one transaction.  The data centre with id `refuser` votes no, and the one
+    with id `taker` may start a higher ballot to decide it.  An id of 0 means no data centre.
+    """
     sometimes = {"the transaction commits": lambda nodes: True in outcomes(nodes)}
     return world(
         centres, (BEGUN,), taker, refuser, prologue=BEGUN, crashes=crashes, sometimes=sometimes
@@ -81,7 +85,9 @@ RACE: tuple[ScriptedStep, ...] = (*BEGUN, (2, Vote, 1), (3, Vote, 1), (3, timer_
 
 
 def consus_take_over(in_order: bool = True) -> Model:
-    """Two centres have voted yes, and the third takes over while their votes are in flight."""
+    """Return a model in which two data centres have voted yes on a transaction, and the third
+    starts a higher ballot to decide it while those votes are in flight.
+    """
     sometimes = {
         "the transaction commits": lambda nodes: True in outcomes(nodes),
         "the transaction aborts": lambda nodes: False in outcomes(nodes),
@@ -91,7 +97,9 @@ def consus_take_over(in_order: bool = True) -> Model:
 
 
 def consus_conflict(centres: int = 2, taker: int = 0, crashes: int = 0) -> Model:
-    """Two transactions from two homes: each writes the key that the other reads."""
+    """Return a model of two conflicting transactions that begin in different data centres: each
+    writes the key that the other reads.
+    """
     clients = tuple(
         ((home, Transact(home, ((read, 0),), ((written, b"1"),))),)
         for home, read, written in ((1, b"x", b"y"), (2, b"y", b"x"))

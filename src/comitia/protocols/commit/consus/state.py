@@ -99,8 +99,9 @@ class State(Sections):
                 out.refuse(request, CONFLICT)
 
     def write(self, execution: Execution) -> None:
-        """Apply the writes, even after a vote of no.  Outcomes come in any order; versions only
-        grow.
+        """Apply a committed transaction's writes, even if this data centre voted against it.
+        Commits may arrive out of order, so a write is skipped if its key already has that version
+        or a later one.
         """
         read = dict(execution.reads)
         for key, value in execution.writes:
