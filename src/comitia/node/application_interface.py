@@ -52,9 +52,11 @@ class Application:
         return 0
 
     def awaits_clients(self, heard: bool) -> bool:
-        """Return whether the host should read its sockets once more before it takes `requests`.
+        """Return whether clients are likely to send more requests in a moment.
 
-        `heard` is true if this turn began with messages of peers, which may have answered clients.
+        If so, the host reads its sockets once more before it calls `requests`, and gets a larger
+        batch.  `heard` is true if the host's current batch of input began with messages from peers,
+        which may have completed clients' earlier requests.
         """
         return False
 
@@ -70,7 +72,9 @@ class Application:
 
     @property
     def ahead(self) -> bool:
-        """Whether the state includes tentatively executed values that are not decided yet."""
+        """Whether the application's state includes values that it has executed tentatively
+        (speculatively), and that consensus has not decided yet.
+        """
         return False
 
     def execute_tentatively(self, slot: Slot, value: bytes, vote: bytes) -> None:
@@ -120,8 +124,9 @@ class Application:
         """
 
     def may_use_reserve(self, value: bytes) -> bool:
-        """Return whether `value` is small and important enough to be written to the log's reserved
-        space when the disk is full.
+        """Return whether `value` may be written to the write-ahead log although the disk is full.
+
+        The log keeps a little space in reserve for such values, which must be small and important.
         """
         return False
 
@@ -139,7 +144,9 @@ class HostAPI(Protocol):
 
     @property
     def view(self) -> View:
-        """Return the public view of the node."""
+        """Return a protocol-independent summary of the node's state: role, leader, voters and so
+        on.
+        """
 
     @property
     def applied(self) -> Slot:

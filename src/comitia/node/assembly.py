@@ -38,12 +38,14 @@ def assemble(
     ring: PeerCredentials | None = None,
     segment_bytes: int = SEGMENT_BYTES,
 ) -> Host:
-    """Return a host for `node`, with its data in `directory` and the members at `places`.
+    """Build the `Host` that runs `node`, with its data in `directory`.
 
-    If `founders`, the configured initial members, are given, members check each other's disk
-    identities.  With `ring`, they authenticate each other by TLS. `segment_bytes` is the size of
-    the files of the write-ahead log.  Raises DirectoryLocked, AddressBookError, SnapshotError,
-    LawBroken, OSError.
+    `places` are the members' addresses.  `founders` are the configured initial members; if they are
+    given, members check each other's disk identities, to detect lost or outdated disks.  `ring`
+    holds the credentials, if any, with which members authenticate each other by TLS.
+    `segment_bytes` is the size of each file of the write-ahead log.
+
+    Raises DirectoryLocked, AddressBookError, SnapshotError, LawBroken, OSError.
     """
     if (reason := slow_checksums()) is not None:
         log.warning("every write, message and snapshot is slow", reason=reason)

@@ -45,14 +45,16 @@ class ClockOwner(Protocol):
 
     @property
     def view(self) -> View:
-        """Return the node's public view."""
+        """Return a protocol-independent summary of the node's state: role, leader, voters and so
+        on.
+        """
 
     @property
     def waiting(self) -> str | None:
         """Return why the node does not participate in its cluster yet; None once it does."""
 
     def wake(self) -> None:
-        """Schedule a turn of the host."""
+        """Ask the host to process its pending input soon."""
 
 
 class SavedTime(Record):
@@ -132,11 +134,11 @@ class Clocks:
         self._without_leader()
 
     def begin(self) -> None:
-        """Initialize cluster time unless it is known already; a member calls this when it leads.
+        """Initialize cluster time, the clock that all members share, unless it is known already.
 
-        Followers learn cluster time before they receive any log entry that is stamped with it,
-        because both travel on the same connection.  The next leader learns it from one of the
-        members that elect it.
+        A member calls this when it becomes the leader.  The leader sends cluster time and log
+        entries over the same connection, so followers learn the time before any entry that is
+        stamped with it.  The next leader learns it from one of the members that elect it.
         """
         if self.clock.known:
             return
@@ -146,17 +148,18 @@ class Clocks:
 
     @property
     def _trusting(self) -> bool:
-        """Whether this member adopts cluster time from its peers.
+        """Whether this member takes cluster time, the clock that all members share, from its peers.
 
-        If members may be Byzantine, each initializes cluster time by itself, from the median of all
-        clocks.
+        It does not if members may be Byzantine: each then initializes cluster time by itself, from
+        the median of all members' clocks.
         """
         return not self._host.links.byzantine
 
     def _without_leader(self) -> None:
-        """Initialize cluster time if this member is responsible for that; see `ClusterClock.first`.
+        """Initialize cluster time, the clock that all members share, if no leader is going to.
 
-        This applies only where no leader does it: in leaderless and Byzantine protocols.
+        That is the case in leaderless and Byzantine protocols.  `ClusterClock.first` decides
+        whether this member is the one to do it now.
         """
         host = self._host
         led = isinstance(host.node, Replica) and self._trusting

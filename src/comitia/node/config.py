@@ -389,7 +389,9 @@ def invisible_in(passwords: Iterable[str]) -> str | None:
 
 
 def password_in(path: str | Path, environment: Mapping[str, str]) -> str | None:
-    """Return the password to send: the first of `passwords_in`; None if there is none.
+    """Return the password that a client should send, or None if there is none.
+
+    It is the first password in the file at `path` or, without a file, the one in COMITIA_PASSWORD.
 
     Raises ConfigError.
     """

@@ -60,7 +60,9 @@ class Delivery(NodeState):
         self.links.send(to, frames.MESSAGE, self._encoded[1])
 
     def post_snapshot(self, to: NodeId, message: Message, slot: Slot) -> None:
-        """Send the snapshot of `slot` with `message`."""
+        """Send the snapshot file of `slot` to the peer `to`, together with the protocol's
+        `message`.
+        """
         try:
             self.transfers.send(to, self.protocol.codec.encode(message), slot)
         except (snapshots.SnapshotError, OSError) as error:
@@ -83,14 +85,21 @@ class Delivery(NodeState):
             self.application.execute_tentatively(slot, value, vote)
 
     def roll_back(self) -> None:
-        """Undo tentatively executed values, by asking for a restart from the state on disk."""
+        """Undo the values that the application has executed before they were decided, if there are
+        any.
+
+        This requests a restart of the node, which rebuilds the state from the disk.
+        """
         if self.application.ahead:
             log.info("starting again", reason="what was executed early was not decided")
             self.backlog.clear()  # it is on disk, and will be delivered again
             self.restart_needed.set()
 
     def install(self, slot: Slot) -> None:
-        """Replace the application's state by the snapshot that arrived."""
+        """Replace the application's state by the snapshot of `slot`, which a peer has sent.
+
+        For a large snapshot, request a restart of the node instead, if the node can restart.
+        """
         log.info("installing snapshot", slot=slot)
         self.compaction.abandon()
         size = snapshots.snapshot_path(self._snapshots, slot).stat().st_size

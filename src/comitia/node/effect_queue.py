@@ -1,4 +1,7 @@
-"""Queues the effects whose state is durable, and runs them without stalling the event loop."""
+"""Queues a node's outputs, such as decided values and answers, once their state is on disk.
+
+They are passed to the application in short time slices, so that the event loop never stalls.
+"""
 
 from __future__ import annotations
 
@@ -20,14 +23,19 @@ class EffectQueue(deque[Effect]):
     """
 
     def add(self, held: list[Effect]) -> None:
-        """Append the effects `held`, and start to run them unless earlier ones are waiting."""
+        """Append `held`, a batch of (function, arguments) pairs; if the queue was empty, start to
+        run them at once.
+        """
         free = not self
         self.extend(held)
         if free:
             self.work()
 
     def work(self) -> None:
-        """Run effects for up to `SLICE_S`, and at least one."""
+        """Run queued callbacks in order until none is left or `SLICE_S` seconds have passed.
+
+        At least one runs, unless the queue is empty.
+        """
         until_s = time.monotonic() + SLICE_S
         while self:
             act, arguments = self.popleft()

@@ -68,8 +68,8 @@ class FlowControl:
     # Backpressure.
 
     def hold(self, size: int) -> None:
-        """Count `size` bytes that a front end is buffering as in flight, until it calls
-        `release`.
+        """Count `size` bytes that a front end is buffering toward the backpressure limit, until the
+        front end calls `release`.
         """
         self.came(0, size)
 
@@ -84,8 +84,10 @@ class FlowControl:
                 resume()
 
     def worked(self, size: int, took_s: float) -> None:
-        """Adjust the limit on bytes in flight, given that commands of `size` bytes took `took_s` to
-        execute and answer.
+        """Record that commands of `size` bytes took `took_s` seconds to execute and answer.
+
+        From the measured throughput, set the limit on bytes in flight to about `WORK_S` seconds of
+        work.
         """
         self._worked += size
         self._worked_s += took_s

@@ -81,7 +81,11 @@ class Host(Delivery):
         application: Application,
         directory: Path,
     ) -> None:
-        """`directory` is the node's data directory.  Raises LawBroken."""
+        """Prepare to run `node`, whose data directory is `directory`.
+
+        Raises LawBroken if the node violates the rules that `check_node` enforces for all
+        protocols.
+        """
         check_node(node)
         self.node, self.protocol, self.id = node, protocol, node.id
         self.storage, self.links, self.application = storage, links, application
@@ -268,13 +272,17 @@ class Host(Delivery):
     # Requests to the node.
 
     def wake(self) -> None:
-        """Run a turn as soon as the present input has been read."""
+        """Schedule the processing of the queued input for the next iteration of the event loop."""
         if not (self._scheduled or self._resting):
             self._scheduled = True
             self._loop.call_soon(self._guarded_turn)
 
     def request(self, request: Request) -> None:
-        """Hand `request` to the node: in the present turn, if there is one, or in the next."""
+        """Queue `request` for the node, which handles it in the current or the next batch of input.
+
+        If the disk is nearly full, a proposal is refused unless it may use the log's reserved
+        space.
+        """
         reason = self.storage.low
         if reason is None or not isinstance(request, Propose) or self._may_use_reserve(request):
             self._enter(self.node.on_request, request)
@@ -296,8 +304,9 @@ class Host(Delivery):
     # Input.
 
     def _enter(self, step: Callable[..., None], *arguments: Any, presses: bool = True) -> None:
-        """Queue a call of the handler `step` for the node's next turn, and schedule that turn
-        unless `presses` is false.
+        """Queue the call `step(*arguments)` for the next batch of input that the node processes.
+
+        If `presses` is true, the call is urgent, and that batch is scheduled at once.
         """
         self._inbox.append((step, arguments))
         if len(self._inbox) == INBOX:
@@ -331,7 +340,9 @@ class Host(Delivery):
             raise FrameError(f"a frame of kind {kind}")
 
     def on_linked(self, peer: NodeId) -> None:
-        """Resume snapshot transfers and send reports, now that `peer` is connected."""
+        """Handle a new connection to `peer`: resume any snapshot transfer to it, and send all peers
+        this node's status report.
+        """
         log.info("linked", node=peer)
         self.transfers.on_linked(peer)
         self.links.send_report()  # other members use it to judge which of them reach each other
@@ -363,10 +374,11 @@ class Host(Delivery):
         self._postponed[timer] = self.timers.set(timer, again_ms), first_s
 
     def _may_have_missed(self, due_s: float) -> bool:
-        """Return whether peers' messages may still be unread because this process was stalled.
+        """Return whether peers' messages may be waiting unread because this process was stalled at
+        the time `due_s` or later.
 
-        A follower always assumes so.  A leader knows, because every stall delays its frequent
-        heartbeat timer.
+        A follower cannot tell, and always returns True.  A leader can: any stall delays its
+        frequent heartbeat timer.
         """
         return self._leader != self.id or self.timers.stood_still(due_s)
 
@@ -387,8 +399,10 @@ class Host(Delivery):
         return max(self.applied, self.snapshot_slot)
 
     def _needless(self, src: NodeId, message: bytes) -> None:
-        """Deliver the protocol `message` that came with a declined snapshot offer, so that the node
-        can still answer `src`.
+        """Handle a snapshot offer from `src` that this node has declined.
+
+        The node still receives the protocol `message` that came with the offer, so that it can
+        answer.
         """
         with contextlib.suppress(DecodeError):
             self._hear(src, self.protocol.codec.decode(message))
@@ -505,9 +519,11 @@ class Host(Delivery):
             self.wake()  # released by the disk's thread: its consequences come next
 
     def _shed(self, reason: str) -> None:
-        """Shed the queued input while the disk is stuck: drop peers' messages, and refuse requests.
+        """Shed load while the disk is stuck: drop the queued messages of peers, and refuse the
+        queued requests with `reason`.
 
-        The start, timers and `Clients` requests stay queued, because nobody would repeat them.
+        Input that nobody would send again stays queued: the start event, expired timers, and
+        `Clients` requests, which carry the clients' public keys.
         """
         inbox, self._inbox = self._inbox, []
         self.links.pause(False)

@@ -51,12 +51,12 @@ class LeaderHandover:
         """How often this member has handed over because of its disk."""
 
     def start(self) -> None:
-        """Begin the checks."""
+        """Start the periodic check of the leader's disk, if the protocol has a leader."""
         if isinstance(self._host.node, Replica):
             self._task = asyncio.create_task(self._watch())
 
     async def close(self) -> None:
-        """Stop checking."""
+        """Stop the periodic check of the leader's disk."""
         if self._task is not None:
             self._task.cancel()
             await asyncio.wait([self._task])
@@ -102,7 +102,10 @@ class LeaderHandover:
             self.count += 1
 
     def check(self) -> tuple[NodeId, str] | None:
-        """Return the member to hand over to, and the reason; None if there is no need."""
+        """Check whether this member should give up leadership because its disk is full or slow.
+
+        Return (the member that should take over, the reason), or None if no transfer is called for.
+        """
         host = self._host
         storage, view = host.storage, host.view
         self._committed.append(view.committed)
@@ -142,7 +145,9 @@ class LeaderHandover:
         }
 
     def kept_up(self, report: PeerReport) -> bool:
-        """Return whether the sender of `report` has reached the commit index that this member had
-        two periodic checks ago.
+        """Return whether the peer that sent the status `report` keeps up with the log.
+
+        It does if its commit index is at least the one that this member had two periodic checks
+        ago.
         """
         return report.committed >= self._committed[0]

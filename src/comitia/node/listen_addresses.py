@@ -61,9 +61,10 @@ def _here_only(host: str | int) -> bool:
 
 
 def places(config: Config, listed: NodeId = 0) -> list[AddressEntry]:
-    """Return the members' addresses from the configuration, including this node.
+    """Return the address book entries that `config` gives for the initial members and this node.
 
-    `listed` is the id under which the configuration lists this node, if it has got a new id since.
+    If this node has been assigned a new id, `listed` is its old id, which the configuration still
+    uses.
     """
     own = AddressEntry(config.node, config.reached_at(), config.asked_at(), listed=listed)
     founders = config.founders().items()  # at this node's address, its old number is gone

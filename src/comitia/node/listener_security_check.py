@@ -7,7 +7,9 @@ from comitia.node.config import Config
 
 
 class Unprotected(Error, ValueError):
-    """Anybody in the network could read or change everything; the text names the setting to use."""
+    """A listener would let anybody in the network read or change all data; the message names the
+    setting that secures it.
+    """
 
 
 def check_protected(config: Config, password: str | None, signed: bool = False) -> None:

@@ -37,7 +37,11 @@ AT_WORK_S = 0.05
 
 
 class NodeState:
-    """The base of `Host`: its parts, and the queries that are computed from them."""
+    """The base class of `Host`, which runs a node.
+
+    It holds the node with its storage, connections and application, and answers queries about their
+    state.
+    """
 
     id: NodeId
     node: Node
@@ -68,11 +72,11 @@ class NodeState:
     _ahead_of: tuple[NodeId, ...]  # a majority with older copies of their disks
 
     def wake(self) -> None:
-        """Run a turn as soon as the present input has been read."""
+        """Schedule the processing of the queued input for the next iteration of the event loop."""
         raise NotImplementedError
 
     def request(self, request: Request) -> None:
-        """Hand `request` to the node."""
+        """Queue `request`, such as a proposal or a read, for the protocol's node to handle."""
         raise NotImplementedError
 
     def fail(self, error: BaseException) -> None:
@@ -81,7 +85,7 @@ class NodeState:
 
     @property
     def waiting(self) -> str | None:
-        """Return why the node does not take part yet; None once it does."""
+        """Return why the node does not participate in its cluster yet; None once it does."""
         if self._begun:
             return None
         gate = self.links.gate
@@ -106,7 +110,9 @@ class NodeState:
         return self._caught_up
 
     def report(self) -> PeerReport:
-        """Return this node's report for its peers."""
+        """Return the status report that this node sends to its peers: its clock, disk health,
+        commit index and so on.
+        """
         introduction = None
         if self.links.gate is not None:
             admission, view = self.links.gate.admission, self.view
@@ -226,16 +232,21 @@ class NodeState:
 
     @property
     def view(self) -> View:
-        """Return the public view of the node; before it takes part, it follows no leader."""
+        """Return a protocol-independent summary of the node's state: role, leader, voters and so
+        on.
+
+        Until the node has begun to participate in its cluster, the summary names no leader.
+        """
         view = self.protocol.view(self.node)
         return view if self._begun else replace(view, leader=None)
 
     @property
     def no_writes(self) -> str | None:
-        """Return the disk problem that keeps clients from writing through this member, or None.
+        """Return why this member refuses clients' writes (a stuck or full disk); None if it accepts
+        them.
 
-        A follower whose disk has no space for another log segment still forwards writes, unless the
-        leader's disk is full too.
+        A follower whose disk is too full for another log segment still accepts writes and forwards
+        them, unless the leader's disk is full too.
         """
         storage = self.storage
         if storage.stuck or not storage.low:
@@ -247,14 +258,17 @@ class NodeState:
 
     @property
     def has_reserve(self) -> bool:
-        """Return whether the current segment of the write-ahead log has more free space than is set
-        aside for elections.
+        """Return whether the write-ahead log has space left for essential writes when the disk is
+        full.
+
+        It has if the disk is not stuck, and the current segment has more free bytes than the
+        `ELECTION_BYTES` that are kept for leader elections.
         """
         return self.storage.stuck is None and self.storage.wal.free_bytes > ELECTION_BYTES
 
     @property
     def snapshot_slot(self) -> Slot:
-        """Return the slot of the snapshot with which the node's log starts."""
+        """Return the last slot that the node has compacted into a snapshot; 0 if there is none."""
         return self.node.snapshot_slot if isinstance(self.node, Replica) else 0
 
     async def settled(self) -> None:

@@ -43,22 +43,31 @@ class Start(Record):
 
 
 class Taken(Record):
-    """A trace record with a batch of the node's steps, written before their state goes to disk."""
+    """A trace record with a batch of steps (handler calls) that the node has taken.
+
+    It is written before their state goes to the write-ahead log, so a crash may still undo them.
+    """
 
     at_ns: int
     steps: list[Attributes]
 
 
 class Released(Record):
-    """A trace record which says that the oldest pending `Taken` batch of steps is now durable, and
-    that its messages are sent.
+    """A trace record that confirms a disk write.
+
+    It refers to the oldest batch of steps (`Taken` record) that was not confirmed yet: the state
+    after those steps is now durable, and their messages are sent.
     """
 
     at_ns: int
 
 
 class LogChange(Record):
-    """The change of a `Log`: keep the old items from `first` to `kept`, and append `new`."""
+    """The difference between two versions of a `Log`, as stored in a trace file.
+
+    The new version has the old items with indexes from `first` to `kept`, followed by the items
+    `new`.
+    """
 
     first: int
     kept: int
@@ -83,23 +92,31 @@ class StepRecorder:
         self._fresh = True
 
     def start(self, node: Node, new: bool) -> None:
-        """Begin a file with `node` as it was restored.  Raises OSError."""
+        """Create a new trace file, whose first record is the state of `node` as restored from disk.
+
+        `new` says that the disk was empty.  Raises OSError.
+        """
         self._folder.mkdir(parents=True, exist_ok=True)
         self._path = self._folder / _name(node.id, len(_files(self._folder, node.id)) + 1)
         self._path.touch(0o600, exist_ok=False)  # it holds the values of clients
         self._write(self._protocol.name, Start(node.id, self._founders, new, self._changes(node)))
 
     def stepped(self, node: Node) -> None:
-        """Record the attributes that the last step of `node` has changed.
+        """Add the step that `node` has just taken to the trace, as the attributes that it has
+        changed.
 
-        The first step is recorded even without a change, because it shows what the disk has kept.
+        A step that changes nothing is skipped, except for the first one after a start, which shows
+        what the disk has kept.
         """
         if (changes := self._changes(node)) or self._fresh:
             self._steps.append(changes)
         self._fresh = False
 
     def taken(self) -> None:
-        """Write the steps of the current turn, before it is committed to disk.  Raises OSError."""
+        """Append the steps recorded since the last call to the trace file, as one batch.
+
+        Call this before their state goes to the write-ahead log.  Raises OSError.
+        """
         steps, self._steps = self._steps, []
         self._write(Taken(time.time_ns(), steps))
 
@@ -239,9 +256,11 @@ class TraceReader:
 
 
 def _survivors(kind: type[Node], state: Attributes, turns: list[Taken], disk: Attributes) -> int:
-    """Return how many of the pending `turns` reached the disk before a crash.
+    """Return how many of `turns`, the batches of steps that were being written at a crash, reached
+    the disk.
 
-    That is the number of turns which, applied to `state`, give the stable attributes on `disk`.
+    The batches are applied to `state` one by one, until it matches `disk`, the attributes that were
+    restored after the crash.
     """
     for count, turn in enumerate(turns):
         if _same(kind, state, disk):

@@ -24,8 +24,10 @@ ROUNDING_S: Final = 0.0001
 
 
 class Timers:
-    """Named timers.  `on_due(name)` is called when one expires; `take` confirms that it is still
-    due.
+    """A set of named timers on the event loop.
+
+    `on_due(name)` is called when a timer expires.  The timer may be restarted or cancelled before
+    the owner handles that, so the owner first calls `take` to check that it is still due.
     """
 
     def __init__(self, on_due: Callable[[str], None]) -> None:
@@ -59,7 +61,9 @@ class Timers:
         return due
 
     def _wake_together(self, due: float) -> None:
-        """Postpone the timers that are due just before `due`, so that they share one wake-up."""
+        """Coalesce timers: delay those that expire at most `LATE_S` before the time `due`, so that
+        the event loop wakes only once.
+        """
         for other, (wakes, handle) in [*self._handles.items()]:
             if wakes < due <= self._due.get(other, 0.0) + LATE_S:
                 handle.cancel()
@@ -93,7 +97,9 @@ class Timers:
         return due
 
     def stood_still(self, at: float) -> bool:
-        """Return whether the process was stalled at the loop time `at`, or later."""
+        """Return whether the process has been stalled at any moment since `at`, a time on the event
+        loop's clock.
+        """
         return max(self._stood_s, self._loop.time() - STILL_S) >= at - ROUNDING_S
 
     def close(self) -> None:

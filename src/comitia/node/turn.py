@@ -51,7 +51,9 @@ class Turn(Out):
         """The sender and the slot of the snapshot that came with the present message."""
 
     def step(self) -> None:
-        """Begin the node's next step, so that `now` reads the clock again."""
+        """Clear the cached time before the next call of a node's handler, so that `now` reads the
+        clock again.
+        """
         self._now = 0
 
     @property
@@ -107,8 +109,11 @@ class Turn(Out):
         self._held.append((self._host.refused, (request, reason)))
 
     def release(self) -> None:
-        """Send the held messages, and queue the other outputs; call this once the turn
-        is durable.
+        """Release the node's outputs that were waiting for the disk; call this once their state is
+        durable.
+
+        Messages are sent at once.  The other outputs, such as decided values, are queued for the
+        application.
         """
         for act, arguments in self._messages:
             act(*arguments)
@@ -118,5 +123,8 @@ class Turn(Out):
             self._host.backlog.add(self._held)
 
     def hold(self, act: Callable[..., None], *arguments: Any) -> None:
-        """Call `act` when the state is on disk, after the earlier outputs."""
+        """Defer the call `act(*arguments)` until the node's current state is on disk.
+
+        Deferred calls run in the order in which they were added.
+        """
         self._held.append((act, arguments))

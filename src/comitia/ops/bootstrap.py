@@ -52,15 +52,24 @@ class BootstrapApplication(Application):
         self.refusals = 0
 
     def apply(self, slot: Slot, value: bytes) -> None:
-        """Set `marked` if `value` is the marker."""
+        """Set the flag `marked` if `value` is the log entry whose commit the bootstrap is waiting
+        for.
+        """
         self.marked = self.marked or value == self._mark
 
     def refused(self, request: Request, reason: str) -> None:
-        """Count a rejected proposal of the marker, so that it is proposed again."""
+        """Count a refused proposal of the bootstrap's log entry.
+
+        `Bootstrap` polls this count, and proposes the entry again when the count has grown.
+        """
         self.refusals += 1
 
     def restore(self, chunks: Iterable[bytes]) -> None:
-        """Set `marked`: a snapshot from another member already includes the marker."""
+        """Ignore the snapshot's contents, but set the flag `marked`: the bootstrap's log entry is
+        committed.
+
+        A snapshot from another member always covers that entry.
+        """
         self.marked = True
 
 
@@ -81,11 +90,13 @@ class Bootstrap:
         mark: bytes,
         origins: tuple[SourceCluster, ...] = (),
     ) -> None:
-        """Create the data directories of all members.
+        """Create the data directories of all members of the new cluster.
 
-        `state` is called once per member and yields the chunks of the initial state.  `mark` is the
-        marker, and `origins` are the clusters from which the state comes.  Raises BootstrapError,
-        OSError, and whatever `state` raises.
+        `state` is called once per member, and yields the chunks of the initial state.  `mark` is
+        the value of the one log entry that the members commit; the initial state becomes their
+        snapshot at that entry.  `origins` are the clusters from which the state comes.
+
+        Raises BootstrapError, OSError, and whatever `state` raises.
         """
         try:
             await self._start(mark)
@@ -137,7 +148,9 @@ class Bootstrap:
         return assemble(node, self._protocol, self._cluster, directory, places, application)
 
     async def _decide(self, mark: bytes) -> None:
-        """Propose the marker at the leader, and wait until it is committed."""
+        """Propose `mark`, the one log entry that a bootstrap needs, and wait until every member has
+        applied it.
+        """
         # Propose again only if the marker is surely lost: a duplicate might follow the snapshot.
         asked, refused = None, 0
         while not self._decided():
@@ -150,9 +163,11 @@ class Bootstrap:
             await self._pause()
 
     def _marker_lost(self, leader: Host, asked: int) -> bool:
-        """Return whether the marker that was proposed in epoch `asked` is lost.
+        """Return whether the bootstrap's log entry (the marker), proposed in epoch `asked`, can no
+        longer be committed.
 
-        It is lost if the leader of a later epoch has applied its whole log without seeing it.
+        That is certain once `leader` is in a later epoch, and has applied its whole log without
+        finding the entry.
         """
         view, application = leader.view, leader.application
         marked = isinstance(application, BootstrapApplication) and application.marked
@@ -166,10 +181,11 @@ class Bootstrap:
         return [each for each in applications if isinstance(each, BootstrapApplication)]
 
     def _leader(self) -> Host | None:
-        """Return the leader if all voters agree on it and it runs in this process.
+        """Return the host of the leader, if all voters name the same leader and it runs in this
+        process; otherwise None.
 
-        Members that a pending change has removed are ignored, since they never learn of a new
-        leader.
+        Members that a pending membership change has removed are not asked, since they never learn
+        of a new leader.
         """
         views = [host.view for host in self._hosts.values()]
         members = max(views, key=lambda view: (view.epoch, view.committed)).voters
@@ -178,20 +194,27 @@ class Bootstrap:
         return None if leader is None else self._hosts.get(leader)
 
     async def _write(self, host: Host, state: Callable[[], Iterator[bytes]]) -> Compact:
-        """Write the initial state as a snapshot of `host`; return the request that adopts it."""
+        """Write the new cluster's initial state to a snapshot file of `host`.
+
+        Return the `Compact` request that makes the node replace its log by that snapshot.
+        """
         slot = host.applied
         writer = SnapshotWriter(self._directory / f"n{host.id}" / datadir.SNAPSHOTS, slot)
         await asyncio.to_thread(_write, writer, state())
         return Compact(slot, trailing=False, digest=writer.digest)
 
     async def _adopt_snapshot(self, host: Host, written: Compact) -> None:
-        """Make `host` adopt the snapshot, and wait until it has truncated its log on disk."""
+        """Make `host` compact its log up to the snapshot that was just `written`, and wait until
+        that is on disk.
+        """
         host.request(written)
         while host.snapshot_slot < written.slot or host.storage.rewriting or host.storage.in_flight:
             await self._pause()
 
     async def _pause(self) -> None:
-        """Let the members run for a moment; raise the error of any member that has failed."""
+        """Sleep for one polling interval while the members run; raise an error if one of them has
+        failed or has a full disk.
+        """
         await asyncio.sleep(POLL_S)
         for host in self._hosts.values():
             if host.failure.done():
@@ -232,8 +255,11 @@ async def bootstrap_registers(
 
 
 def _partial_states(values: Values) -> Iterator[Values]:
-    """Yield a series of stable states that ends with `values`: the tables start empty, and each
-    state adds at most `KEYS_PER_RECORD` keys.
+    """Yield ever larger subsets of a node's durable attributes `values`, to be written one log
+    record each.
+
+    In the first, all tables are empty.  Each further one adds at most `KEYS_PER_RECORD` keys, and
+    the last equals `values`.
     """
     state: Values = tuple(Table() if isinstance(value, Table) else value for value in values)
     yield state

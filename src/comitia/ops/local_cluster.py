@@ -297,11 +297,12 @@ def _spawn(
 
 @functools.cache
 def _starter(process: int) -> ThreadPoolExecutor:
-    """Return the long-lived thread that spawns all node processes; it is cached by the process id
-    `process`, so that a fork gets its own.
+    """Return a single-thread executor that lives as long as this process, for spawning node
+    processes.
 
-    Linux sends the parent-death signal when the *thread* that started a node ends, so the caller's
-    own thread cannot be used.
+    Linux sends the parent-death signal when the *thread* that spawned a child ends, so the caller's
+    own thread cannot be used.  `process` is the current process id; it is only the cache key, so
+    that a fork gets its own executor.
     """
     return ThreadPoolExecutor(1, "starts nodes")
 

@@ -120,7 +120,11 @@ def plan_replacement(
 def _find_successor(
     nodes: tuple[str, ...], coordinator: NodeStatus, member: int, successor_id: int | None
 ) -> Successor:
-    """Look for the successor of `member` among the nodes that the cluster knows."""
+    """Find the running node that is to replace the lost `member`.  Raises MembershipError.
+
+    That is node `successor_id` if given, and otherwise the node that now runs in the place of
+    `member`.
+    """
     found, failed, where = cluster_status(nodes)
     was_at = next((peer.http for peer in coordinator.peers if peer.node == member), None)
     for id, status in found.items():

@@ -205,8 +205,9 @@ def tolerated_faults(status: NodeStatus, voters: int) -> int:
 
 
 def check_changeable(nodes: tuple[str, ...], leaving: int = 0) -> None:
-    """Raise OperationError if the cluster cannot change its members; the test is a membership
-    change that keeps the current members.
+    """Raise OperationError if the cluster cannot change its membership at present.
+
+    To find out, request a change to the same members as now, which has no effect.
     """
     status, _ = find_coordinator(nodes, leaving)
     change_members(nodes, status.voters, status.learners, leaving=leaving)

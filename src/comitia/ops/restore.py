@@ -90,10 +90,11 @@ def check_empty(data: Path) -> None:
 
 
 def origins_of(backup: Backup, lost: bool) -> tuple[SourceCluster, ...]:
-    """Return a tuple with the cluster that `backup` was taken from; () if the backup does not
-    record that cluster's ID.
+    """Return the origins to record in a cluster that is restored from `backup`.
 
-    If that cluster is declared `lost`, its nodes stop serving when they reach the new one.
+    The result has one element, the cluster of which the backup was taken; it is empty if the backup
+    lacks that cluster's ID.  `lost` declares that old cluster lost: any of its nodes that reaches
+    the new cluster then stops serving.
     """
     header = backup.header
     return (SourceCluster(header.cluster_id, header.cluster, lost),) if header.cluster_id else ()
@@ -125,7 +126,8 @@ def restore_backup(
 
 
 def create_directories(data: Path, bootstrap: Callable[[Path], Coroutine[Any, Any, None]]) -> None:
-    """Run `bootstrap` in a staging directory, and move its result into `data` if it succeeds.
+    """Create a new cluster's data directories in `data`: the callback `bootstrap` writes them to a
+    staging directory, and they are moved into place if it succeeds.
 
     Raises RestoreFailed, also if `data` is not empty.
     """

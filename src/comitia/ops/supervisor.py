@@ -17,7 +17,8 @@ POLL_S = 0.2
 
 
 def await_nodes(cluster: LocalCluster) -> Iterator[NodeStatus]:
-    """Yield the status of each started node as soon as it serves, or its peers refuse it.
+    """Wait for the started nodes, and yield each one's status as soon as it either serves clients
+    or is refused by its peers.
 
     Raises NodeFailed if a node exits or times out.
     """
@@ -37,7 +38,9 @@ def await_nodes(cluster: LocalCluster) -> Iterator[NodeStatus]:
 
 
 def _refused(cluster: LocalCluster, id: int) -> NodeStatus | None:
-    """Return the status of node `id` if its peers refuse it, otherwise None."""
+    """Return the status of node `id` if its peers refuse to admit it to the cluster; otherwise
+    None.
+    """
     status = cluster.status(id)
     if status is None or status.outside is None:
         return None

@@ -212,9 +212,11 @@ class Backup:
             self._end = (frames.crc, count, size)
 
     def close_with(self, digest: bytes) -> None:
-        """Append the seal with the state's `digest`; call this only after reading all `chunks`.
+        """Complete the backup file by appending its final record (`Seal`), which holds `digest`,
+        the hash of the state.
 
-        The seal is durable when this returns.  Raises OSError.
+        Call this only after reading all `chunks`.  The record is durable when this returns.  Raises
+        OSError.
         """
         crc, count, size = self._end
         assert count and not self.sealed, "sealed before it was read, or twice"

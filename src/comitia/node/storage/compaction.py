@@ -128,7 +128,7 @@ class CpuTimer:
         return result
 
     def making(self, chunks: Iterator[bytes]) -> Iterator[bytes]:
-        """Yield `chunks`, and count the time in which they are made."""
+        """Yield `chunks`, and add the processor time that producing each one takes to the total."""
         while (chunk := self.of(next, chunks, None)) is not None:
             yield chunk
 
@@ -142,8 +142,9 @@ class StateCopy:
 
     @property
     def stalled(self) -> bool:
-        """Whether the reader has made no progress for `STALLED_S`, so that a snapshot may preempt
-        it.
+        """Whether the reader of this streamed backup has made no progress for `STALLED_S` seconds.
+
+        A snapshot may then abort the backup.
         """
         return time.monotonic() - self.progress_s > STALLED_S
 
@@ -262,9 +263,9 @@ class Compaction:
             self.begin()
 
     def keep(self, slot: Slot) -> None:
-        """Begin the snapshot of `slot` that the protocol has asked for.
+        """Begin to take a snapshot at `slot`, because the protocol has asked for one.
 
-        It is skipped if the log already starts at `slot` or later, another snapshot or copy is
+        Do nothing if the log is already compacted up to `slot`, another snapshot or a backup is
         running, a lagging member still needs the log, or the node is stopping.
         """
         if self._closed:
@@ -315,10 +316,11 @@ class Compaction:
             host.wake()
 
     def _plan(self, mark: int, began_s: float, cost_s: float) -> None:
-        """Set the log size and the time at which the next snapshot is due.
+        """Set the log size and the time at which the next snapshot is due, from the previous
+        snapshot.
 
-        The last snapshot began at `began_s`, when `mark` bytes of log had been written, and cost
-        `cost_s`.
+        That one began at the time `began_s`, when `mark` bytes had been written to the log, and
+        cost `cost_s` seconds.
         """
         later = random.random()  # not all members should do it at the same moment
         self._begun_bytes = mark
@@ -329,8 +331,9 @@ class Compaction:
 
     @property
     def _busy(self) -> bool:
-        """Whether a snapshot or a copy is reading the application's state; only one may at
-        a time.
+        """Whether a snapshot or a streamed backup is reading the application's state.
+
+        Only one of them may do so at a time.  A backup whose reader has stalled does not count.
         """
         copying = self._copying
         return self._task is not None or (copying is not None and not copying.stalled)
@@ -432,7 +435,7 @@ class Compaction:
             self._task.cancel()
 
     async def close(self) -> None:
-        """Stop; the log is not rewritten any more."""
+        """Cancel any snapshot or log rewrite in progress, and start no new ones."""
         self._closed = True
         if self._timer is not None:
             self._timer.cancel()

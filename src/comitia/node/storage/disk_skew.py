@@ -20,23 +20,29 @@ from comitia.node.transport.peer_status import PeerReport
 
 
 class DiskSkewDetector:
-    """Finds the peers whose logs, when they started, ended before the last slot that this member's
+    """Detects that this member's disk was copied later than the disks of its peers.
+
+    It finds the peers that started with a log which ends before the last slot that this member's
     disk shows as decided.
     """
 
     def __init__(
         self, id: NodeId, decided: Slot, voters: Collection[NodeId], known: Mapping[NodeId, Disk]
     ) -> None:
-        """`decided` is the last decided slot on the disk of member `id`; `known` are the peers'
-        disks as recorded there.
+        """`id` is this member, and `decided` the last slot that its disk shows as decided.
+
+        `known` is what this member had stored about the disk of each peer.
         """
         self._id, self._decided, self._known = id, decided, known
         self._voters = frozenset(voters)
         self._lost: set[NodeId] = set()
 
     def heard(self, peer: NodeId, report: PeerReport) -> tuple[NodeId, ...]:
-        """Record the report of `peer`.  Return the ids of the voters that lack decided values if
-        the others form no majority; otherwise ().
+        """Check from the status `report` of `peer` whether it started without values that this
+        member knows to be decided.
+
+        Return the ids of all such voters once they are so many that the other voters are no
+        majority.  Until then, return ().
         """
         said, known = report.introduction, self._known.get(peer)
         if (
@@ -54,8 +60,9 @@ class DiskSkewDetector:
 
 
 def skew_advice(id: NodeId, lost: Collection[NodeId]) -> str:
-    """Return the error message for member `id`, whose disk holds decided values that the members
-    `lost` lack.
+    """Return the error message for members that were started from disk copies of different ages.
+
+    The disk of member `id` holds decided values that the members in `lost` lack.
     """
     names = ", ".join(f"n{other}" for other in lost)
     return (

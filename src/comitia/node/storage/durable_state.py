@@ -167,13 +167,14 @@ class Storage:
 
     @property
     def in_flight(self) -> bool:
-        """Return whether callbacks are waiting for the disk."""
+        """Return whether any commit is still waiting to become durable."""
         return bool(self._queue)
 
     @property
     def rewriting(self) -> bool:
-        """Return whether the full state is being rewritten to the log; the rewrite only advances
-        while `commit` is called regularly.
+        """Return whether a rewrite of the node's full state to the write-ahead log is in progress.
+
+        Its chunks are attached to commits, so it advances only while `commit` is called regularly.
         """
         return self._state is not None
 
@@ -197,7 +198,11 @@ class Storage:
             self._sync()
 
     def rewrite(self) -> None:
-        """Write the full state again, along with the next commits, then remove older data."""
+        """Begin to rewrite the node's full state to the write-ahead log, so that older segments can
+        be removed.
+
+        The state is written in chunks, which are attached to the following commits.
+        """
         assert self.values is not None
         if self._state is None:
             self._state = parts(self._codec, self._now)
@@ -208,8 +213,11 @@ class Storage:
         return self.values
 
     def _takes_part(self) -> bool:
-        """Return whether the next commit should carry another part of the full-state rewrite: one
-        is due, and the earlier parts in the queue are small enough.
+        """Return whether to attach the next chunk of the full state to the next commit.
+
+        After a compaction, the full state is rewritten to the log in chunks.  The next one is
+        attached if its time has come, and less than `WAITING_BYTES` of earlier chunks are still
+        queued.
         """
         waiting = (len(data) for items, _ in self._queue for kind, data in items if kind != CHANGE)
         return time.monotonic() >= self._part_due_s and sum(waiting) < WAITING_BYTES
@@ -222,7 +230,10 @@ class Storage:
         return STATE_PART, part
 
     def _sync(self) -> None:
-        """Make everything in the queue durable."""
+        """Write and sync all queued commits in the I/O thread.
+
+        If the disk is fast, wait briefly for the result; otherwise a callback handles it later.
+        """
         count = self._syncing = len(self._queue)
         writing = self._writing = self._disk.submit(lambda: self._write(count))
         if not self.slow and writing.wait(SYNC_WAIT_S):
@@ -368,11 +379,11 @@ class Storage:
             self.on_space()
 
     def watch(self, others: Callable[[], list[Path]]) -> None:
-        """Check periodically that the log's segments, and the files that `others` returns, still
-        exist.
+        """Start a periodic check that nobody has deleted the log's segments, or the files that the
+        callback `others` lists.
 
-        A process can write and sync a deleted file without an error, so the writes would not reveal
-        it.
+        Writes alone would not reveal that: a process can write and sync a deleted file without an
+        error.
         """
 
         def needed() -> list[Path]:
@@ -403,10 +414,10 @@ class Storage:
         later(self.mark, 0)
 
     def close(self, *others: IOThread) -> None:
-        """Close the log and unlock the directory.  Queued writes may be lost; none of them was
-        acknowledged.
+        """Close the write-ahead log and unlock the data directory.
 
-        The directory stays locked until the I/O threads `others` have finished their work.
+        Queued writes may be lost; none of them was acknowledged.  `others` are further I/O threads
+        that use the directory; it stays locked until they have finished.
         """
         self._closed = True
         for timer in (self._retrying, self._watching):

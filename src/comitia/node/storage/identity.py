@@ -1,8 +1,9 @@
-"""Stores a node's disk identity, and checks its peers' identities by `comitia.kernel.admission`.
+"""Stores the identity of a node's disk, and refuses peers whose disks were lost or rolled back.
 
-The file `identity` has a magic number and one checksummed frame with the `DiskIdentity`.  A node
-writes everything that it says about itself to disk first.  It writes the lengths of the peers' logs
-when it loses contact with one of them, at a clean stop, and every few seconds if they grew.
+`comitia.kernel.admission` has the rules.  The file `identity` holds a magic number and one
+checksummed frame with the `DiskIdentity`.  A node saves each fact about itself before it sends that
+fact to a peer.  It also saves the lengths of its peers' logs: when it loses contact with one of
+them, at a clean stop, and every few seconds if they have grown.
 """
 
 from __future__ import annotations
@@ -45,7 +46,9 @@ _decode = msgspec.msgpack.Decoder(DiskIdentity).decode
 
 
 class OutdatedDisk(Error):
-    """This node runs on an older copy of its disk and must not continue."""
+    """The node's data directory is a stale copy, which may lack votes or writes; the node must
+    stop.
+    """
 
 
 def read(directory: Path) -> DiskIdentity | None:
@@ -155,10 +158,10 @@ class AdmissionGate:
         return bool(self.admission.identity.after)
 
     def start(self, mark: int, new: bool = False) -> None:
-        """Record the start of this process in the disk identity.
+        """Record in the disk's identity file that the node has started once more.
 
         `mark` is the end position of the write-ahead log, and `new` says that the log was just
-        created.  Raises OutdatedDisk if this disk is known to be an older copy.
+        created.  Raises OutdatedDisk if the data directory is known to be a stale copy.
         """
         if not new or self.rejoins or not self._asked:
             self.admission.asks = False
@@ -171,7 +174,7 @@ class AdmissionGate:
 
     @property
     def waiting(self) -> str | None:
-        """Why this node may not take part yet, with advice; None once it may."""
+        """Why this node may not participate in its cluster yet, with advice; None once it may."""
         if self.successor:
             return (
                 f"n{self.admission.id} holds data of a cluster that was given up and went on as "
@@ -202,7 +205,12 @@ class AdmissionGate:
     def heard(
         self, peer: NodeId, introduction: Introduction | None, dialled: bool = False
     ) -> str | None:
-        """Check and record the introduction of `peer`; return why the peer is refused, or None."""
+        """Decide whether to admit `peer`, from the disk and cluster identities in its
+        `introduction`.
+
+        Record them and return None if it is admitted; otherwise return the reason.  `dialled` says
+        that this node opened the connection.
+        """
         if introduction is None:
             return None  # its version has no disk identities
         if self._proved:
@@ -234,8 +242,10 @@ class AdmissionGate:
         return None
 
     def _note_life(self, peer: NodeId, disk: Disk) -> None:
-        """Record the id of the current run (`Incarnation`) of `peer`, even if its log has not
-        grown.
+        """Update the stored record of the disk of `peer` if the peer has restarted, but its log has
+        not grown.
+
+        Only the random id of its current run (`Incarnation`) changes then.
         """
         disk_identity = self.admission.identity
         known = dict(disk_identity.known)
@@ -244,21 +254,22 @@ class AdmissionGate:
             self.admission.identity = replace(disk_identity, known=tuple(sorted(known.items())))
 
     def forget_lives(self) -> None:
-        """Discard what this process has learned about the peers' disks, and stop saving the
-        identity.
+        """Reset the stored records of the peers' disks to what they were at this process's start,
+        and save no further changes.
 
-        The next process then starts with the same knowledge, and detects the same disk skew again.
+        Call this on detecting that the members' disks were copied at different times.  The next
+        process then starts with the same records, and detects the problem again.
         """
         self.admission.identity = replace(self.admission.identity, known=self.known_before)
         self.save()
         self._closed = True
 
     def heard_of_successor(self, peer: NodeId, name: str) -> None:
-        """Record that a node at the address of `peer` says that the cluster `name` has replaced
-        this one.
+        """Record a claim, by the node at the address of `peer`, that the cluster `name` has
+        replaced this cluster.
 
-        This node stops serving when f + 1 nodes have said so, where f may be Byzantine.  It stores
-        the name, so that no later start serves beside the other cluster.
+        Once f + 1 nodes have made that claim (f nodes may be Byzantine), this node stops serving.
+        It also stores `name` on disk, so that it does not serve again after a restart.
         """
         self._successors.add(peer)
         if self.successor or len(self._successors) <= self._liars:
@@ -280,10 +291,11 @@ class AdmissionGate:
         self.on_succeeded()
 
     def _learn(self, peer: NodeId, introduction: Introduction) -> None:
-        """Find out from `introduction` whether this member had another disk before.
+        """Check whether `peer` remembers an earlier disk of this member, which would mean that this
+        member has lost data.
 
-        A single peer may lie, so this takes f + 1 peers that say so, where f peers may be
-        Byzantine.
+        `introduction` is the peer's account of the disks that it knows.  Up to f peers may be
+        Byzantine and lie, so the loss is believed only when f + 1 peers report it.
         """
         admission = self.admission
         known = dict(introduction.known).get(admission.id)
@@ -312,8 +324,10 @@ class AdmissionGate:
             self._admit()
 
     def begin_anew(self, number: NodeId) -> None:
-        """Store a new identity, so that the node restarts as member `number` without data.  Raises
-        OSError.
+        """Give this node a new disk identity with the node id `number`, and signal that it must
+        restart.
+
+        It then runs as a new member without data.  Raises OSError.
         """
         instead_of = self.admission.identity.instead_of or self.admission.id
         disk_identity = DiskIdentity(os.urandom(16), number=number, instead_of=instead_of)
@@ -362,9 +376,10 @@ class AdmissionGate:
 
 
 def _urgent(disk_identity: DiskIdentity) -> tuple[object, ...]:
-    """Return the fields that must be durable before a peer is admitted.
+    """Return the fields of `disk_identity` whose changes must be on disk before a peer is admitted.
 
-    They include the peers' incarnations, which `disk_skew.py` needs after a crash.
+    They identify the cluster, its initial members and all known disks.  They also include the id of
+    each peer's current run, which `disk_skew.py` needs after a crash.
     """
     return without_marks(disk_identity), tuple(disk.life for _, disk in disk_identity.known)
 
@@ -381,7 +396,9 @@ def _other_disk(id: NodeId) -> str:
 
 
 def _lasting(said: Introduction) -> tuple[object, ...]:
-    """Return the fields of the introduction `said` whose changes peers must learn at once; its
-    other fields change with every write.
+    """Return the fields of a node's introduction `said` that describe its cluster and its
+    bootstrap.
+
+    Peers must learn at once when these change.  The other fields change with every write.
     """
     return said.cluster, said.settled, said.founding, said.founders, said.ready

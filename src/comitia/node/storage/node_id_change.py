@@ -57,9 +57,10 @@ def assign_node_id(host: Host, number: NodeId) -> None:
 
 
 def forget_old_number(directory: Path, number: NodeId) -> None:
-    """Remove the log and the address book that this node wrote before it got `number`.
+    """Remove the write-ahead log and the address book that this node wrote under its old id, before
+    it was assigned the id `number`.
 
-    That log holds no votes, because the node belonged to no cluster.  Raises OSError.
+    This is safe: the node belonged to no cluster then, so that log holds no votes.  Raises OSError.
     """
     disk_identity, wal = read(directory), directory / datadir.WAL
     if disk_identity is None or disk_identity.number != number or disk_identity.cluster:

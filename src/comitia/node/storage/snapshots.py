@@ -37,7 +37,9 @@ _OWN = re.compile(rf"[0-9a-f]{{16}}({_TAKEN}|-from--?\d+({_SENT}))")
 
 
 class SnapshotError(Exception):
-    """A snapshot file is missing or damaged; the text names the file and the place."""
+    """A snapshot file is missing or damaged; the message names the file and the offset of any
+    damage.
+    """
 
 
 class SnapshotId(Record):
@@ -114,11 +116,11 @@ class SnapshotWriter:
             os.close(fd)
 
     def abandon(self) -> None:
-        """Close and remove the temporary file.
+        """Abort the snapshot: close and remove its temporary file.
 
-        If `finish` has renamed the file already, it stays until a later snapshot replaces it.  It
-        may have overwritten an identical snapshot of the same slot, on which the log on disk
-        depends.
+        If `finish` has already given the file its final name, it is kept until a later snapshot
+        replaces it.  The rename may have overwritten an identical snapshot that the write-ahead log
+        still needs.
         """
         self._close()
         self._path.unlink(missing_ok=True)
@@ -134,7 +136,9 @@ def to_sync(size: int, more: int) -> bool:
 
 
 def extend(file: BinaryIO, piece: bytes) -> None:
-    """Append `piece` to a file, and sync it every `SYNC_BYTES`.  Raises OSError."""
+    """Append `piece` to `file`, and sync the file whenever it has grown by another `SYNC_BYTES`.
+    Raises OSError.
+    """
     synced = to_sync(file.tell(), len(piece))
     file.write(piece)
     if synced:
@@ -200,7 +204,9 @@ def read_chunks(path: Path) -> Iterator[bytes]:
 
 
 def identify(path: Path, slot: Slot) -> SnapshotId:
-    """Return the identification of the snapshot of `slot`, without reading all of it.
+    """Return the slot, size and final checksum that identify the snapshot file at `path`.
+
+    Only the end of the file is read.
 
     Raises SnapshotError if there is none.
     """

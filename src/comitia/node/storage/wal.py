@@ -255,7 +255,7 @@ class Wal:
 
     @property
     def free_bytes(self) -> int:
-        """Return the room that is left in the present segment."""
+        """Return the number of unused bytes in the current segment file."""
         return self._size - self.end
 
     @property
@@ -288,9 +288,10 @@ def _segments(directory: Path) -> list[Path]:
 
 
 def _zeroed(path: Path, size: int, written: bool) -> Iterator[None]:
-    """Create a file of `size` zero bytes, and yield after each part that is synced.
+    """Create a file of `size` zero bytes in small synced steps, and yield after each step.
 
-    If `written` is false, only allocate the space, where the file system can.
+    If `written` is false and the file system can preallocate space, do only that, and write no
+    zeros.
     """
     fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o640)
     try:

@@ -34,11 +34,11 @@ PART_ITEMS = 1000
 
 
 def parts(codec: StableCodec, now: Callable[[], Values]) -> Iterator[bytes]:
-    """Yield the full stable state as encoded parts of about `PART_BYTES` each, which rebuild it
-    when they are applied in order.
+    """Yield a node's full durable state as encoded chunks of about `PART_BYTES` each.
 
-    `now` returns the current state.  The caller must also log all changes made after the first
-    part.
+    Applying the chunks in order rebuilds the state.  The callback `now` returns the current state,
+    which may change between chunks; so the caller must also log every change made after the first
+    chunk.
     """
     values = now()
     state = tuple(_emptied(value) for value in values)
@@ -80,7 +80,11 @@ def _parts_of_table(
 
 
 def _weight(item: object) -> int:
-    """Return how many bytes an item counts toward a part; each is measured, since sizes vary."""
+    """Return the size of `item` in bytes, for splitting the state into chunks of about
+    `PART_BYTES`.
+
+    Every item is measured, since sizes vary.  A minimum size limits a chunk to `PART_ITEMS` items.
+    """
     return max(_size(item), PART_BYTES // PART_ITEMS)
 
 
@@ -107,7 +111,9 @@ class _StateReplay:
         """The changes since the last STATE_BEGIN record; None before the first one."""
 
     def take(self, kind: int, data: bytes) -> None:
-        """Read the next record.  Raises DecodeError."""
+        """Apply the next record of the write-ahead log to the state being rebuilt.  Raises
+        DecodeError.
+        """
         if self.known:
             if kind == CHANGE:
                 self.values = self._codec.apply(self.values, data)

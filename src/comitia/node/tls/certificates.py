@@ -116,7 +116,11 @@ class Certificates:
             return None
 
     def renew(self) -> None:
-        """Load files that were replaced; open connections continue unchanged."""
+        """Reload the certificate files if they have changed on disk; open connections are not
+        affected.
+
+        If the new files are invalid, log an error and keep the old certificate.
+        """
         stamps = self._file_stamps()
         if stamps == self._stamps:
             return
@@ -131,7 +135,9 @@ class Certificates:
             log.info("certificate renewed", until=_day(self.end_s))
 
     async def keep_renewed(self) -> None:
-        """Check regularly, until cancelled, whether files were replaced."""
+        """Poll the certificate files until cancelled, and reload them whenever they
+        are replaced.
+        """
         while True:
             await asyncio.sleep(RENEW_S)
             self.renew()

@@ -86,10 +86,12 @@ class PeerCredentials(Protocol):
         """Return the identity of the other end of a connection."""
 
     def renew(self) -> None:
-        """Load files that were replaced."""
+        """Reload the files of the credentials if they have changed on disk."""
 
     async def keep_renewed(self) -> None:
-        """Check regularly, until cancelled, whether files were replaced."""
+        """Poll the files of the credentials until cancelled, and reload them whenever they are
+        replaced.
+        """
 
     def keys_of(self, ids: Collection[NodeId]) -> tuple[tuple[NodeId, bytes], ...]:
         """Return the public signing keys of these nodes; empty if nodes do not sign messages."""
@@ -159,7 +161,9 @@ class Keyring:
                 log.error("keys not renewed", reason=str(error))
 
     async def keep_renewed(self) -> None:
-        """Check regularly, until cancelled, whether `members.pem` was replaced."""
+        """Poll `members.pem`, the file with all certificates, until cancelled; reload it when it
+        changes.
+        """
         while True:
             await asyncio.sleep(RENEW_S)
             self.renew()

@@ -105,8 +105,9 @@ class TlsListener:
             log.debug("not encrypted", reason=str(error))
 
     async def _encrypts(self, connection: socket.socket) -> bool:
-        """Return whether the connection uses TLS; if so, first wait until its handshake
-        may start.
+        """Return whether the client on `connection` is to be served with TLS.
+
+        Before returning True, wait until the rate limit on handshakes lets this one start.
         """
         try:
             async with asyncio.timeout(HANDSHAKE_TIMEOUT_S):
@@ -120,7 +121,11 @@ class TlsListener:
             raise
 
     async def _speaks_tls(self, connection: socket.socket) -> bool:
-        """Return whether the connection begins with TLS, whose clients speak first, and at once."""
+        """Peek at the first byte from the client, and return whether it begins a TLS handshake.
+
+        A TLS client sends that byte at once, so one that is silent for `SPEAK_S` counts as
+        plaintext.
+        """
         try:
             async with asyncio.timeout(SPEAK_S):
                 await self._readable(connection)
@@ -137,7 +142,9 @@ class TlsListener:
             self._loop.remove_reader(connection.fileno())
 
     async def _turn(self) -> None:
-        """Wait for an iteration of the event loop in which no other handshake starts."""
+        """Wait until the caller may start its TLS handshake; only one starts per event-loop
+        iteration.
+        """
         if not self._begun:
             self._loop.call_soon(self._next)
         self._begun.append(self._loop.create_future())

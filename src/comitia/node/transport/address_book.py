@@ -47,7 +47,11 @@ class AddressBook:
     """The addresses that this node knows."""
 
     def __init__(self, path: Path, configured: Collection[AddressEntry]) -> None:
-        """Read the file at `path` and add `configured`.  Raises AddressBookError."""
+        """Load the address book from `path`, if it exists, and add the entries from the
+        configuration.
+
+        Raises AddressBookError.
+        """
         self._path = path
         self._configured = {place.id: place.peer for place in configured}
         self._own = {place.id: place for place in configured if place.http is not None}
@@ -90,9 +94,10 @@ class AddressBook:
         return (configured,) if configured == place.peer else (configured, place.peer)
 
     def note(self, places: Iterable[AddressEntry], now_ms: int) -> None:
-        """Enter `places` as the current addresses, stamped with the time `now_ms`.
+        """Store the address entries `places`, with `now_ms` as their timestamp.
 
-        Each new stamp exceeds the old one, even if that came from a clock that was ahead.
+        If the previous entry of a node has that timestamp or a later one, because some clock was
+        ahead, the new entry gets a still higher one, and so always wins.
         """
         known = self._places
         self.learn(
@@ -148,7 +153,7 @@ def encode(places: tuple[AddressEntry, ...]) -> bytes:
 
 
 def decode(data: bytes) -> tuple[AddressEntry, ...]:
-    """Return the places in `data`; raises AddressBookError."""
+    """Decode the address book entries in `data`; raises AddressBookError."""
     try:
         return _decode(data)
     except msgspec.MsgspecError as error:

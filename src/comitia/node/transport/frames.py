@@ -31,7 +31,7 @@ class FrameError(ValueError):
 
 
 def frame(kind: int, payload: bytes) -> bytes:
-    """Return the frame of `payload`."""
+    """Return `payload` prefixed with a frame header: its length, a CRC32C and `kind`."""
     assert len(payload) <= LIMIT, f"a payload of {len(payload)} bytes"
     return _HEAD.pack(len(payload), google_crc32c.extend(kind, payload), kind) + payload
 

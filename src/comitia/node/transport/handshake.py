@@ -61,9 +61,10 @@ def disk_of(said: Handshake) -> bytes | None:
 
 
 def objection(theirs: Handshake, mine: Identity) -> str | None:
-    """Return why the node `mine` refuses the sender of the handshake `theirs`; None if it does not.
+    """Check a peer's handshake, `theirs`, against this node's identity, `mine`.
 
-    The text begins with the name of the node concerned.
+    Return None if they are compatible.  Otherwise return the reason to refuse the peer, such as
+    another cluster name or protocol version.  That text begins with the name of the node concerned.
     """
     them = theirs.identity
     one, own = name_of(them.node), name_of(mine.node)

@@ -84,9 +84,10 @@ class PeerLinks:
         gate: AdmissionGate | None = None,
         keyring: PeerCredentials | None = None,
     ) -> None:
-        """Without a `gate`, every node of the same cluster name and protocol is admitted.
+        """`gate` checks the disk identities of peers; without it, every node with the same cluster
+        name and protocol is admitted.
 
-        With a `keyring`, peers prove their identity, and only then may clients connect as well.
+        With a `keyring`, peers authenticate by TLS.  Only in that case may clients connect as well.
         """
         self.identity, self.book, self.gate, self.keyring = identity, book, gate, keyring
         if isinstance(keyring, Keyring):
@@ -198,7 +199,9 @@ class PeerLinks:
         self._dirty.clear()
 
     def arriving(self, peer: NodeId) -> bool:
-        """Return whether a large message from `peer` was partly received a moment ago."""
+        """Return whether a large message from `peer` is still arriving: some of its bytes came
+        within the last `LATELY_S`.
+        """
         inbound = self._inbound.get(peer)
         return inbound is not None and lately(inbound.arriving_s)
 
@@ -208,7 +211,9 @@ class PeerLinks:
         return outbound is not None and lately(outbound.taking_s)
 
     def writing(self, peer: NodeId) -> bool:
-        """Return whether the disk or the application of `peer` is busy, and making progress."""
+        """Return whether `peer` has recently reported that it is alive, but busy with its disk or
+        its application.
+        """
         if (said_s := self._writing_s.get(peer)) is None:
             return False
         held_up = peer in self._inbound and peer in self.reports and self.reports[peer].held_up
@@ -312,16 +317,19 @@ class PeerLinks:
             outbound.ping(report)
 
     def _has_new_key(self, peer: NodeId, keys: object) -> bool:
-        """Reload the keyring, and return whether the key of `peer` differs from `keys`, which were
-        known when it was dialled.
+        """Reload the keyring, and return whether the public key of `peer` has changed.
+
+        `keys` is what the keyring held for `peer` when the connection attempt began.
         """
         assert self.keyring is not None
         self.keyring.renew()
         return self.keyring.keys_of((peer,)) != keys
 
     def _may_be_plain(self, peer: NodeId, tls: ssl.SSLContext | None) -> bool:
-        """Make the next attempt to dial `peer` use no TLS, if TLS has just failed and is optional;
-        return whether it will.
+        """After a failed TLS connection to `peer`, fall back to plaintext for the next attempt, if
+        TLS is optional.
+
+        Return whether the fallback applies.
         """
         if tls is None or self.keyring is None or not self.keyring.optional:
             return False
@@ -335,7 +343,10 @@ class PeerLinks:
         self.flush()
 
     def _learn(self, src: NodeId, places: Iterable[AddressEntry]) -> None:
-        """Merge the addresses that `src` has sent; from a possibly Byzantine peer, only its own."""
+        """Merge the address entries that the peer `src` has sent into the address book.
+
+        If peers may be Byzantine, accept only the entry for `src` itself.
+        """
         if self.byzantine:
             places = [place for place in places if place.id == src and not place.gone]
         self.book.learn(places)
@@ -352,7 +363,7 @@ class PeerLinks:
         return reports.encode(self.reporter())
 
     def send_report(self) -> None:
-        """Send every peer this node's report at once."""
+        """Send this node's status report to every peer now, without waiting for the next ping."""
         for outbound in self._outbound.values():
             outbound.send_report()
 
@@ -370,8 +381,9 @@ class PeerLinks:
         return f"{name_of(peer)} has the key of {whose}"
 
     def _renumbered(self, proved: NodeId, said: Handshake) -> bool:
-        """Return whether the sender of the handshake `said` has got a new node id, while its
-        certificate still names its old id, `proved`.
+        """Return whether a peer's two ids differ only because the peer was assigned a new node id.
+
+        `proved` is the id in its certificate, and `said` is its handshake, which claims another id.
         """
         peer = said.identity.node
         return (
@@ -390,7 +402,10 @@ class PeerLinks:
         return self._heard(src, hello.report)
 
     def _heard(self, src: NodeId, report: PeerReport | None, dialled: bool = False) -> str | None:
-        """Record the status report of the peer `src`; return why that peer is refused, or None."""
+        """Check and record the status report of the peer `src`.
+
+        Return the reason if this node must refuse that peer, and otherwise None.
+        """
         reason = None
         if src < 0:  # a client, which stores nothing
             report = None
@@ -488,7 +503,9 @@ class PeerLinks:
         self.on_keys()
 
     def _disconnect(self, peer: NodeId) -> None:
-        """End both connections with `peer`; it is dialled again, and learns the reason."""
+        """Close both connections with `peer`.  If it is now refused, it learns why
+        on reconnecting.
+        """
         for connection in (self._inbound.get(peer), self._outbound.get(peer)):
             if connection is not None:
                 connection.close()
@@ -536,8 +553,9 @@ def runs_already(id: NodeId) -> str:
 
 
 def predecessor_advice(node: str, origin: SourceCluster, successor: str) -> str:
-    """Return why `node` is refused: it belongs to the cluster from which `successor`
-    was restored.
+    """Return the error message that refuses `node` because it belongs to an earlier cluster.
+
+    `origin` is that cluster, and `successor` names the cluster that was restored from its data.
     """
     if origin.lost:
         return (
@@ -559,10 +577,11 @@ def unknown_key_advice(peer: NodeId) -> str:
 
 
 def unknown(client: NodeId, peer: NodeId) -> str:
-    """Return the message for a `peer` that has closed the connection of `client` without a reply.
+    """Return an error message which says that `peer` probably does not know the key of `client`.
 
-    That is how an unknown key shows: in TLS 1.3 the client finishes its handshake before the server
-    checks the client's certificate.
+    It is for a peer that has closed the connection without a reply.  In TLS 1.3 that is the only
+    sign of an unknown key, because the client finishes its handshake before the server checks the
+    client's certificate.
     """
     return (
         f"n{peer} hangs up on {name_of(client)} without a word, so its members.pem seems to lack "

@@ -40,19 +40,22 @@ class ConnectionOwner(Protocol):
         """Return this node's encoded handshake for the peer `to`."""
 
     def objection(self, src: NodeId, hello: Handshake) -> str | None:
-        """Return why `src`, which dialled in, is refused; None if it is not."""
+        """Check the handshake `hello` of a connection from `src`; return the reason to refuse it,
+        or None.
+        """
 
     def objection_to_origin(self, hello: Handshake, address: object) -> tuple[str, str] | None:
-        """Check whether the sender of `hello` belongs to the cluster from which ours was restored.
+        """Check whether the handshake `hello` comes from a node of the old cluster from which this
+        cluster was restored.
 
-        Return None if it does not.  Otherwise return (the reason to refuse it, the successor's
-        name).  That name is our cluster's if the old cluster was declared lost, and otherwise
-        empty.
+        Return None if it does not.  Otherwise return a pair: the reason to refuse that node, and a
+        cluster name to send it.  The name is this cluster's if the operator has declared the old
+        cluster lost, and otherwise empty.
         """
 
     def on_successor(self, peer: NodeId, name: str) -> None:
-        """Called when the node at the address of `peer` says that the cluster `name` has replaced
-        ours.
+        """Called when the node at the address of `peer` says that this cluster is obsolete: the
+        cluster `name` was restored from its data, and has replaced it.
         """
 
     def unproved(self, said: Handshake, transport: asyncio.Transport) -> str | None:
@@ -82,7 +85,7 @@ class ConnectionOwner(Protocol):
         """Called with the round-trip time when `peer` has answered a ping."""
 
     def report(self) -> bytes:
-        """Return this node's report for its peers."""
+        """Return the encoded status report that this node sends to its peers."""
 
 
 class PeerConnection(asyncio.Protocol):
@@ -178,8 +181,9 @@ class InboundConnection(PeerConnection):
             self.transport.abort()
 
     def _show_life(self) -> None:
-        """Repeat the last pong while a large frame is arriving, so that the sender
-        sees progress.
+        """While a large frame is arriving, resend the last pong at intervals as a keepalive.
+
+        The sender's pings are queued behind that frame, so it would otherwise time out.
         """
         assert self.transport is not None
         if not self._reader.unfinished:

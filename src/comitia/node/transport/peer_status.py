@@ -11,8 +11,9 @@ from comitia.system.addresses import Address
 
 
 class MemoryReport(Record):
-    """A node's memory limit and configured quotas, from which `comitia.service.quota` derives
-    quotas.
+    """The memory limit and the configured storage quotas that a node reports to its peers.
+
+    `comitia.service.quota` computes the quotas in force from the reports of all members.
     """
 
     limit: int

@@ -95,7 +95,11 @@ class IncomingSnapshot:
     """The progress of a snapshot that is being received from one peer."""
 
     def __init__(self, offer: Offer, path: Path, digest: bytes, now_s: float) -> None:
-        """`digest` is the expected Merkle root if members may be Byzantine, and otherwise empty."""
+        """Create the file at `path` that will receive the offered snapshot.
+
+        If members may be Byzantine, `digest` is the Merkle root against which each chunk is
+        verified; otherwise it is empty.
+        """
         self.progress_s = now_s
         self.offer, self.path, self.digest = offer, path, digest
         self.fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o640)
@@ -105,7 +109,10 @@ class IncomingSnapshot:
         """The error that prevented a part from becoming durable; the disk reports it only once."""
 
     def accepts(self, chunk: Chunk) -> bool:
-        """Return whether `chunk` is the next piece and, if proofs are needed, has a valid one."""
+        """Return whether `chunk` continues the snapshot exactly where the received bytes end.
+
+        If members may be Byzantine, its Merkle proof must be valid too.
+        """
         which, here = self.offer.which, self.here
         if chunk.offset != here or here + len(chunk.data) > which.size:
             return False
@@ -195,7 +202,11 @@ class SnapshotTransfers:
         task.add_done_callback(self._tasks.discard)
 
     async def _prove(self, to: NodeId, sending: OutgoingSnapshot, file: BinaryIO) -> None:
-        """Read the snapshot once, to prepare the proof of each piece."""
+        """Build the Merkle tree of an outgoing snapshot in a thread, then offer the snapshot to the
+        peer `to`.
+
+        The tree supplies the proof that accompanies each chunk.
+        """
         try:
             sending.tree = await self.checking.run_async(partial(_tree_of, file))
         except OSError as error:
@@ -212,7 +223,10 @@ class SnapshotTransfers:
             self._send_offer(peer, sending)
 
     def _is_ready(self, sending: OutgoingSnapshot) -> bool:
-        """Return whether sending can begin: the Merkle tree is built, or none is needed."""
+        """Return whether an outgoing snapshot can be offered to the peer.
+
+        If members may be Byzantine, its Merkle tree must be built first.
+        """
         return sending.tree is not None or not self._links.byzantine
 
     def _send_offer(self, to: NodeId, sending: OutgoingSnapshot) -> None:
@@ -345,8 +359,10 @@ class SnapshotTransfers:
     def _resume_from(
         self, src: NodeId, offer: Offer, peer: NodeId, begun: IncomingSnapshot
     ) -> None:
-        """Continue the download `begun`, which `peer` started, from `src` instead; do nothing if
-        all its bytes have arrived.
+        """Switch the partial snapshot download `begun` from its old sender, `peer`, to the new
+        sender `src`.
+
+        Do nothing if all its bytes have arrived already.
         """
         if begun.checking:
             return
@@ -425,8 +441,10 @@ class SnapshotTransfers:
         return self._directory / f"{slot:016x}-from-{src}{datadir.RECEIVED_SUFFIX}"
 
     def holds(self, src: NodeId, slot: Slot) -> bool:
-        """Return whether the snapshot of `slot` that `src` has sent is still waiting to be
-        installed; a new offer evicts it.
+        """Return whether the last snapshot fully received from `src` is that of `slot`, and so can
+        still be installed.
+
+        Such a snapshot is discarded when `src` begins to send another.
         """
         return src in self._done and self._done[src][0].slot == slot
 
@@ -454,7 +472,7 @@ class SnapshotTransfers:
         self.files.submit(partial(os.close, fd))
 
     async def close(self) -> None:
-        """Stop everything."""
+        """Abort all snapshot transfers, and close their files."""
         for receiving in self._receiving.values():
             receiving.stopped = True
         for task in self._tasks:
@@ -479,7 +497,8 @@ def _tree_of(file: BinaryIO) -> MerkleTree:
 
 
 def _sync(receiving: IncomingSnapshot, fd: int) -> None:
-    """Sync the received bytes to disk, and close `fd`; store any error in `receiving`.
+    """Sync a partly received snapshot file through `fd`, and close `fd`; store any error in
+    `receiving.error`.
 
     `fd` is a duplicate descriptor, because aborting the transfer closes the original.
     """

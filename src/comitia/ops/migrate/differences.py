@@ -26,11 +26,12 @@ class Differences:
         return bool(self.missing or self.different or self.extra)
 
     def fail_a_copy(self, first: bool) -> bool:
-        """Return whether these differences mean that a copy has failed.
+        """Return whether these differences between source and target mean that an import or export
+        has failed.
 
-        Extra entries in the target are fine after a `first` copy, which may add to existing data.
-        After a repeated copy they count as a failure, because they may have been deleted at the
-        source in the meantime.
+        Missing or different entries always do.  Entries that only the target has are fine if this
+        was the `first` copy, since the target may have had data of its own.  After a repeated copy
+        they are a failure: they may be left from the earlier copy, and deleted at the source since.
         """
         return bool(self.missing or self.different or (self.extra and not first))
 

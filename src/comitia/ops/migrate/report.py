@@ -42,9 +42,11 @@ class MigrationReport:
     def __init__(
         self, unit: str, *, copying: bool = True, replacing: bool = False, replaceable: bool = True
     ) -> None:
-        """`unit` is "keys" or "nodes".  `copying` is False for a mere comparison.
+        """`unit` names what is counted: "keys" or "nodes".  `copying` is False if data are only
+        compared.
 
-        `replacing` says that the copy overwrites existing entries, `replaceable` that it could.
+        `replacing` says that existing entries are overwritten.  `replaceable` says that this kind
+        of migration offers the option to overwrite them.
         """
         self.unit, self.copying = unit, copying
         self._replacing, self._replaceable = replacing, replaceable

@@ -40,8 +40,10 @@ class SurvivorApplication(BootstrapApplication):
         self._service = service
 
     def apply(self, slot: Slot, value: bytes) -> None:
-        """Apply `value` to the service, unless it is or follows the marker entry that ends the
-        recovery.
+        """Apply `value` to the service if it belongs to the log being recovered.
+
+        The recovery proposes a marker entry after that log; the marker and all later entries are
+        ignored.
         """
         super().apply(slot, value)
         if not self.marked:
@@ -75,13 +77,21 @@ class LogRecovery(Bootstrap):
         directory: Path,
         service: Callable[[], Application],
     ) -> None:
-        """The caller must have copied the survivor's snapshots to `directory`/n<ID>/snapshots."""
+        """`survivor` is the node whose log is recovered; copies of it will act as the lost voters
+        `stand_ins`.
+
+        The caller must have copied the survivor's snapshots to `directory`/n<ID>/snapshots.
+        """
         super().__init__(protocol, cluster, tuple(sorted({survivor.id, *stand_ins})), directory)
         self._initial_members, self._survivor = initial_members, survivor
         self._stand_ins, self._service = stand_ins, service
 
     async def write_backup(self, path: Path, mark: bytes) -> None:
-        """Recover the state, and write it to `path` as a backup that is not sealed yet.
+        """Commit and apply the surviving node's log, and write the resulting state to `path` as a
+        backup.
+
+        `mark` is a unique value that is proposed to mark the end of that log.  The backup still
+        lacks its final `Seal` record.
 
         Raises BootstrapError, OSError, and the errors of reading the data.
         """
@@ -119,7 +129,11 @@ class LogRecovery(Bootstrap):
         return any(self._has_recovered(host) for host in self._hosts.values())
 
     def _has_recovered(self, host: Host) -> bool:
-        """Return whether `host` is the survivor, and has applied every entry before the marker."""
+        """Return whether `host` runs the surviving node, and that node has applied its whole old
+        log.
+
+        The old log ends at the marker, an entry that the recovery itself proposes.
+        """
         application, view = host.application, host.view
         if not isinstance(application, SurvivorApplication):
             return False

@@ -103,9 +103,10 @@ def _merge_acceptors(node: MultiPaxos, nodes: list[MultiPaxos]) -> MultiPaxos:
 
 
 def _merge_pbft_replicas(node: PbftReplica, nodes: list[PbftReplica]) -> PbftReplica:
-    """Return a copy of `node` that also holds the next batches that any of `nodes` has prepared.
+    """Return a copy of the PBFT replica `node`, with its log extended by the following batches that
+    any of `nodes` has prepared.
 
-    For each sequence number, the batch of the latest view is taken.
+    If they have prepared different batches for one sequence number, that of the highest view wins.
     """
     gathered = node.clone()
     last = node.archive.last

@@ -40,7 +40,9 @@ async def bootstrap_with_values(
     origins: tuple[SourceCluster, ...],
     directory: Path,
 ) -> None:
-    """Bootstrap `cluster` in `directory`, with the recovered `values` on every member."""
+    """Create the data directories of a new CASPaxos or ABD `cluster` in `directory`; every member
+    starts with the recovered keys and `values`.
+    """
     protocol = cluster.protocol
     nodes: list[Any] = [protocol.make(id, cluster.ids) for id in cluster.ids]
     for node in nodes:
@@ -51,7 +53,9 @@ async def bootstrap_with_values(
 
 
 def _initial_register(protocol: str, value: bytes) -> Register | Tagged:
-    """Return a register of `protocol` that holds `value` as its first write."""
+    """Return the record in which CASPaxos or ABD, as `protocol` says, would store `value` after the
+    first write of a key.
+    """
     if protocol == "caspaxos":
         return Register(INITIAL_BALLOT, INITIAL_BALLOT, State(value))
     return Tagged(Timestamp(1), value)

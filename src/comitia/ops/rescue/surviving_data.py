@@ -142,7 +142,11 @@ class SurvivingData:
             )
 
     def _assess(self, nodes: dict[int, Node]) -> None:
-        """Find the surviving members and outdated copies, and whether a quorum is up to date."""
+        """Work out how complete the recovered data in `nodes` are.
+
+        Record which members have survived, whose disks are stale copies, and whether the up-to-date
+        ones form a quorum.
+        """
         view = self.protocol.view
         newest = started_copy(merge_logs(self.protocol, nodes))
         self.voters, self._electorates = view(newest).voters, electorates(self.protocol, newest)
@@ -215,7 +219,11 @@ class SurvivingData:
         self.keys = verify_backup(self.backup).keys
 
     def _decide_pending(self, newest: Node, path: Path) -> None:
-        """Run the protocol until it has committed the log of `newest`; write a backup to `path`."""
+        """Commit all pending entries in the log of `newest`, the most up-to-date surviving node, by
+        running the protocol in this process.
+
+        Write the resulting state to `path` as a backup.
+        """
         directory = self._scratch / "running"
         if (snapshots := self._scratch / f"n{newest.id}" / datadir.SNAPSHOTS).is_dir():
             shutil.copytree(snapshots, directory / f"n{newest.id}" / datadir.SNAPSHOTS)
@@ -288,7 +296,9 @@ class SurvivingData:
 
     @property
     def origins(self) -> tuple[SourceCluster, ...]:
-        """The lost cluster, followed by the clusters from which it was restored itself."""
+        """The ancestry of the recovered data: the lost cluster first, then any earlier clusters
+        from which that one had been restored.
+        """
         known = [each.identity for each in self._admissions.values() if each.identity.cluster]
         if not known:
             return ()
@@ -342,8 +352,10 @@ def _read_identity(directory: Path) -> DiskIdentity | None:
 
 
 def _nodes_that_saw_newer(id: NodeId, admissions: Mapping[NodeId, Admission]) -> list[NodeId]:
-    """Return the nodes whose records show that the surviving copy of node `id`'s disk is
-    outdated.
+    """Return the nodes that have seen a later state of the disk of node `id` than its surviving
+    copy holds.
+
+    Any such node proves that the copy is stale.
     """
     return [
         other
@@ -362,7 +374,11 @@ def _data_directories(directories: tuple[Path, ...]) -> list[Path]:
 
 
 def _initial_members(directories: list[Path]) -> tuple[int, ...]:
-    """Return the initial members of the cluster, or else all members in the address books."""
+    """Return the ids of the cluster's initial members, as recorded in one of the data
+    `directories`.
+
+    If none records them, return all members in the directories' address books.
+    """
     for directory in directories:
         known = identity_file.read(directory)
         if known is not None and known.founders:

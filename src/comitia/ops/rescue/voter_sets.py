@@ -17,35 +17,37 @@ N = TypeVar("N", bound=Node)
 
 
 class NullOut(Out):
-    """An `Out` that discards all effects, for a node that is only inspected."""
+    """A sink for a node's outputs that discards all messages, timers and answers; for a node that
+    is only inspected.
+    """
 
     @property
     def now(self) -> Micros:
         return 1
 
     def send(self, to: NodeId, message: Message) -> None:
-        """Do nothing: there are no peers."""
+        """Discard the message: the node is only inspected, and has no peers."""
 
     def send_snapshot(self, to: NodeId, message: Message) -> None:
-        """Do nothing: there are no peers."""
+        """Discard the message: the node is only inspected, and has no peers."""
 
     def install(self, slot: Slot) -> None:
-        """Do nothing: there is no state machine."""
+        """Ignore the snapshot: the node is only inspected, and has no state machine."""
 
     def set_timer(self, timer: str, after: tuple[int, int]) -> None:
-        """Do nothing: time stands still."""
+        """Do nothing: the node is only inspected, so its timers never run."""
 
     def cancel_timer(self, timer: str) -> None:
-        """Do nothing: time stands still."""
+        """Do nothing: the node is only inspected, so its timers never run."""
 
     def deliver(self, slot: Slot, value: bytes) -> None:
-        """Do nothing: there is no state machine."""
+        """Discard the decided value: the node is only inspected, and has no state machine."""
 
     def answer(self, request: Request, result: object) -> None:
-        """Do nothing: there are no requests."""
+        """Discard the answer: the node is only inspected, and has no clients."""
 
     def refuse(self, request: Request, reason: str) -> None:
-        """Do nothing: there are no requests."""
+        """Discard the refusal: the node is only inspected, and has no clients."""
 
 
 def started_copy(node: N) -> N:

@@ -9,8 +9,8 @@ Value = bytes | None
 
 
 class Timestamp(Record, order=True):
-    """The time of a write: ordered by `counter`, then by `writer`, so that two
-    writers never tie.
+    """The logical timestamp of a write.  Timestamps are ordered by `counter`, then by the
+    `writer`'s id, so that two writers never tie.
     """
 
     counter: int = 0
@@ -56,7 +56,9 @@ class Held(Message):
 
 
 class Store(Message):
-    """Store `tagged` under `key`, unless the receiver's copy is newer."""
+    """Phase 2: asks a replica to store `tagged`, a value with its timestamp, under `key`, unless
+    the replica's own copy is newer.
+    """
 
     number: int
     key: Key

@@ -14,8 +14,10 @@ KEY = b"k"
 
 
 def racing(system: QuorumSystem, node: type[Abd] = Abd, crashes: int = 0) -> Model:
-    """Return a model in which two members write one value each, and the first then reads.  No
-    message is repeated.
+    """Return a model for the model checker in which two members write to one key concurrently, and
+    the first then reads it.
+
+    No message is retransmitted.
     """
     voters = tuple(system)
     first, second = voters[0], voters[-1]
@@ -35,5 +37,5 @@ def racing(system: QuorumSystem, node: type[Abd] = Abd, crashes: int = 0) -> Mod
 
 
 def writers(members: int = 2) -> Model:
-    """Two writers and a read, over majorities."""
+    """Two concurrent writes to one key and a read, with majority quorums."""
     return racing(Majority(range(1, members + 1)))

@@ -1,7 +1,9 @@
-"""A member: replica, reader and writer of registers, one for each key.
+"""One member of ABD: it stores a replica of each key's register, and runs clients' reads and
+writes.
 
-Requests for one key that wait at one member share the next two phases, in order: each read returns
-the latest write before it, and the last write is stored.
+Requests for one key that queue up at a member are batched into a single run of the two phases
+(query, then store).  Within the batch they take effect in order: each read returns the latest write
+before it, and the last write is stored.
 """
 
 from __future__ import annotations
@@ -55,7 +57,11 @@ class Operation(Record):
 
 
 class Abd(Node):
-    """Atomic registers without consensus: a request waits for a quorum and for nothing else."""
+    """One member of ABD, which provides linearizable read/write registers without consensus or a
+    leader.
+
+    A request waits only for the answers of quorums.
+    """
 
     # A writer never reuses a counter, not even after a restart: otherwise two values could have the
     # same timestamp, and replicas would disagree for ever.

@@ -9,7 +9,9 @@ LOOK = Appearance(epoch="", fields=("registers",))
 
 
 def view(node: Abd) -> View:
-    """Return the state of a member; there is no leader and no election."""
+    """Summarise the state of `node` in the status format that all protocols share; ABD has no
+    leader and no elections.
+    """
     return View(
         role="member",
         epoch=0,

@@ -52,12 +52,16 @@ class Outbox(Out):
 
 
 class Silent(Out):
-    """An output for a general that only receives: generals send only at the end of a round."""
+    """The `Out` that a general gets while it receives a message.  It expects no output, because
+    generals send only at the end of a round.
+    """
 
 
 @dataclass(frozen=True)
 class Search:
-    """The result of a search."""
+    """The result of an exhaustive search of the traitors' strategies: how much was explored, and a
+    counterexample if there is one.
+    """
 
     battles: int
     """The number of distinct states at the beginning of a round."""
@@ -70,7 +74,9 @@ class Search:
 
 
 class _Battle(NamedTuple):
-    """The state at the beginning of a round: the loyal generals, and what they sent."""
+    """One state of the search, at the start of a round: the loyal generals' states, and the
+    messages that they have sent.
+    """
 
     generals: tuple[General, ...]
     in_flight: Heard
@@ -141,7 +147,9 @@ def _signatures(sent: Iterable[Sent]) -> frozenset[Signed]:
 
 
 class _Way(NamedTuple):
-    """One possible outcome of a round for one general."""
+    """One possible outcome of a round for one loyal general: its new state, the messages that it
+    sent, and those that it received.
+    """
 
     general: General
     sent: Heard
@@ -149,7 +157,9 @@ class _Way(NamedTuple):
 
 
 def _ways(general: General, battle: _Battle, traitors: Collection[NodeId]) -> list[_Way]:
-    """Return the distinct possible outcomes of this round for `general`."""
+    """Return the distinct outcomes that this round can have for the loyal `general`, over
+    everything that the traitors could send it.
+    """
     if general.order is not None:
         return [_Way(general, (), ())]
     honest = tuple(sent for sent in battle.in_flight if sent.to == general.id)
@@ -178,20 +188,22 @@ def _ways(general: General, battle: _Battle, traitors: Collection[NodeId]) -> li
 
 
 def _oral(general: OralGeneral, traitors: Collection[NodeId]) -> list[list[Heard]]:
-    """Return the traitors' choices in OM: either value along each path that ends in a traitor.
+    """Return what the traitors can send to `general` in this round of the oral-messages algorithm.
 
-    The order of these messages does not matter.
+    The result has one list of alternatives, ATTACK or RETREAT, for each relay path whose last
+    sender is a traitor.  The order in which these messages arrive does not matter.
     """
     paths = (path for path in general.due(general.round) if path[-1] in traitors)
     return [[(Sent(path[-1], general.id, Oral(v, path)),) for v in VALUES] for path in paths]
 
 
 def _signed(general: General, honest: Heard, orders: Iterable[Signed]) -> list[list[Heard]]:
-    """Return the traitors' choices in SM: for each value, the messages with that value that
-    `general` could receive first.
+    """Return what the traitors can make `general` receive in this round of the signed-messages
+    algorithm.
 
-    Such a message is one of `orders`, which the traitors can sign, or one of `honest`, which loyal
-    generals sent.
+    The result has one list of alternatives per value (ATTACK, RETREAT): the messages with that
+    value that could arrive first.  Each is one of the traitors' own `orders`, or one of the
+    messages `honest` from loyal generals.
     """
     choices: list[list[Heard]] = []
     for value in VALUES:
@@ -203,10 +215,12 @@ def _signed(general: General, honest: Heard, orders: Iterable[Signed]) -> list[l
 
 
 def _signable(battle: _Battle, traitors: Collection[NodeId]) -> list[Signed]:
-    """Return all signed orders that the traitors can produce.
+    """Return all signed orders that the traitors can produce without forging a loyal general's
+    signature.
 
-    They take either value with no signature, or with a prefix of the signatures of an order signed
-    so far, and append their own signatures in any order; the last traitor may also sign twice.
+    Each starts from an unsigned ATTACK or RETREAT, or from an order signed earlier with a prefix of
+    its signatures.  Traitors then append their own signatures in any sequence; the last one may
+    also sign twice.
     """
     stems: set[tuple[str, tuple[NodeId, ...]]] = {(value, ()) for value in VALUES}
     for order in battle.signed:
@@ -223,8 +237,11 @@ def _signable(battle: _Battle, traitors: Collection[NodeId]) -> list[Signed]:
 
 
 def _judge(ways: list[list[_Way]]) -> tuple[str, Heard] | None:
-    """Return the condition ("IC1" or "IC2") that some outcome of the last round violates, and the
-    messages that lead to it; None if no outcome violates either.
+    """Check the possible outcomes of the last round, listed per loyal general in `ways`, for a
+    violation of interactive consistency.
+
+    Return the violated condition ("IC1" or "IC2") and the messages that lead to the violation, or
+    None.
     """
     commander = next((way.general for way in ways[0] if _commands(way.general)), None)
     lieutenants = [some for some in ways if not _commands(some[0].general)]
@@ -247,8 +264,10 @@ def _commands(general: General) -> bool:
 
 
 def _heard(lieutenants: list[list[_Way]], chosen: dict[NodeId, _Way]) -> Heard:
-    """Return the messages that the loyal lieutenants receive in a round, if those in `chosen` have
-    the outcomes given there and each other one has its first possible outcome.
+    """Return all messages that the loyal lieutenants receive in one round of a counterexample.
+
+    `lieutenants` lists the possible outcomes of the round for each lieutenant.  The outcome in
+    `chosen` is used for a lieutenant that has one there, and the first outcome for every other.
     """
     taken = (chosen.get(some[0].general.id, some[0]) for some in lieutenants)
     return tuple(sent for way in taken for sent in way.heard)

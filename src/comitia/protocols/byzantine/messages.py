@@ -12,9 +12,11 @@ RETREAT: Final = "RETREAT"
 
 
 class Oral(Message):
-    """`value`, as it was passed on from the commander along `path`, sender last (OM, section 3).
+    """A message of the oral-messages algorithm OM (section 3): an order `value`, and the `path` of
+    generals that have relayed it.
 
-    A path (1, 3, 2) reads "2 says that 3 says that commander 1 says".
+    The path begins with the commander and ends with the sender: (1, 3, 2) reads "2 says that 3 says
+    that commander 1 says".
     """
 
     value: str

@@ -1,7 +1,8 @@
-"""OM(m) as bounded models: every order of messages, every lie of one traitor.
+"""Bounded models of the oral-messages algorithm OM(m), in which the model checker tries every
+delivery order and every lie of one traitor.
 
 No general is silent, so a round ends when all expected messages have come, and no clock is needed.
-`adversary.py` covers silence, and SM(m), which needs clocks.
+`adversary.py` covers silent traitors, and the signed-messages algorithm SM(m), which needs clocks.
 """
 
 from __future__ import annotations
@@ -24,7 +25,10 @@ class Say(Request):
 
 
 class Traitor(Node):
-    """Sends whatever it is asked to, once along each path to each general."""
+    """A traitor that the model checker controls: it sends the message of each `Say` request.
+
+    It sends each general at most one message per relay path.
+    """
 
     said: frozenset[tuple[NodeId, tuple[NodeId, ...]]]
 
@@ -58,8 +62,8 @@ def oral(generals: int = 4, m: int = 1, traitor: int = 4, command: str = ATTACK)
 
 
 def three_generals() -> Model:
-    """Must fail: three generals cannot cope with one traitor (section 2): the second
-    lieutenant lies.
+    """Must fail: three generals cannot cope with one traitor (section 2).  Here the traitor is the
+    second lieutenant.
     """
     model = oral(generals=3, traitor=3)
     return Model(model.nodes, model.clients, sometimes=model.sometimes, breaks="IC2")
@@ -75,8 +79,9 @@ def _general(id: NodeId, ids: tuple[NodeId, ...], m: int, command: str) -> Node:
 
 
 def _lies(ids: tuple[NodeId, ...], m: int, traitor: NodeId) -> list[Script]:
-    """Return one client script for each message that the traitor may send; the script asks the
-    traitor to send that message.
+    """Return one client script for each message that `traitor` could send in OM(`m`).
+
+    The model checker runs a script to make the traitor send that message.
     """
     commander, *lieutenants = ids
     paths: list[tuple[NodeId, ...]] = [(commander,)] if traitor == commander else []

@@ -55,7 +55,12 @@ class OralGeneral(General):
                     self.end_round(out)
 
     def believable(self, src: NodeId, path: Path) -> bool:
-        """Is `path` valid for a message from `src`, and has the message arrived in time?"""
+        """Return whether to accept a message from `src` that claims to have been relayed along
+        `path`.
+
+        The path must lead from the commander to `src` without repeating a general or including this
+        one, and the message must not be late.
+        """
         return (
             self.order is None
             # An oral message counts only if the last general on its path sent it (A2): otherwise a
@@ -74,14 +79,18 @@ class OralGeneral(General):
         return all(path in self.said for path in self.due(self.round))
 
     def due(self, round: int) -> list[Path]:
-        """Return the paths along which this general receives messages in `round`."""
+        """Return the relay paths, from the commander to the sender, of all messages that this
+        general expects in `round`.
+        """
         paths: list[Path] = [(self.commander,)]
         for _ in range(round - 1):
             paths = [(*path, j) for path in paths for j in self.others(path)]
         return paths
 
     def others(self, path: Path) -> tuple[NodeId, ...]:
-        """Return the other lieutenants that are not on `path`."""
+        """Return the lieutenants, other than this one, that are not among the relaying generals in
+        `path`.
+        """
         return tuple(j for j in self.lieutenants if j != self.id and j not in path)
 
     def pass_on(self, out: Out) -> None:

@@ -8,7 +8,9 @@ from comitia.protocols.byzantine.messages import RETREAT, Signed
 
 
 def choice(values: frozenset[str]) -> str:
-    """Return the only value, or RETREAT if the commander signed none or several (section 4)."""
+    """Return the order to obey, given the `values` received with the commander's signature: the
+    value if there is exactly one, otherwise RETREAT (section 4).
+    """
     return next(iter(values)) if len(values) == 1 else RETREAT
 
 
@@ -52,8 +54,11 @@ class SignedGeneral(General):
                     self.to_pass_on = (*self.to_pass_on, signed)
 
     def properly_signed(self, signatures: tuple[NodeId, ...]) -> bool:
-        """Are `signatures` valid for this round: the commander's first, then those of other
-        generals, each once, and at least as many in all as the number of the round?
+        """Return whether an order with this chain of `signatures` may be accepted in the current
+        round.
+
+        The commander must have signed first, nobody twice, and this general not at all.  Round k
+        requires at least k signatures.
         """
         return (
             signatures[:1] == (self.commander,)

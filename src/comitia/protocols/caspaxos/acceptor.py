@@ -1,7 +1,8 @@
-"""The acceptor, which keeps one register per key (section 2.2).
+"""The CASPaxos acceptor, which keeps one register per key (section 2.2).
 
-For deletion (section 3.1) it also erases registers, and stores the lowest age that it accepts from
-each proposer.  A proposer's age is a counter that it increments at each deletion.
+To support the deletion of keys (section 3.1), it also erases registers and refuses stale messages.
+Each message carries its proposer's *age*, a counter that grows with each deletion, and the acceptor
+stores the lowest age that it still accepts from each proposer.
 """
 
 from __future__ import annotations
@@ -30,7 +31,11 @@ class Acceptor(Section):
 
     @received(Prepare)
     def on_prepare(self, src: NodeId, message: Prepare, out: Out) -> None:
-        """Promise the ballot, unless a greater one is known."""
+        """Handle phase 1: promise the message's ballot and reply with the last accepted state.
+
+        Reply with `Conflict` instead if the message is stale, or its ballot is not the greatest so
+        far.
+        """
         key, ballot, register = message.key, message.ballot, self.registers.get(message.key, FRESH)
         if ballot <= register.seen or self.is_outdated(src, message):
             out.send(src, Conflict(key, ballot, register.seen))
@@ -40,8 +45,10 @@ class Acceptor(Section):
 
     @received(Accept)
     def on_accept(self, src: NodeId, message: Accept, out: Out) -> None:
-        """Accept the state, and promise the proposer's next ballot, unless a
-        greater one is known.
+        """Handle phase 2: accept the proposed state, unless the message is stale or a greater
+        ballot is known.
+
+        Accepting also promises the proposer's next ballot, which can then skip phase 1.
         """
         key, ballot, register = message.key, message.ballot, self.registers.get(message.key, FRESH)
         if self.is_outdated(src, message):
@@ -56,9 +63,12 @@ class Acceptor(Section):
             out.send(src, Accepted(key, ballot))
 
     def is_outdated(self, src: NodeId, message: Prepare | Accept) -> bool:
-        """Was `message` sent before a deletion that its proposer has since learnt of?
+        """Return whether `message` is stale: the proposer `src` sent it before it learned of a
+        key's deletion.
 
-        A late message must not bring the value back (the lost delete anomaly, section 3.1).
+        Such a message carries a lower age, the proposer's deletion counter, than this acceptor
+        requires.  Accepting it could bring a deleted value back (the lost delete anomaly, section
+        3.1).
         """
         return message.age < self.ages.get(src, 0)
 

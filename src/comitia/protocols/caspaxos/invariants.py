@@ -74,7 +74,9 @@ class Chain(Invariant):
             self.last = self.last.set(key, ballot)
 
     def descends(self, key: Key, ballot: Ballot, ancestor: Ballot) -> bool:
-        """Is the state of `ballot` the one of `ancestor`, or made from it?"""
+        """Return whether the state of `key` proposed in `ballot` is the one proposed in the ballot
+        `ancestor`, or derives from it by a chain of changes.
+        """
         while ballot > ancestor:
             ballot = self.parents[key, ballot]
         return ballot == ancestor

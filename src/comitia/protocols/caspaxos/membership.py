@@ -40,7 +40,10 @@ _decode = msgspec.msgpack.Decoder(Configuration).decode
 
 
 class Membership(Section):
-    """Changes the members, at the request of any member that stays."""
+    """The part of a CASPaxos node that adds and removes members.
+
+    Any member that stays in the cluster can coordinate such a change.
+    """
 
     # The member that received the request.
 
@@ -64,19 +67,20 @@ class Membership(Section):
             out.set_timer(STEP, after=self.step_ms)
 
     def fences(self, now: Configuration) -> bool:
-        """Does this acceptor refuse the messages of some member of configuration `now`, because an
-        attempt to remove that member has fenced it?
+        """Return whether this acceptor has fenced off a member of the configuration `now`.
+
+        An attempt to remove a member fences it off: acceptors refuse its messages from then on.
         """
         age = (now.version + 1) << FENCE_SHIFT
         return any(self.ages.get(member, 0) >= age for member in now.members)
 
     def lift_fences(self, out: Out) -> None:
-        """After a restart, readmit a member whose messages are still refused because its removal
-        was interrupted.
+        """After a restart, readmit any member whose removal was left unfinished, and whose messages
+        this acceptor therefore still refuses.
 
-        This requests a change to the present members.  The member that ran the removal, perhaps
-        this one, may have died before the end.  If that member is alive and still at work, either
-        its change or this one has no effect.
+        The removal's coordinator, perhaps this node, may have crashed.  To readmit the member, this
+        node requests a membership change to the current members.  If the coordinator is in fact
+        still at work, only one of the two changes takes effect.
         """
         now = self.current
         if self.proposes and now.prepare == now.accept and self.fences(now):
@@ -89,8 +93,11 @@ class Membership(Section):
         return value, now
 
     def on_claimed(self, wanted: Configuration, now: Configuration, out: Out) -> None:
-        """Continue the membership change, now that the configuration register is known to hold
-        `now`.
+        """Continue the membership change after reading or trying to update the register in which
+        the members agree on their configuration.
+
+        `wanted` is the configuration that this node proposed, and `now` the one that the register
+        holds.
         """
         if (w := self.walk) is None:
             return
@@ -139,10 +146,11 @@ class Membership(Section):
                 self.repeat(out)
 
     def refuse_outdated(self, request: Reconfigure, now: Configuration, out: Out) -> None:
-        """Refuse `request`, which was made for an older configuration than `now`.
+        """Refuse the membership change `request`, because the configuration has changed to `now`
+        since the request was made.
 
-        The paper's steps build on one another.  A request that waited during other changes would
-        undo them, perhaps long after their operator saw them complete.
+        Carrying it out late could undo the changes made in between, perhaps long after their
+        operator saw them complete.
         """
         self.walk = None
         out.cancel_timer(STEP)
@@ -152,7 +160,9 @@ class Membership(Section):
             self.lift_fences(out)
 
     def next_step(self, out: Out) -> None:
-        """Begin the next step, if any is left."""
+        """Begin the next step of the membership change; if none is left, answer the request for the
+        change.
+        """
         w = self.walk
         assert w is not None
         if not w.steps:
@@ -210,7 +220,9 @@ class Membership(Section):
 
     @received(Done)
     def on_done(self, src: NodeId, message: Done, out: Out) -> None:
-        """Count a member that has carried out the current step, and advance once enough have."""
+        """Record that `src` has acknowledged the current step of the membership change; begin the
+        next step once enough members have.
+        """
         w, version = self.walk, message.version
         if w is None or w.step != message.step:
             return  # an answer from an earlier step
@@ -241,8 +253,10 @@ class Membership(Section):
 
     @received(Keys)
     def on_keys(self, src: NodeId, message: Keys, out: Out) -> None:
-        """Collect the keys that acceptors report, and begin to rewrite them once a read quorum has
-        reported all of its keys.  These include every key with an acknowledged state.
+        """Collect the keys that the acceptor `src` lists during a membership change.
+
+        Once a read quorum of acceptors has sent complete lists, begin to rewrite all those keys.
+        They include every key with an acknowledged write.
         """
         w = self.walk
         if w is None or w.step != "list" or message.version != w.version:
@@ -263,8 +277,10 @@ class Membership(Section):
             self.rescan(out)
 
     def rescan(self, out: Out) -> None:
-        """Write every key again with its value unchanged, a few keys at a time, so that a quorum of
-        the current members holds each.
+        """Continue to rewrite every key with its unchanged value, a few keys at a time.
+
+        A membership change does this to make sure that a quorum of the current members holds each
+        key.
         """
         w = self.walk
         assert w is not None
@@ -291,7 +307,9 @@ class Membership(Section):
         out.send(src, Done(message.configuration.version, "configure", self.round))
 
     def adopt(self, configuration: Configuration, round: int, out: Out) -> None:
-        """Propose under `configuration` if it is later than the one known here."""
+        """Switch this proposer to `configuration` if it is newer than the current one, and raise
+        its ballot counter to at least `round`.
+        """
         self.round = max(self.round, round)
         if configuration.version > self.current.version:
             self.configuration = configuration
@@ -318,14 +336,20 @@ class Membership(Section):
 
     @received(Fence)
     def on_fence(self, src: NodeId, message: Fence, out: Out) -> None:
-        """Refuse the leaving member from now on."""
+        """Refuse all further proposals of the member that is being removed, and acknowledge that to
+        `src`.
+        """
         node = message.node
         self.ages = self.ages.set(node, max(message.age, self.ages.get(node, 0)))
         out.send(src, Done(message.version, "fence", 0))
 
     @received(Join)
     def on_join(self, src: NodeId, message: Join, out: Out) -> None:
-        """Join the cluster: reset the acceptor, then advance the proposer's age and counter."""
+        """Prepare this node to become a member, and acknowledge that to `src`.
+
+        Its acceptor drops all registers.  Its proposer raises its age (deletion counter) and its
+        ballot counter to those in `message`.
+        """
         version = message.version
         if version > self.joined:
             # The keys of a former member may have been deleted since: start empty.  Its ages stay,

@@ -1,13 +1,12 @@
-"""The steps of a membership change (section 2.3).
+"""The steps of a CASPaxos membership change (section 2.3).
 
-Every change is a sequence of configurations, of which any two consecutive ones may be in force
-together.
+A change is a sequence of configurations, chosen so that any two consecutive ones can safely be in
+use at the same time.
 
-In a cluster with an even number of members, a state may be on one acceptor fewer than a quorum if
-the cluster had an odd number before and one was removed.  So before any other step every key is
-written again ("rescan").  The paper demands this before the cluster grows.  It is just as
-necessary before it shrinks: going from 3 to 2 to 1 would lose the keys that only the second
-removed member held.
+Removing a member from a cluster of odd size can leave a value on one acceptor fewer than a quorum.
+So a cluster of even size first writes every key again ("rescan") before it changes.  The paper
+demands this before the cluster grows.  It is just as necessary before it shrinks: going from 3 to 2
+to 1 members would lose the keys that only the second removed member held.
 """
 
 from __future__ import annotations
@@ -19,13 +18,17 @@ NOBODY: frozenset[NodeId] = frozenset()
 
 
 def settled(version: int, members: tuple[NodeId, ...]) -> Configuration:
-    """Return the regular configuration of `members`: majorities in both phases."""
+    """Return the configuration for use outside a membership change: both phases need a majority of
+    `members`.
+    """
     need = len(members) // 2 + 1
     return Configuration(version, members, need, members, need)
 
 
 def walk(now: Configuration, target: tuple[NodeId, ...]) -> tuple[str | Configuration, ...]:
-    """Return the steps from `now` to the regular configuration of `target`.
+    """Return the steps of a membership change from the configuration `now` to the members `target`.
+
+    Each step is either a configuration to switch to, or "rescan", which rewrites every key.
 
     Raises ValueError if more than one node is added or removed.
     """
@@ -55,7 +58,7 @@ def walk(now: Configuration, target: tuple[NodeId, ...]) -> tuple[str | Configur
 
 
 class Walk(Record):
-    """The progress of a membership change, at the member that received the request."""
+    """The progress of a membership change, as tracked by the member that coordinates it."""
 
     request: Reconfigure
     steps: tuple[str | Configuration, ...]
@@ -85,20 +88,24 @@ class Walk(Record):
 
     @property
     def waits_for(self) -> frozenset[NodeId]:
-        """The members whose answers the step "configure" now waits for: first the members that
-        stay, and then, once all of those have answered, the new members.
+        """The members that must acknowledge the announced configuration next.
+
+        At first these are the members that stay.  Once all of them have answered, they are the new
+        members.
         """
         return self.joining if self.done >= self.staying else self.staying
 
     @property
     def is_agreed(self) -> bool:
-        """Has the change reached its last step, in which the final configuration is decided and
-        only has to be announced to the members that have not answered?
+        """Whether the final configuration of this membership change is decided, so that it only
+        remains to announce it to the members.
         """
         return self.step == "configure" and len(self.steps) == 1
 
     @property
     def has_begun(self) -> bool:
-        """Has the change itself begun?  Repeating the present configuration does not count."""
+        """Whether the membership change is past its preliminary step, which only announces the
+        existing configuration again.
+        """
         now = self.steps[0] if self.step == "configure" else None
         return not isinstance(now, Configuration) or now.version > self.version

@@ -15,22 +15,26 @@ Transition = Callable[[bytes | None, bytes], tuple[bytes | None, object]]
 
 
 class State(Record):
-    """The state of a register: its value, and in `marks`, for each proposer, the ballot of that
-    proposer's last change that the value includes.
+    """The state of a register: its value, and a record of the changes that the value includes.
 
-    A proposer that retries sees from `marks` whether an earlier attempt took effect after all.  So
-    a change is applied once although it was sent twice.
+    `marks` has, for each proposer, the ballot of its last included change.  A proposer that retries
+    a change sees there whether its earlier attempt took effect, and so never applies a change
+    twice.
     """
 
     value: bytes | None = None
     marks: tuple[tuple[NodeId, Ballot], ...] = ()
 
     def mark(self, proposer: NodeId) -> Ballot:
-        """Return the ballot of the last change by `proposer` that this state descends from."""
+        """Return the ballot of the last change by `proposer` that this state includes; `ZERO` if
+        there is none.
+        """
         return next((ballot for node, ballot in self.marks if node == proposer), ZERO)
 
     def changed(self, value: bytes | None, proposer: NodeId, ballot: Ballot) -> State:
-        """Return the state after a change by `proposer` in `ballot`."""
+        """Return a new state with `value`, which records `ballot` as that of the last change by
+        `proposer`.
+        """
         others = [mark for mark in self.marks if mark[0] != proposer]
         return State(value, tuple(sorted([*others, (proposer, ballot)])))
 
@@ -40,7 +44,9 @@ EMPTY = State()
 
 
 class Register(Record):
-    """An acceptor's stored state for one key: the columns of the paper's table (section 3.1)."""
+    """An acceptor's stored record for one key: the promised ballot, and the last accepted ballot
+    and state (section 3.1).
+    """
 
     promise: Ballot = ZERO
     ballot: Ballot = ZERO
@@ -48,14 +54,17 @@ class Register(Record):
 
     @property
     def seen(self) -> Ballot:
-        """The greatest known ballot: any lower one is a conflict."""
+        """The greatest ballot promised or accepted for this key; the acceptor refuses any lower
+        one.
+        """
         return max(self.promise, self.ballot)
 
 
 class Configuration(Record):
-    """The members of each phase, and how many of them form a quorum (section 2.3).
+    """The acceptors and the quorum size for each of the two phases, prepare and accept (section
+    2.3).
 
-    Phase 1 and phase 2 differ only in the middle of a change.
+    The two phases use different acceptors only in the middle of a membership change.
     """
 
     version: int
@@ -66,7 +75,7 @@ class Configuration(Record):
 
     @property
     def members(self) -> tuple[NodeId, ...]:
-        """All members that take part in either phase."""
+        """All members that are acceptors in the prepare phase, the accept phase or both."""
         return tuple(sorted({*self.prepare, *self.accept}))
 
     def __iter__(self) -> Iterator[NodeId]:
@@ -80,7 +89,9 @@ class Configuration(Record):
 
 
 class Change(Request):
-    """Apply `command` to the value under `key`; the answer is the transition's reply."""
+    """A client's request to apply `command` to the value under `key`; the answer is the reply of
+    the change function.
+    """
 
     token: int
     key: Key
@@ -98,7 +109,9 @@ class Prepare(Message):
 
 
 class Promised(Message):
-    """Confirmation of a prepare: `state` was accepted in ballot `accepted`, if any was."""
+    """The answer to Prepare: the acceptor promises `ballot`.  `state` is the last state that it has
+    accepted, if any, and `accepted` is that state's ballot.
+    """
 
     key: Key
     ballot: Ballot
@@ -128,8 +141,10 @@ class Accepted(Message):
 
 
 class Conflict(Message):
-    """The acceptor refuses `ballot`: it knows a greater ballot, `seen`, or the message was sent
-    before a deletion, and so carried an outdated age of its proposer.
+    """The acceptor refuses `ballot`.
+
+    Either it has already seen the ballot `seen`, which is at least as great, or the proposer's
+    message was stale: sent before the deletion of a key, or by a member that is being removed.
     """
 
     key: Key
@@ -167,8 +182,11 @@ class Invalidated(Message):
 
 
 class RefuseYounger(Message):
-    """Asks every acceptor to refuse each proposer's messages that carry a lower age than the one in
-    `ages`, since they were sent before a deletion (section 3.1, step 2c).
+    """Asks an acceptor to refuse messages that were sent before a key's deletion (section 3.1, step
+    2c).
+
+    Every message carries its proposer's age, a counter that grows with each deletion.  `ages` has
+    the lowest age to accept from each proposer.
     """
 
     number: int
@@ -176,14 +194,18 @@ class RefuseYounger(Message):
 
 
 class AgesKept(Message):
-    """The answer to RefuseYounger: the acceptor has stored the ages."""
+    """The answer to RefuseYounger: the acceptor has stored the lowest age (deletion counter) that
+    it will accept from each proposer.
+    """
 
     number: int
 
 
 class Erase(Message):
-    """Asks every acceptor to erase each key in `tombs` that still holds the tombstone of the ballot
-    given with it (section 3.1, step 2d).
+    """Asks an acceptor to erase deleted keys for good (section 3.1, step 2d).
+
+    `tombs` pairs each key with the ballot of its tombstone.  A key is erased only if it still holds
+    that tombstone.
     """
 
     number: int
@@ -209,7 +231,9 @@ class Fence(Message):
 
 
 class Join(Message):
-    """Resets a new acceptor: it begins empty, as if it had always been down (section 2.3)."""
+    """Asks a node that joins the cluster to drop all its registers, so that it looks like an
+    acceptor that has always been down (section 2.3).
+    """
 
     version: int
     age: Age
@@ -217,14 +241,16 @@ class Join(Message):
 
 
 class Configure(Message):
-    """To every proposer: from now on use `configuration`, and ballots above `round`."""
+    """Asks a proposer to use `configuration` from now on, and only ballots whose counter exceeds
+    `round`.
+    """
 
     configuration: Configuration
     round: int
 
 
 class ListKeys(Message):
-    """Asks for the acceptor's keys, before a rescan."""
+    """Asks an acceptor to list its keys, so that a membership change can rewrite each of them."""
 
     version: int
 
@@ -241,7 +267,8 @@ class Keys(Message):
 
 
 class Done(Message):
-    """The sender has carried out the `Fence`, `Join` or `Configure` of configuration `version`.
+    """Acknowledges one step of a membership change: a `Fence`, `Join` or `Configure` message for
+    the configuration `version`.
 
     `round` is the sender's ballot counter; new members start their counters above it.
     """

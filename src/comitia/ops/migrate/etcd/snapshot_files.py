@@ -85,7 +85,9 @@ def _snapshot(database: bolt.BoltReader, path: Path) -> EtcdSnapshot:
 
 
 def write(path: Path, snapshot: EtcdSnapshot) -> None:
-    """Write `snapshot` to `path` atomically, as a store that is compacted at its revision."""
+    """Write `snapshot` to `path` atomically, in etcd's snapshot format, without the history before
+    its revision.
+    """
     part = path.with_name(f".{path.name}.{os.getpid()}.part")
     try:
         with part.open("w+b") as file:

@@ -169,7 +169,9 @@ class AofReplay:
 
 
 def _keys_of(args: Args) -> Sequence[bytes]:
-    """Return the keys of a known command, even if it has too many arguments; else nothing."""
+    """Return the keys that the Redis command `args` names, even if it has too many arguments; ()
+    for an unknown command.
+    """
     command = DATA.find(args)
     known = command if isinstance(command, Command) else DATA.get(args[0])
     return known.keys_of(args) if known else ()

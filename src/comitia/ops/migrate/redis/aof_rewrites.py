@@ -42,9 +42,10 @@ def _foreign(what: str) -> Rewrite:
 
 
 def _counted(args: Args, at: int, word: bytes, each: int = 1) -> tuple[Args, set[bytes]]:
-    """Parse `word COUNT item...` in `args[at:]`; return the items, and the remaining options.
+    """Parse a counted list, such as `FIELDS 2 a b`, in the command arguments `args[at:]`.
 
-    Every item consists of `each` arguments.
+    `word` is the keyword before the count, and `each` the number of arguments per item.  Return the
+    list's arguments, and the set of all other arguments in upper case.
     """
     begin = next((n for n in range(at, len(args)) if args[n].upper() == word), len(args))
     end = begin + 2 + each * int(args[begin + 1])
@@ -110,7 +111,9 @@ def _hgetdel(db: Keyspace, args: Args) -> Sequence[Args]:
 
 
 def _trimming(db: Keyspace, args: Args) -> Sequence[Args]:
-    """Rewrite XADD and XTRIM without their options for idempotence and for group references."""
+    """Rewrite XADD or XTRIM without the options that Redis 7 lacks: IDMP, IDMPAUTO, and the
+    policies for consumer groups such as KEEPREF.
+    """
     kept, at, idempotent = [*args[:2]], 2, False
     while at < len(args):
         option = args[at].upper()

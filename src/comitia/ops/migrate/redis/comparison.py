@@ -176,7 +176,10 @@ class RedisComparison:
                         self.found.extra[key_name(key, database)] = ""
 
     async def _ask(self, database: int, *commands: Command) -> list[Any]:
-        """Run `commands` in `database`, retrying at other members.  Raises MigrationError."""
+        """Run `commands` in the Redis database number `database`, and return their replies.
+
+        After a temporary failure, retry at another member.  Raises MigrationError.
+        """
         deadline_s = time.monotonic() + RETRY_TIMEOUT_S
         while True:
             try:

@@ -77,9 +77,11 @@ class RedisImporter:
             raise group.exceptions[0] from None
 
     def _batches(self, items: Iterator[Item | None]) -> Iterator[list[Item]]:
-        """Group `items` into batches: small items of one database, or a single large container.
+        """Group the keys and scripts in `items` into batches to send.
 
-        Each None in `items` yields an empty batch.
+        A batch holds either small items of one database, or a single large collection.  Expired and
+        unsupported keys are skipped.  A None in `items` yields an empty batch, which lets the
+        caller report progress.
         """
         batch: list[Item] = []
         size, database = 0, 0
@@ -115,7 +117,11 @@ class RedisImporter:
     async def _client(
         self, number: int, batches: Iterator[list[Item]], on_progress: OnProgress
     ) -> None:
-        """Send batches over one connection; after an error, retry at the next member."""
+        """Run one of the import's parallel workers: send `batches` over a connection of its own.
+
+        `number` selects the first member to connect to; after an error, the worker retries at the
+        next.
+        """
         client: RedisConnection | None = None
         try:
             for left in batches:
@@ -213,7 +219,11 @@ class RedisImporter:
         return replies if isinstance(replies, hiredis.ReplyError) else replies[1]
 
     async def _execute(self, client: RedisConnection, parts: list[list[Command]]) -> Any:
-        """Execute each of `parts` as a transaction; return the last replies, or the first error."""
+        """Run each list of commands in `parts` as a MULTI/EXEC transaction.
+
+        Return the first error reply if there is one, and otherwise the replies of the last
+        transaction.
+        """
         sent = [[[b"MULTI"], *commands, [b"EXEC"]] for commands in parts]
         replies = iter(await client.execute(*chain.from_iterable(sent)))
         for commands in sent:
@@ -227,7 +237,10 @@ class RedisImporter:
         return done
 
     def _count(self, item: Item, reply: Any, first: bool) -> None:
-        """Record in the report what `reply` says about `item`.
+        """Count `item` in the migration report as copied, already present or left out, according to
+        the cluster's `reply`.
+
+        `first` is False if the item has been sent before.
 
         Raises RetryableError, MigrationError.
         """

@@ -82,7 +82,11 @@ class ImportClient:
         return size + 100 < room or len(_encode(node)) <= room
 
     def each(self, operation: int, nodes: Iterable[Znode]) -> Iterator[tuple[list[Znode], bytes]]:
-        """Send `nodes` in batches, and yield each batch with its reply; each node must fit."""
+        """Send the znodes `nodes` in batched requests of the type `operation`; yield each batch
+        with its reply.
+
+        The caller must have checked with `fits` that no single znode is too large for a request.
+        """
         part: list[Znode] = []
         size, room = 0, min(PART_BYTES, self.limit - OVERHEAD)
         for node in nodes:

@@ -115,9 +115,11 @@ class TreeImporter:
         self._refused: set[bytes] = set()  # the nodes that are left out, with all below them
 
     def run(self, digests: Sequence[str], replace: bool) -> Differences:
-        """Store the tree; return the differences that remain.  Raises MigrationError.
+        """Import the ZooKeeper tree into the cluster; return the differences that remain.  Raises
+        MigrationError.
 
-        Provisional nodes grant all permissions to the first of `digests`, or else to everybody.
+        While its children are imported, a znode's ACL temporarily grants all permissions to the
+        first USER:PASSWORD in `digests`, or to everybody if there is none.
         """
         source, report = self._source, self._report
         owner = access.digest_of(digests[0].encode()) if digests else access.ANYONE
@@ -154,8 +156,11 @@ class TreeImporter:
         self._report.warnings |= {name_of(node.path): why for node in missing}
 
     def _plan(self, replace: bool) -> tuple[list[Znode], list[Znode]]:
-        """Return two lists of znodes: those to store in the first pass, and those that a second
-        pass must store in their final form, once their children exist.
+        """Compare the source with the cluster, and return two lists of znodes to write.
+
+        The first has the znodes that are missing or are to be overwritten.  The second has those
+        that need a final write once their children exist, to set their real ACL, expiry or
+        counters.
         """
         storing, finishing, other = [], [], []
         root = STAT.unpack(self._client.ask(wire_records.EXISTS, string(b"/") + b"\0"))
@@ -179,7 +184,9 @@ class TreeImporter:
         return storing, sorted(finishing, key=lambda node: node.path)
 
     def _fitting(self) -> Iterator[Znode]:
-        """Yield the nodes that fit into a request; leave out the others and their subtrees."""
+        """Yield the source's znodes that are small enough for an import request; report the others
+        as left out, and skip their subtrees.
+        """
         for node in self._source.nodes.values():
             if self._refused and parent_of(node.path) in self._refused:
                 self._refused.add(node.path)
@@ -195,8 +202,11 @@ class TreeImporter:
         )
 
     def _provisional(self, node: Znode) -> Znode:
-        """Return `node` as it is stored until its children exist: with an ACL that lets the import
-        create them, and unable to expire.  Return `node` itself if it needs no change.
+        """Return the temporary form in which the znode `node` is stored until its children are
+        imported.
+
+        That form cannot expire, and its ACL lets the import create children.  If `node` needs no
+        such change, return `node` itself.
         """
         if not (node.acl or node.life) or not self._source.children.get(node.path):
             return node
@@ -206,7 +216,9 @@ class TreeImporter:
         return replaced(node, acl=acl, life=0)
 
     def _store(self, nodes: Iterable[Znode]) -> Iterator[int]:
-        """Store `nodes` in batches, and yield the number of nodes that each batch has stored."""
+        """Write the znodes `nodes` to the cluster in batches; after each batch, yield how many of
+        its znodes were accepted.
+        """
         for part, reply in self._client.each(LOAD, nodes):
             errors = struct.unpack(f">{len(part)}i", reply)
             for node, error in zip(part, errors, strict=True):
@@ -229,9 +241,11 @@ class TreeImporter:
     def _comparisons(
         self, nodes: Iterable[Znode], skipping: bool = False
     ) -> Iterator[tuple[Znode, NodeComparison]]:
-        """Yield each node with the result of comparing it with the cluster, parents first.
+        """Compare each of the source's znodes `nodes` with the cluster's; yield (znode, result),
+        parents first.
 
-        With `skipping`, children of a missing node count as missing without a request.
+        With `skipping`, the children of a missing znode are reported as missing without asking the
+        cluster.
         """
         missing: set[bytes] = set()
         skipped: list[Znode] = []
@@ -327,7 +341,10 @@ def _behind(number: int, other: int) -> bool:
 
 
 def _aspects(node: Znode, flags: int, version: int, counter: int) -> str:
-    """Describe how a node in the cluster differs from `node`."""
+    """Describe in words how a znode in the cluster differs from the source's `node`.
+
+    `flags` has a bit for each differing property; `version` and `counter` are the cluster's values.
+    """
     aspects = [text for flag, text in _ASPECTS.items() if flags & flag]
     if version != node.version:
         aspects.append(f"its version is {version:,}, not {node.version:,}")

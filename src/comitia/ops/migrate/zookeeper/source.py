@@ -56,7 +56,9 @@ class ZooKeeperSource(MigrationSource):
     def _read(
         self, client: ImportClient, report: MigrationReport, on_progress: OnProgress
     ) -> SourceTree:
-        """Read the subtree, and check through `client` that the cluster accepts an import."""
+        """Read the subtree to import from the source; also use `client` to check that the target
+        cluster accepts imports.
+        """
 
 
 class ZooKeeperFileSource(ZooKeeperSource):

@@ -100,7 +100,7 @@ class _Handler(SequentialThreadingHandler):  # type: ignore[misc]
 
 @dataclass(frozen=True, slots=True)
 class SourceNode:
-    """A persistent node of the source."""
+    """A persistent (not ephemeral) znode as read from the source: its path, data, ACL and stat."""
 
     path: str
     data: bytes | None
@@ -178,7 +178,11 @@ class TreeReader:
                 return done
 
     def _read(self, paths: list[str]) -> tuple[Counter[str], list[tuple[SourceNode, list[str]]]]:
-        """Return counts for the report, and each persistent node with its children's names."""
+        """Read the znodes at `paths`.
+
+        Return counts for the migration report, such as that of the skipped ephemeral znodes, and a
+        list of (persistent znode, names of its children).
+        """
         counts: Counter[str] = Counter()
         read = []
         source = self._source
@@ -321,7 +325,11 @@ class TreeCopier(TreeReader):
         return False
 
     def _compare(self, nodes: list[SourceNode], counts: Counter[str]) -> None:
-        """Keep, overwrite or leave out each of `nodes`, which the target has already."""
+        """Handle the source's znodes `nodes`, which already exist in the target.
+
+        An equal znode is kept.  A different one is overwritten with `--replace`, or if it is the
+        unused root; otherwise it is reported as left out.
+        """
         target = self._target
         asked = [(target.get_async(node.path), target.get_acls_async(node.path)) for node in nodes]
         for node, results in zip(nodes, asked, strict=True):
@@ -355,7 +363,9 @@ class TreeCopier(TreeReader):
         )
 
     def _remember(self, node: SourceNode) -> None:
-        """Queue `node` for the second pass if its version, counter or ACL must still be set."""
+        """Remember the copied znode `node` for later, if its version, sequence counter or final ACL
+        must still be set in the target.
+        """
         stat = node.stat
         if stat.version or sequence_counter(stat) or self._provisional(node) != node.acl:
             self._unfinished[node.path] = SourceNode(node.path, None, node.acl, stat)
@@ -363,7 +373,9 @@ class TreeCopier(TreeReader):
     # -- second pass, from the leaves up: versions, counters and ACLs --
 
     def _finish(self, nodes: list[SourceNode]) -> None:
-        """Raise the versions and counters of `nodes` to the source's; then set their ACLs."""
+        """Finish the copied znodes: increment their versions and sequence counters until they match
+        the source's, then set their final ACLs.
+        """
         behind = nodes
         while behind:
             asked = [self._target.get_async(node.path) for node in behind]
@@ -386,7 +398,12 @@ class TreeCopier(TreeReader):
             _answer(result)
 
     def _raising(self, node: SourceNode, data: bytes | None, stat: Any) -> Any:
-        """Return a transaction that brings a node's version or counter closer to the source's."""
+        """Return a transaction that increments the target znode's version or sequence counter
+        toward that of the source's `node`.
+
+        `data` and `stat` are the target's current ones.  The transaction is empty if nothing is
+        left to increment.
+        """
         transaction = self._target.transaction()
         versions = self._gap(node, "version", node.stat.version % (1 << 32), stat.version)
         children = self._gap(
@@ -417,7 +434,11 @@ class TreeCopier(TreeReader):
         return max(0, wanted - reached)
 
     def _raised(self, node: SourceNode, results: list[Any]) -> bool:
-        """Return whether a transaction has succeeded; report the reason if it has not."""
+        """Return whether `results` show that the transaction to increment the version or sequence
+        counter of `node` has succeeded.
+
+        If it has failed, add the reason to the migration report.
+        """
         harmless = (errors.RolledBackError, errors.RuntimeInconsistency)
         for result in results:
             if isinstance(result, Exception) and not isinstance(result, harmless):
