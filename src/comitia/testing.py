@@ -107,7 +107,10 @@ class Simulate:
         pytest.fail("\n".join(lines), pytrace=False)
 
     def kills(self, protocol: Protocol, mutant: Mutant) -> Failure:
-        """Fail unless one of the seeds breaks an invariant of the mutant; return the failure."""
+        """Simulate `mutant`, a deliberately buggy variant of `protocol`; return the failure found.
+
+        The test fails if no seed makes the mutant violate an invariant.
+        """
         self.called = True
         return kill(protocol, mutant, len(self.seeds), self.settings)
 
@@ -138,7 +141,7 @@ def sim(request: pytest.FixtureRequest) -> Simulate:
 
 @pytest.fixture
 def linearizable() -> Any:
-    """`linearizable(events, "register")` fails the test when no order explains the history.
+    """A fixture: `linearizable(events, "register")` fails unless the history is linearizable.
 
     Operations are accepted in place of events, and a `Model` in place of its name.  An empty
     history proves nothing, so it fails as well; so does one without a verdict in `timeout_s`.

@@ -73,20 +73,30 @@ log = logging.getLogger("comitia.transactions")
 
 
 class ResourceManager(Protocol):
-    """The application's side: prepares, commits and aborts this process's parts, by name."""
+    """The interface that an application implements to take part in distributed transactions.
+
+    It prepares, commits and aborts this process's share of each transaction, which `name`
+    identifies.
+    """
 
     async def prepare(self, name: str, part: bytes) -> bool:
-        """Make `part` durable and return True, or return False if it cannot be committed."""
+        """Vote on the transaction `name`, in which `part` is this process's share of the work.
+
+        To vote yes, make `part` durable and return True.  Return False if it cannot be committed.
+        """
 
     async def commit(self, name: str) -> None:
-        """The transaction is committed: commit its part."""
+        """Apply this process's share of the transaction `name`, which has been committed."""
 
     async def abort(self, name: str) -> None:
-        """The transaction is aborted: undo its part."""
+        """Roll back this process's share of the transaction `name`, which has been aborted."""
 
 
 class NotCommitted(Error):
-    """This process stopped before it learnt the outcome, which is still the same everywhere."""
+    """This process stopped before it learnt whether the transaction committed.
+
+    Despite the name, it may have committed.  All processes still agree on its outcome.
+    """
 
 
 class NotBegun(NotCommitted):
@@ -96,7 +106,8 @@ class NotBegun(NotCommitted):
 def _checked(name: str, value: Any) -> Any:
     """Return the validated `value` of the option `name`.  Raises ValueError.
 
-    An option ending in `_ms` is a range (least, most); a single number n stands for (n, 2n).
+    An option whose name ends in `_ms` is a (minimum, maximum) range of milliseconds.  A single
+    number n is converted to (n, 2n).
     """
     if not name.endswith("_ms"):
         return value
@@ -174,7 +185,7 @@ class TransactionProcess(Application):
         await self._member.close()
 
     async def _stop_tasks(self) -> None:
-        """End the tasks that this process has started besides its host."""
+        """A hook for subclasses: stop their own background tasks when the process closes."""
 
     async def _answer_to(self, request: Start | Look | Transact) -> Any:
         """Submit `request` and return the node's answer.  Raises NotBegun or NotCommitted."""
@@ -203,7 +214,7 @@ class TransactionProcess(Application):
     # The host's side: see `Application`.
 
     def requests(self) -> list[Request]:
-        """Return the requests made since the last turn."""
+        """Return and clear the queued requests; the host passes them to the protocol node."""
         asked, self._requests = self._requests, []
         return asked
 
@@ -232,13 +243,14 @@ class Participant(TransactionProcess):
         tls: Path | str | None = None,
         **options: Any,
     ) -> None:
-        """`members` are the addresses of all processes by ID, and the same everywhere.
+        """`members` maps the ID of each process to its address; all must use the same mapping.
 
-        `directory` holds the durable data of this process, and `owner` its parts of transactions.
-        `tls` is the directory of its certificate (`comitia tls init`); with it, all connections are
-        encrypted and authenticated.  `options` are those of `Transactions`, such as `two_phase`.
+        `directory` is this process's data directory.  `owner` is the resource manager that
+        prepares, commits and aborts its share of each transaction.  `tls` is the directory of its
+        certificate (`comitia tls init`); with it, all connections are encrypted and authenticated.
+        `options` are those of `Transactions`, such as `two_phase`.
 
-        Raises PortTaken, Locked, BookError, ValueError.
+        Raises PortTaken, DirectoryLocked, AddressBookError, ValueError.
         """
         self._owner = owner
         self._tasks: dict[tuple[int, int], asyncio.Task[None]] = {}
@@ -247,7 +259,7 @@ class Participant(TransactionProcess):
         super().__init__(TRANSACTIONS, node, members, directory, cluster, tls, options)
 
     async def start(self) -> None:
-        """Start the process, and let the resource manager finish its unfinished parts."""
+        """Start the process, and resume the transactions that it had left unfinished."""
         await super().start()
         self._submit(Attend(next(self._tokens)))
 
@@ -259,13 +271,14 @@ class Participant(TransactionProcess):
     async def commit(
         self, parts: Mapping[int, bytes], on_begin: Callable[[str], object] | None = None
     ) -> bool:
-        """Run a transaction with `parts`, by process ID; return True if it commits, else False.
+        """Run a distributed transaction; return True if it commits, and False if it aborts.
 
-        The resource managers may learn the outcome later than the caller.  `on_begin` receives the
-        name by which they know the transaction, once it is on disk.
+        `parts` maps the ID of each participating process to the payload for its resource manager.
+        The resource managers may learn the outcome later than the caller.  `on_begin` is called
+        with the transaction's name, as they see it, once the transaction is on disk.
 
         If the call is cancelled, the outcome is unknown here.  Raises NotBegun, NotCommitted,
-        ValueError, and TypeError for a part that is not bytes.
+        ValueError, and TypeError for a payload that is not bytes.
         """
         if not parts or not set(parts) <= {place.id for place in self.host.links.book.places}:
             raise ValueError(f"parts for {sorted(parts)}: want some of the members")
@@ -311,7 +324,11 @@ class Participant(TransactionProcess):
     # The host's side: see `Application`.
 
     def answered(self, request: Request, result: object) -> None:
-        """Handle the outcome or the name of a transaction, or a task for the resource manager."""
+        """Handle the protocol node's `result` for `request`.
+
+        A transaction's outcome goes to the waiting caller, and its name to the `on_begin` callback.
+        A task (prepare, commit or abort) is run on the resource manager.
+        """
         if isinstance(request, Start):
             super().answered(request, result)
         elif isinstance(request, Latest):
@@ -345,14 +362,17 @@ class Participant(TransactionProcess):
             self._postponed.append(request)
 
     def write_refused(self, reason: str | None) -> None:
-        """Submit the postponed requests again, because the state of the disk has changed."""
+        """Retry the requests that were postponed because the disk was full.
+
+        The host calls this whenever the disk stops or resumes accepting writes.
+        """
         postponed, self._postponed = self._postponed, []
         for request in postponed:
             self._submit(request)
 
 
 class DataCentre(TransactionProcess):
-    """One data centre of Consus, with a copy of all keys."""
+    """One process of the Consus commit protocol, which acts as a data centre with all keys."""
 
     def __init__(
         self,
@@ -364,12 +384,13 @@ class DataCentre(TransactionProcess):
         tls: Path | str | None = None,
         **options: Any,
     ) -> None:
-        """`members` are the addresses of all data centres by ID, and the same everywhere.
+        """`members` maps the ID of each data centre to its address; all must use the same mapping.
 
-        `directory` holds the durable data of this one.  `tls` is as for `Participant`.  `options`
-        are those of `Consus`: `patience_ms` and `tidy_ms`.
+        `directory` is this one's data directory, and `tls` the directory of its certificate.
+        `options` are `patience_ms`, how long to wait for an outcome before taking a transaction
+        over, and `tidy_ms`, how often to ask the other data centres for outcomes.
 
-        Raises PortTaken, Locked, BookError, ValueError.
+        Raises PortTaken, DirectoryLocked, AddressBookError, ValueError.
         """
         super().__init__(CONSUS, node, members, directory, cluster, tls, options)
 
@@ -379,7 +400,10 @@ class DataCentre(TransactionProcess):
 
 
 class Transaction:
-    """Reads the local replica and buffers writes; its reads are valid only if it commits."""
+    """An optimistic transaction: it reads from the local replica, and buffers writes until commit.
+
+    The values that it has read may be stale unless `commit` succeeds.
+    """
 
     def __init__(
         self, ask: Callable[[Look | Transact], Awaitable[Any]], tokens: Iterator[int]

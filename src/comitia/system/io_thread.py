@@ -119,11 +119,11 @@ class IOThread:
         raise OSError(errno.ETIMEDOUT, "the disk hangs")
 
     async def run_async(self, work: Callable[[], T]) -> T:
-        """Run `work` in the thread without blocking the loop; return its result or raise its
-        exception.
+        """Run `work` in the I/O thread and await its result, or its exception.
 
-        A cancelled call waits as well, for `CLOSING_S` at most: the caller closes the file next,
-        and the file descriptor, which the thread still uses, could then belong to another file.
+        If the caller is cancelled, it still waits up to `CLOSING_S` for `work` to end.  Otherwise
+        it might close a file that the thread still uses, and the descriptor could be reused for
+        another file.
         """
         loop, ended = asyncio.get_running_loop(), asyncio.Event()
 

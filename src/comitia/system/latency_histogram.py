@@ -12,7 +12,7 @@ RECENT = 1024
 
 
 class Durations:
-    """A histogram since the start, and the most recent samples for exact percentiles."""
+    """Latency statistics: a histogram of all samples, plus recent samples for exact percentiles."""
 
     def __init__(self) -> None:
         self.buckets = [0] * (len(BOUNDS_S) + 1)

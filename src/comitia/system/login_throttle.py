@@ -52,7 +52,11 @@ class LoginThrottle:
 
 
 def _home(source: str) -> str:
-    """Return the network that the owner of address `source` controls: with IPv6, a /64."""
+    """Return the key under which failed logins from the IP address `source` are counted.
+
+    That is the address itself for IPv4, and its /64 prefix for IPv6, where one client controls a
+    whole /64.
+    """
     try:
         address = ip_address(source.partition("%")[0])
     except ValueError:  # a Unix socket of this machine has no address

@@ -27,10 +27,11 @@ OUTDATED: Final = "OUTDATED"
 
 
 class Summary(msgspec.Struct, kw_only=True, omit_defaults=True):
-    """The statistics and alarms of one service on one member.
+    """The statistics and alarms of one service on one cluster member.
 
-    A figure may have any name that suits a metric; one that ends in `_bytes` is a size.  The alerts
-    watch `size_bytes` against `quota_bytes`, and `failures` against `requests`.
+    The statistics are named integers.  Any valid metric name is allowed, and one that ends in
+    `_bytes` is a size.  Alerts compare `size_bytes` with `quota_bytes`, and `failures` with
+    `requests`.
     """
 
     port: str = ""

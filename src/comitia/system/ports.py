@@ -1,9 +1,9 @@
 """Finds free local ports for programs that are about to listen on them.
 
-An ephemeral port may be taken before the program binds it, or before a killed node restarts,
-because the system gives the same numbers to outgoing connections.  So these ports lie below the
-ephemeral range.  The UDP port of the same number stays bound for a while, which shows other callers
-on this machine that the port is taken.
+The ports lie below the ephemeral range: an outgoing connection could take an ephemeral port before
+the program binds it, or before a killed node restarts.  To keep other processes that use this
+module from choosing the same TCP port, the UDP port with the same number stays bound for a while,
+as a reservation.
 """
 
 from __future__ import annotations

@@ -299,7 +299,10 @@ class CompiledSpec:
             yield
 
     def alias(self, before: State, after: State, level: int) -> Function:
-        """Evaluate the configuration's ALIAS for the state `before`, which `after` follows."""
+        """Evaluate TLC's ALIAS, the record that a counterexample shows for the state `before`.
+
+        `after` is the next state, which ALIAS may read through primed variables.
+        """
         if self._alias is None:
             self._alias = self.relation(self.config.alias)
         self.context.level = level
@@ -343,7 +346,11 @@ class CompiledSpec:
         return found
 
     def take_apart(self, formula: Closure, into: BehaviourSpec) -> None:
-        """Add each conjunct of `formula` to the matching list of `into`, by its form and level."""
+        """Split `formula` into conjuncts, and append each to one of the lists in `into`.
+
+        `[][A]_v` goes to `into.steps`, a state predicate to `into.initial`, and anything else to
+        `into.rest`.
+        """
         formula = self.followed(formula)
         node, scope = formula.node, formula.scope
         depends = self.analysis.dependencies(node, scope)
@@ -368,7 +375,10 @@ class CompiledSpec:
         return formula
 
     def opened(self, node: s.Node, scope: Scope) -> Closure | None:
-        """Expand a temporal definition or LET by one level; return None for any other `node`."""
+        """Return the body of `node`, if it is a temporal LET or a call of a temporal definition.
+
+        Returns None for any other `node`, and for a recursive definition.
+        """
         if not self.analysis.dependencies(node, scope) & TEMPORAL:
             return None
         if isinstance(node, s.Let):
@@ -423,9 +433,10 @@ class CompiledSpec:
 
     @cached_property
     def parts(self) -> list[tuple[int, Callable[[State], list[State]]]]:
-        """The subactions of `Next`, grouped by the variables that they touch.
+        """The disjuncts of `Next`, grouped by the variables that they read or change.
 
-        Each group is a mask from `Analysis.touched` and a function that lists successors.
+        Each group is a pair: a bit mask of those variables (from `Analysis.touched`), and a
+        function that lists the successors of a state.
         """
         if not self.behaviour.steps:
             return []

@@ -11,7 +11,7 @@ from comitia.check.state_encoding import Numbering, NumberingFrozenError
 
 
 class NoteTopic(Enum):
-    """The subject of a note.  A report has at most one note on each subject."""
+    """The kind of an evaluation warning.  A report includes at most one warning of each kind."""
 
     EXCEPT = auto()
     RANDOM = auto()
@@ -20,7 +20,7 @@ class NoteTopic(Enum):
 
 
 class Notes(dict[NoteTopic, str]):
-    """The notes collected for one specification, by topic."""
+    """The warnings that arose while one specification was evaluated, at most one of each kind."""
 
     now: ClassVar[Notes | None] = None
     """The notes of the specification that is being loaded or searched."""

@@ -21,8 +21,10 @@ def is_large(value: Any) -> bool:
 
 
 def held(value: Any) -> Any:
-    """Return `value` in the form that a parameter or a LET name holds: fully enumerated, unless
-    enumerating it is costly."""
+    """Prepare `value` to be bound to an operator parameter or a LET name, and return it.
+
+    Symbolic values are enumerated, except for large sets and lazy functions.
+    """
     kind = type(value)
     if kind in v.PLAIN or kind is v.LazyFunction or (v.is_set(value) and is_large(value)):
         return value
@@ -77,8 +79,7 @@ def difference(one: Any, other: Any) -> Any:
 
 
 def _part(whole: Any, other: Any, inside: bool) -> Any:
-    """Return the elements of `whole` that are in `other` if `inside`, or else those that are
-    not."""
+    """Return the intersection of `whole` and `other` if `inside` is true, else their difference."""
 
     def written() -> frozenset[Any]:
         if v.is_infinite(whole):

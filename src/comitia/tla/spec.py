@@ -113,8 +113,11 @@ def load(
 
 
 def constant(text: str) -> Any:
-    """Evaluate `text` as a value in a configuration, where `r1` is a model value, or else as a
-    constant expression.  Raises SpecError."""
+    """Parse `text` as the value of a TLA+ constant.  Raises SpecError.
+
+    It is first read with the syntax of a .cfg file, where a bare name like `r1` is a model value.
+    If that fails, it is evaluated as a TLA+ expression.
+    """
     try:
         return read_config(f"CONSTANT x = {text}", "").values["x"]
     except SpecError as unread:

@@ -91,7 +91,10 @@ class SavedBehaviour(msgspec.Struct, kw_only=True, omit_defaults=True):
         return load(self.specification, self.config, values, *checked, allow_exec=allow_exec)
 
     def of(self, spec: Spec, report: Report) -> SavedBehaviour:
-        """Return a copy that holds the counterexample of `report`, and absolute file paths."""
+        """Return a copy of this object with the counterexample of `report` as its behaviour.
+
+        The paths of the specification and the configuration become absolute.
+        """
         run = [spec.state(state) for _, state in report.counterexample]
         return msgspec.structs.replace(
             self,

@@ -37,17 +37,19 @@ def same(one: Any, other: Any) -> bool:
 
 
 def becomes(one: Any, other: Any) -> bool:
-    """Evaluate `x' = other` on a step whose next state is known; `one` is the value of x'.
+    """Evaluate `x' = other` where x' is already known to have the value `one`.
 
-    Unlike `same`, this raises no error if only parts of the two values are incomparable, because
-    another action may have assigned x'.
+    This is more lenient than `same`: two values of the same type are simply unequal if their
+    elements are incomparable, because a different action may have produced `one`.
     """
     return bool(one == other) if type(one) is type(other) else same(one, other)
 
 
 def member(item: Any, whole: Any) -> bool:
-    """Evaluate `item \\in whole` for a plain `item`.  Raises EvalError if TLA+ leaves it
-    unspecified."""
+    """Evaluate `item \\in whole`, where `item` is fully enumerated.
+
+    Raises EvalError if TLA+ leaves the result unspecified, as for `1 \\in {"a"}`.
+    """
     if type(whole) is frozenset:
         if item in whole:
             return True
@@ -75,7 +77,10 @@ def subset(part: Any, whole: Any) -> bool:
 
 
 def must_be_comparable(items: frozenset[Any], whole: frozenset[Any]) -> None:
-    """Raise EvalError unless TLA+ specifies for each of `items` whether it is in `whole`."""
+    """Raise EvalError if `item \\in whole` is unspecified in TLA+ for any of `items`.
+
+    An example is a number in a set of strings.
+    """
     if items and whole and _clash(_shapes[items], _shapes[whole]):
         for item in v.ordered(items):
             member(item, whole)
@@ -94,7 +99,10 @@ def distinct(items: frozenset[Any]) -> frozenset[Any]:
 
 
 def differ(one: Any, other: Any) -> bool:
-    """Return whether two plain values that are unequal in Python provably differ in TLA+."""
+    """Return whether TLA+ specifies that two values differ, given that Python finds them unequal.
+
+    It does for 1 and 2, but not for 1 and "1".  Finite sets in the values must be enumerated.
+    """
     kind, another = type(one), type(other)
     if kind is ModelValue or another is ModelValue:
         return True
@@ -186,7 +194,7 @@ _shape = lru_cache(maxsize=SHAPES)(Shape)
 
 
 class _Shapes(dict[Any, Shape]):
-    """A cache that maps recently seen values to their shapes."""
+    """A cache from TLA+ values to their structural types (`Shape`), computed on first lookup."""
 
     def __missing__(self, value: Any) -> Shape:
         kind: Any = type(value)
@@ -207,7 +215,10 @@ _shapes = _Shapes()
 
 @lru_cache(maxsize=SHAPES)
 def _clash(one: Shape, other: Shape) -> bool:
-    """Return whether two values with these shapes may be incomparable in TLA+."""
+    """Return whether comparing values of these two structural types may be unspecified in TLA+.
+
+    An example is comparing a number with a string.
+    """
     kinds = {one.kind, other.kind}
     if kinds == {tuple, Function}:
         return len(one.parts) == len(other.parts)

@@ -75,7 +75,7 @@ class ModelValue:
 
     @classmethod
     def named(cls, name: str) -> list[ModelValue]:
-        """Return a list of the model value with this name, or an empty list if none exists."""
+        """Return `[value]` if a model value called `name` exists, and otherwise `[]`."""
         return [cls._known[name]] if name in cls._known else []
 
     def __reduce__(self) -> tuple[Any, ...]:
@@ -105,7 +105,7 @@ class Function(dict[Any, Any]):
         return self._hash
 
     def hashed(self) -> Function:
-        """Compute the hash now, which is faster than doing so lazily in `__getattr__`."""
+        """Compute and cache the hash eagerly, which is faster than on first use; return `self`."""
         self._hash = sum(map(hash, self.items()))
         return self
 
@@ -460,7 +460,7 @@ PLAIN = frozenset([frozenset, int, tuple, Function, str, ModelValue, Truth])
 
 
 def plain(value: Any) -> Any:
-    """Return `value` in the form that a state holds, with finite sets and functions enumerated."""
+    """Return `value` with lazy finite sets and functions enumerated, as states store them."""
     kind = type(value)
     if kind in PLAIN:
         return value
@@ -603,7 +603,7 @@ RANKS = {Truth: 0, int: 1, str: 2, ModelValue: 3}
 
 
 def rank(value: Any) -> tuple[Any, ...]:
-    """Return a sort key that orders values of all types."""
+    """Return a sort key for `value`; it can order even TLA+ values of different types."""
     kind = type(value)
     if kind in RANKS:
         return RANKS[kind], value.name if kind is ModelValue else value
@@ -676,8 +676,11 @@ def changed(what: Any, path: tuple[Any, ...], new: Callable[[Any], Any]) -> Any:
 
 
 def _unchanged(what: Any, key: Any) -> Any:
-    """Return `what` and note that the `key` of an EXCEPT is outside its domain: usually a
-    mistake."""
+    """Handle an EXCEPT whose `key` is outside the domain of `what`: return `what` unchanged.
+
+    This also records a warning, since it is usually a mistake.  A key that cannot be compared with
+    the domain is an evaluation error.
+    """
     kinds = {type(key), *map(type, domain(what))} - {ModelValue}
     if type(key) is not ModelValue and len(kinds) > 1 and kinds != {tuple, Function}:
         return no_value(f"{show(key)} cannot be compared with the domain of this EXCEPT")

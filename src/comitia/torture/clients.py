@@ -38,7 +38,11 @@ class WorkloadResults:
     processes: int = 0
 
     def new_process(self) -> int:
-        """Return a new process ID.  A client needs one after each indeterminate outcome."""
+        """Return a new logical process ID for the linearizability history.
+
+        As in Jepsen, a client takes a new ID after a request with an unknown outcome, because that
+        request stays pending for ever.
+        """
         self.processes += 1
         return self.processes
 
@@ -121,7 +125,10 @@ class ClientPool:
         connect: Callable[[Random], C],
         *extra: object,
     ) -> None:
-        """Add `count` clients, each with a connection from `connect` and `extra` arguments."""
+        """Create `count` clients of `client_type`, and add them to the pool.
+
+        Each gets its own connection from `connect`; `extra` is passed on to its constructor.
+        """
         for _ in range(count):
             number = len(self.clients) + 1
             rng = Random(f"{self._seed} client {number}")
@@ -238,7 +245,7 @@ class RedisLockClient(WorkloadClient[RedisClient]):
         self.locks.held[lock] = answered_s, sent_s + MIN_HELD_MS / 1000, me
 
     async def final_check(self) -> None:
-        """Check that every lock has expired a second after its time to live."""
+        """Wait one second longer than the locks' time to live, then check that all have expired."""
         await asyncio.sleep(LOCK_MS / 1000 + 1)
         for lock in self.locks.held:
             if (holder := await self.connection.execute(b"GET", b"lock:%d" % lock)) is not None:
@@ -266,11 +273,11 @@ class LargeValueClient(WorkloadClient[KeyValueAPI]):
         self.possible[key] = {value}
 
     def name(self, key: int) -> bytes:
-        """Return the name of a key of this client."""
+        """Return the Redis key for this client's key number `key`."""
         return b"bulk:%d:%d" % (self.number, key)
 
     def value(self, value: int) -> bytes:
-        """Return the large value that encodes the number `value`."""
+        """Return about `BULK_BYTES` bytes that repeat the digits of the number `value`."""
         return b"%020d" % value * (BULK_BYTES // 20)
 
     async def final_check(self) -> None:

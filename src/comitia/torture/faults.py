@@ -68,10 +68,10 @@ class FaultInjector:
         *,
         at_leader: bool = False,
     ) -> None:
-        """`slack` multiplies all timeouts.
+        """`slack` is a factor by which all timeouts are multiplied.
 
-        The fault `restore` is possible only with the `gate` through which the clients send their
-        requests.  With `at_leader`, every single-node fault hits the leader.
+        `gate` controls the clients' requests; without it, the restore-from-backup fault is not
+        injected.  If `at_leader` is true, every single-node fault hits the leader.
         """
         self.slack, self.gate, self.at_leader = slack, gate, at_leader
         self.cluster, self.proxy, self.rng = cluster, proxy, rng
@@ -252,7 +252,10 @@ class FaultInjector:
         await self.start_node(id)
 
     async def lost_disk(self) -> None:
-        """Restart a node with an empty disk.  Its peers reject it, so replace the member."""
+        """Simulate a lost disk: restart a node with no data, then run `comitia members replace`.
+
+        The replacement is necessary because the peers reject a member that has lost its data.
+        """
         id = self.victim()
         await self.stop_node(id)
         self._wipe_disk(id)
@@ -260,7 +263,10 @@ class FaultInjector:
         await self.replace(id)
 
     async def old_copy(self) -> None:
-        """Restart a node on an older copy of its disk, check that it exits, and replace it."""
+        """Restart a node from a stale copy of its data directory, and check that it refuses to run.
+
+        Afterwards, wipe its data and replace the member, so that the cluster recovers.
+        """
         id = self.victim()
         directory, copy = self.cluster.data / f"n{id}", self.cluster.data / f"copy-of-n{id}"
         shutil.rmtree(copy, ignore_errors=True)

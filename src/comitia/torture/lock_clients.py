@@ -80,7 +80,10 @@ class LockContender(WorkloadClient[LockSessionAPI]):
             raise
 
     async def _hold(self, hold: HoldInterval) -> None:
-        """Keep renewing the session, and record in `hold` how long it is guaranteed to last."""
+        """Hold the lock for a random time, and keep renewing the session meanwhile.
+
+        After each renewal, `hold.until_s` is the time until which the lock is guaranteed.
+        """
         end_s = time.monotonic() + self.rng.random() * MAX_HOLD_S[self.name]
         while time.monotonic() < end_s and not self.finished():
             await asyncio.sleep(min(TTL_S / 10, end_s - time.monotonic()))

@@ -26,7 +26,7 @@ class HoldInterval(msgspec.Struct):
 
 
 def find_violations(holds: Iterable[HoldInterval]) -> Iterator[str]:
-    """Yield a message for each violation of the invariant."""
+    """Yield a message for each violation of mutual exclusion or fencing-token order in `holds`."""
     ordered = sorted(holds, key=lambda hold: (hold.name, hold.token))
     for name, of_lock in groupby(ordered, lambda hold: hold.name):
         last: HoldInterval | None = None  # of all lower tokens, the one that was held longest

@@ -33,7 +33,7 @@ class PartitionProxy:
             await self.move(node, port)
 
     async def move(self, node: int, port: int) -> int:
-        """Forward to `port` for `node` from now on; return the proxy's new port for that node."""
+        """Proxy the traffic for `node` to its new `port`; return the proxy's new port for it."""
         self.peers[node] = port
         if (server := self._servers.get(node)) is not None:
             server.close()

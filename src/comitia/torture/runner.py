@@ -225,7 +225,10 @@ async def torture(plan: TorturePlan, on_progress: Callable[[str], None]) -> Tort
 async def _final_checks(
     clients: Sequence[WorkloadClient[Any]], results: WorkloadResults, timeout_s: float
 ) -> None:
-    """Run each client's final check, and retry it for up to `timeout_s` after errors."""
+    """Run each client's final check, and add failures to the violations in `results`.
+
+    A check whose request is refused or has an unknown outcome is retried for up to `timeout_s`.
+    """
     for client in clients:
         deadline_s = time.monotonic() + timeout_s
         while True:

@@ -1,9 +1,8 @@
-"""Infinite sets from which an action may still choose its parameters, during a refinement check.
+"""Lets a refinement check evaluate `\\E` over infinite sets, such as the set of all ballots.
 
-A ballot or a value can be anything, but only those that occur in a step matter for that step.  So
-the set of all ballots is enumerated as the ballots that the step introduces.  This finds a witness
-for `\\E b \\in Ballot` if one is among them, and never a false one.  `\\A b \\in Ballot` would
-become weaker, so it is refused.
+Only the values that occur in a step matter for that step.  So `\\E b \\in Ballot` tries only the
+ballots that the step introduces.  This may miss a witness, but never finds a false one.
+`\\A b \\in Ballot` could wrongly come out true in this way, so it is refused.
 """
 
 from __future__ import annotations
@@ -94,7 +93,10 @@ def require_existential_use(spec: CompiledSpec) -> None:
     seen: set[tuple[int, bool]] = set()
 
     def visit(node: s.Node, scope: Scope, finds: bool) -> None:
-        """Check `node`; `finds` is true if it occurs positively in the action."""
+        """Check `node` and its subexpressions for a forbidden enumeration of an infinite set.
+
+        `finds` is true if `node` is not under a negation, so that `\\E` may enumerate such a set.
+        """
         overs = [bound.over for bound in getattr(node, "bounds", ())]
         overs += [node.over] if isinstance(node, s.SetFilter | s.Choose) else []
         exists = isinstance(node, s.Quantifier) and not node.universal and finds
@@ -120,7 +122,10 @@ def require_existential_use(spec: CompiledSpec) -> None:
             return None
 
     def value_of(over: s.Node | None, scope: Scope) -> Any:
-        """Return the constant value that `over` names, following other names, or else None."""
+        """Return the constant value of the set expression `over`, or None if it is not known.
+
+        The value is known if `over` is the name of a constant, directly or through definitions.
+        """
         while isinstance(over, s.Apply) and not over.arguments:
             match meaning(over, scope):
                 case Value(value=value):

@@ -101,10 +101,10 @@ class Product:
         return found
 
     def accepting(self, edges: Edges) -> Edges | None:
-        """Return an accepting, strongly connected subgraph of `edges` near the start, or None.
+        """Return a strongly connected subgraph of `edges` that has an accepting cycle, or None.
 
-        It is accepting if the automaton accepts a behaviour that takes all its steps infinitely
-        often.
+        The automaton must accept a behaviour that takes all edges of the subgraph infinitely often.
+        Subgraphs near the initial states are preferred.
         """
         strong = sorted(components(edges, lambda node: edges.get(node, ())), key=min)
         for count, component in enumerate(strong, 1):
@@ -121,8 +121,11 @@ class Product:
         return None
 
     def _fair(self, edges: Edges) -> Edges | None:
-        """Return a subgraph of the strongly connected component `edges` whose cycle meets all
-        fairness conditions, or None if there is no such subgraph."""
+        """Return a subgraph of the strongly connected component `edges` that is fair, or None.
+
+        It is fair if a behaviour that takes all its edges infinitely often satisfies every fairness
+        condition.
+        """
         states = self.states
         steps = [(states[a], states[b]) for a, found in edges.items() for b in found]
         for often, must in self.tableau.pairs(self.obligations[next(iter(edges))]):

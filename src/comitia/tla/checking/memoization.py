@@ -39,7 +39,10 @@ class MemoTable:
     __slots__ = ("_began", "_most", "asked", "known", "mask", "remembers")
 
     def __init__(self, mask: int, remembers: bool, asked: Callable[[], int]) -> None:
-        """`asked` returns the approximate number of lookups so far."""
+        """Create an empty cache whose keys are the bits `mask` of a packed state.
+
+        `asked` returns the approximate number of lookups so far, for estimating the hit rate.
+        """
         self.mask, self.remembers, self.asked = mask, remembers, asked
         self.known: dict[Any, Any] = {}
         self._most, self._began = MIN_ENTRIES, 0
@@ -77,7 +80,11 @@ class MemoizedEvaluator:
         return self._last[1]
 
     def fields(self, depends: int) -> int:
-        """Return the bit mask that selects from a packed state the variables in `depends`."""
+        """Return the bit mask of the fields that hold certain variables in a packed state.
+
+        A packed state is an integer with one bit field per variable.  The variables are those in
+        `depends`, a result of `Analysis.dependencies`.
+        """
         places = range(len(self.spec.variables))
         return sum(MASK << BITS * at for at in places if depends >> FIRST_VARIABLE + at & 1)
 
@@ -106,7 +113,10 @@ class MemoizedEvaluator:
         return ask
 
     def allows(self, formula: Closure) -> Callable[[Packed, Packed], bool]:
-        """Return a function that tests the action `formula` on a step, and may raise EvalError."""
+        """Return a memoized predicate: does a step between two states satisfy the action `formula`?
+
+        The predicate takes two packed states, and may raise EvalError.
+        """
         memory = self._memory(self.analysis.dependencies(formula.node, formula.scope))
         test, unpack = self.spec.relation(formula), self.space.unpack
         if self.is_impure(formula):  # the search is at the level of the successor
@@ -140,8 +150,11 @@ class MemoizedEvaluator:
             parts.append((memory.mask, memory.known, memory, code, mine))
 
         def learn(state: Packed, memory: MemoTable, code: Any, mine: Any) -> tuple[int, ...]:
-            """Run the compiled subactions `code` on `state`; cache and return, for each successor,
-            the packed values of the variables that they touch."""
+            """Handle a cache miss: compute the successors of `state` with `code`, and cache them.
+
+            Returns one integer per successor, which packs the new values of only the variables in
+            `mine`.
+            """
             found = []
             for after in code(self.value(state)):
                 key = 0
@@ -170,8 +183,11 @@ class MemoizedEvaluator:
         return after
 
     def _with_level_and_seed(self, code: Callable[[Any], list[Any]]) -> Callable[[Any], list[Any]]:
-        """Wrap an impure action so that TLCGet sees the level of the current state, and so that its
-        random choices are the same in equal states."""
+        """Wrap `code`, a successor function that uses TLCGet or random choice.
+
+        The wrapper makes `TLCGet("level")` return the depth of the current state.  It also seeds
+        the random generator from the state and its depth, so that random choices are repeatable.
+        """
 
         def search(state: Any) -> list[Any]:
             now = SearchContext.now

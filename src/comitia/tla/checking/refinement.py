@@ -45,7 +45,10 @@ def refining(protocol: Protocol, file: str | Path | None = None) -> Protocol:
 
 
 def refinement(protocol: Protocol, file: str | Path | None = None) -> type[Refinement]:
-    """Return the invariant that `refining` adds to `protocol`.  Raises SpecError."""
+    """Build the invariant class which checks that `protocol` refines its TLA+ specification.
+
+    `file`, if given, replaces the protocol's own specification.  Raises SpecError.
+    """
     found = protocol.specifications
     if not found:
         raise SpecError(
@@ -103,11 +106,11 @@ class Refinement(Invariant):
         self.state: State = ()
 
     def begin(self, nodes: Mapping[NodeId, Node]) -> Group:
-        """Set `self.state` to the specification's state that corresponds to the initial `nodes`.
+        """Set `self.state` to the TLA+ state that corresponds to the initial `nodes`.
 
-        Returns the result of `group_of`.  Raises ValueError if no specification describes the
-        nodes, and Broken if the specification does not allow the steps that they have already
-        taken.
+        Returns the index of the specification that describes the nodes, and the values of its
+        constants.  Raises ValueError if there is none, and Broken if it does not allow the steps
+        that the nodes have already taken.
         """
         self.group = self.group_of(nodes)
         checker = self.checker(self.group)
@@ -126,8 +129,11 @@ class Refinement(Invariant):
 
     @classmethod
     def group_of(cls, nodes: Mapping[NodeId, Node]) -> Group:
-        """Return the index of the first specification that describes `nodes`, and the values of its
-        constants for these nodes.  Raises ValueError if no specification describes them."""
+        """Choose the first of the protocol's TLA+ specifications that applies to `nodes`.
+
+        Returns its index in `cls.mappings`, and the values of its constants for these nodes.
+        Raises ValueError if none applies.
+        """
         reasons = []
         for number, mapping in enumerate(cls.mappings):
             try:
@@ -140,9 +146,10 @@ class Refinement(Invariant):
 
     @classmethod
     def checker(cls, group: Group) -> RefinementChecker:
-        """Return the cached `RefinementChecker` for `group`, a specification's index and constants.
+        """Return the cached `RefinementChecker` for one specification with given constants.
 
-        The first call loads the specification, and may raise SpecError.
+        `group` is the pair (index in `cls.mappings`, values of the constants).  The first call
+        loads the specification, and may raise SpecError.
         """
         if group not in cls.known:
             mapping = cls.mappings[group[0]]
@@ -162,8 +169,10 @@ class Refinement(Invariant):
         ]
 
     def shown(self, ids: Iterable[NodeId]) -> dict[str, Any] | None:
-        """Return the module's name and each node's variables as text; None before the first
-        step."""
+        """Return the current TLA+ state for display, or None before the first step.
+
+        The result is `{"name": module name, "nodes": {node ID: {variable: value as text}}}`.
+        """
         if self.group is None:
             return None
         checker = self.checker(self.group)
@@ -181,7 +190,11 @@ class Refinement(Invariant):
 
 
 class ActionRefinement(Refinement):
-    """A `Refinement` whose mapping sees the messages of each step and names the actions taken."""
+    """A refinement invariant for protocols that say which TLA+ actions each step corresponds to.
+
+    It passes the messages that a step received and sent to the protocol's refinement mapping, which
+    names the actions.
+    """
 
     def __init__(self) -> None:
         super().__init__()
@@ -239,9 +252,10 @@ class RefinementChecker:
         return EventIndex(self.spec)
 
     def follow(self, state: State, node: Node, exchange: Exchange) -> State:
-        """Take the actions that the mapping names for a step, and return the resulting state.
+        """Replay one step of `node` on the TLA+ `state`, and return the resulting state.
 
-        Raises Broken unless the specification allows them and the result agrees with `node`.
+        The refinement mapping says which TLA+ actions the step corresponds to.  Raises Broken
+        unless the specification allows them and the result agrees with `node`.
         """
         if self.mapping.actions is None:
             return self.check_step(node.id, self.value_paths(state, node))
@@ -282,9 +296,11 @@ class RefinementChecker:
         return next(iter(found - {state}), state)
 
     def value_paths(self, state: State, node: Node) -> ValuePaths:
-        """Return, for each variable of the specification, the sequence of values that it goes
-        through during one step of a node: from its value in `state` to the one that `node` maps
-        to."""
+        """Return, for each TLA+ variable, its successive values during one step of `node`.
+
+        Each sequence starts with the value in `state`, and ends with the value that the refinement
+        mapping computes from `node`.
+        """
         id, shared, names = node.id, self.mapping.shared, self.spec.variables
         former = {
             name: value if name in shared else apply(value, id)
@@ -318,9 +334,10 @@ class RefinementChecker:
         return paths
 
     def check_step(self, id: NodeId, paths: ValuePaths) -> State:
-        """Check a step of node `id`, in which the variables go through the values in `paths`.
+        """Check that the specification allows one step of node `id`; return the state after it.
 
-        Returns the specification's state after the step; raises Broken if the step is not allowed.
+        `paths` lists, for each TLA+ variable, the successive values that it takes during the step.
+        Raises Broken if the step is not allowed.
         """
         stuck = self.farthest_allowed(paths)
         if stuck is None:
@@ -342,19 +359,18 @@ class RefinementChecker:
         return self.spec.allowed(before, after)
 
     def _update_witnesses(self, before: State, after: State) -> None:
-        """Fill each `WitnessSet` with the values that this step introduces."""
+        """Make each infinite set (`WitnessSet`) enumerate the values that are new in `after`."""
         if self.witness_sets:
             brought = introduced_values(before, after)
             for each in self.witness_sets:
                 each.set_witnesses(brought)
 
     def farthest_allowed(self, paths: ValuePaths) -> Positions | None:
-        """Search for allowed steps that take each variable through its sequence of values in
-        `paths`.
+        """Try to explain one step of a node as a series of steps that the specification allows.
 
-        Returns None on success.  Otherwise returns how far the best attempt got, as one index into
-        each sequence.  One step of a node may be several steps of the specification, so the
-        variables may change in any order, alone or together.
+        `paths` lists the successive values of each variable.  The variables may advance in any
+        order, alone or together.  Returns None on success.  Otherwise returns how far the best
+        attempt got, as one index into each variable's list.
         """
         moving = [index for index, path in enumerate(paths) if len(path) > 1]
         if not moving:
@@ -442,12 +458,11 @@ def _constantly(value: Any) -> Callable[[Any], Any]:
 
 
 def value_of(value: Any, former: Any = None) -> Any:
-    """Convert a Python value from a node to a TLA+ value.
+    """Convert a Python value from a protocol node to a TLA+ value.
 
-    The classes `int`, `str` and `frozenset` themselves stand for the infinite sets of their
-    instances, and become `WitnessSet`s.
-
-    Parts that are also in `former`, the previous TLA+ value, are reused without conversion.
+    If `value` is the type `int`, `str` or `frozenset` itself, the result is the infinite set of all
+    such values, a `WitnessSet`.  `former` is the result of the previous conversion; its unchanged
+    elements are reused, to save time.
     """
     kind = type(value)
     if kind is frozenset and type(former) is frozenset:

@@ -46,7 +46,10 @@ INITIAL_STATE = "initial state"
 
 
 class StepViolation(Violation):
-    """A violation in a step whose successor, `after`, the search does not store."""
+    """A violation that is found while generating the state `after`, before the search stores it.
+
+    The exception carries that state, so that the counterexample can end with it.
+    """
 
     def __init__(self, property: str, reason: str, after: Packed) -> None:
         super().__init__(property, reason)
@@ -107,7 +110,11 @@ class SpecSpace(SystemSpace):
     """
 
     def __init__(self, spec: CompiledSpec, reduced: bool = True) -> None:
-        """With `reduced`, SYMMETRY and VIEW let one state represent equivalent ones."""
+        """Build the state space of `spec`.
+
+        If `reduced` is true, states that are equivalent under the configuration's SYMMETRY or VIEW
+        count as one.
+        """
         self.spec, self.actions, config = spec, spec.actions, spec.config
         if not spec.behaviour.steps:
             raise SpecError(
@@ -192,7 +199,10 @@ class SpecSpace(SystemSpace):
         return [(step.label, after) for step, after in self.spec.named_after(state)]
 
     def _diagnose(self, name: str, error: BaseException) -> tuple[str, str]:
-        """Return the property and reason to report when evaluating `name` has raised `error`."""
+        """Turn an `error` in evaluating the property `name` into the pair (property, message).
+
+        If the error is a limitation of the checker, the pair has `LIMIT` instead of `name`.
+        """
         try:
             self.spec.explain(error)
         except SpecError as explained:
@@ -336,7 +346,7 @@ class SpecSpace(SystemSpace):
         return SpecCounterexample(self.spec, steps, again)
 
     def _matching(self, key: Packed, states: list[State]) -> State:
-        """Return the first of `states` that the packed state `key` represents."""
+        """Return the first of `states` equal to the packed state `key`, up to SYMMETRY or VIEW."""
         return next(state for state in states if self._equivalent(self.pack(state), key))
 
     def _equivalent(self, one: Packed, other: Packed) -> bool:
@@ -382,8 +392,11 @@ class BaseSpecSearch(Search):
         return counts | {"diameter": self.depth, "duration": int(seconds)}
 
     def check(self) -> Report:
-        """Run the search and return its report, after also checking the configuration's
-        POSTCONDITION and _POSSIBLE formulas; the latter must each be true in some state or step."""
+        """Run the search, and return its report.
+
+        Afterwards this evaluates the configuration's POSTCONDITION, and checks that each formula
+        listed under _POSSIBLE was true in at least one state or step.
+        """
         spec = self.space.spec
         try:
             report: Report = spec.run(self.run)
@@ -475,7 +488,7 @@ class SpecSearch(BaseSpecSearch, ParallelBreadthFirst):
         return len(successors) + self.space.excluded + self.space.actions.intermediate_states
 
     def surpassed(self, state: Packed) -> bool:
-        """Return whether the search has already seen another state with the same VIEW."""
+        """Return whether `state` is redundant: an earlier state had the same VIEW value."""
         return self._view is not None and self._seen.setdefault(self._view(state), state) != state
 
     def verdict(self) -> Report:

@@ -48,8 +48,9 @@ class StepExplainer(NamedActions):
         super().__init__(spec.actions, spec.behaviour.steps[0][0])
 
     def of(self, before: State, after: State, node: Any = None) -> list[ActionMismatch]:
-        """Return the actions that come closest to allowing the step from `before` to `after`: those
-        with the fewest false conjuncts, the closest first.
+        """Explain why the specification does not allow the step from `before` to `after`.
+
+        Returns the actions with the fewest false conjuncts, the closest match first.
 
         `node` is the ID of the node that took the step.  Each action is reported with one choice of
         arguments, preferably one in which this ID comes early.
@@ -92,8 +93,11 @@ class StepExplainer(NamedActions):
         return ActionMismatch(part.name, label, tuple(false))
 
     def _code(self, part: Subaction, node: s.Node) -> Callable[..., Any]:
-        """Compile an action to a function of two states that returns one entry for each conjunct:
-        its source span, whether it has primes, and a thunk that evaluates it."""
+        """Compile the action `node` so that each of its conjuncts can be evaluated separately.
+
+        The resulting function takes two states and the values of the enclosing `\\E` variables.  It
+        returns one triple per conjunct: (source span, whether it has primes, thunk for its value).
+        """
         env = Environment(part.scope, CURRENT, NEXT)
         parts = []
         line = s.Span(node.place._replace(column=1), node.place.line, None)

@@ -14,11 +14,11 @@ from comitia.tla.values import Function, ModelValue, Truth, ordered, show
 
 
 class PermutationNode(dict[int, tuple[int, "PermutationNode"]]):
-    """A node of the decision tree that finds a state's smallest permutation, variable by variable.
+    """A node of a decision tree that caches the search for a state's canonical form under SYMMETRY.
 
-    `perms` are the permutations that minimise all earlier variables.  As a dict, the node maps each
-    value of the next variable to a pair: the smallest packed value that one of `perms` turns it
-    into, and the child node with the permutations that do so.
+    The tree has one level per variable.  `perms` are the permutations that give all earlier
+    variables their smallest values.  The node maps each value of the next variable to a pair: its
+    smallest image under `perms` (packed), and the child node for the permutations that give it.
     """
 
     __slots__ = ("perms",)
@@ -28,10 +28,11 @@ class PermutationNode(dict[int, tuple[int, "PermutationNode"]]):
 
 
 def representative(spec: CompiledSpec, space: SystemSpace, first: State) -> Callable[[int], int]:
-    """Return a function that maps a packed state to the least state symmetric to it.
+    """Return a function that maps a packed state to its canonical form under symmetry.
 
-    States are compared variable by variable, so each variable leaves fewer permutations to try.
-    Variables that are sets in the state `first` come last, since they tend to grow large.
+    The canonical form is the smallest permutation of the state.  It is found variable by variable,
+    and each variable rules out some permutations.  Variables that are sets in the initial state
+    `first` come last, since they tend to grow large.
     """
     perms: list[tuple[Mapping[Any, Any], dict[Any, Any]]]
     perms = [(perm, {}) for perm in permutations(spec)]

@@ -177,9 +177,9 @@ class Successors(NamedTuple):
 
 
 class StreettTests(NamedTuple):
-    """The two sides of a fairness condition (`StreettPair`), compiled to predicates on a step.
+    """A fairness condition `[]<>often => []<>must`, with both sides compiled to step predicates.
 
-    `often` is None if that side is always true, and `must` is None if that side is always false.
+    `often` is None if it is always true, and `must` is None if it is always false.
     """
 
     often: Test | None
@@ -213,8 +213,10 @@ class Tableau:
         return [formula for formula, bit in self._bits.items() if bit & obligations]
 
     def pairs(self, obligations: Obligations) -> list[StreettTests]:
-        """Return the fairness conditions among the pending formulas `obligations`, weak fairness
-        last."""
+        """Return the fairness conditions in the formula set `obligations`, compiled to predicates.
+
+        Weak fairness conditions come last.
+        """
         if obligations not in self._pairs:
             found = [each for each in self._formulas(obligations) if isinstance(each, StreettPair)]
             self._pairs[obligations] = [
@@ -229,8 +231,8 @@ class Tableau:
     def after(self, obligations: Obligations, state: Any, following: Any) -> Successors:
         """Return the automaton's possible next states after the step from `state` to `following`.
 
-        Like its current state, `obligations`, each is a set of formulas that must still be
-        satisfied.
+        A state of the automaton is a set of formulas that the rest of the behaviour must satisfy;
+        `obligations` is the current one.
         """
         node = self._decisions.get(obligations)
         while type(node) is dict:
@@ -254,7 +256,11 @@ class Tableau:
         return found
 
     def _ways(self, formula: Formula, ask: Callable[[Atom], bool]) -> list[Obligations]:
-        """Return, for each way to satisfy `formula` now, the obligations left for the next step."""
+        """Expand `formula` by one step of the tableau; `ask` evaluates an atom on that step.
+
+        Returns the alternative ways to satisfy `formula`.  Each is a bit set of the formulas that
+        must hold from the next step on.
+        """
         match formula:
             case Atom():
                 return [0] if ask(formula) else []
@@ -277,7 +283,7 @@ class Tableau:
 
 
 def _minimal(ways: Iterable[Obligations]) -> list[Obligations]:
-    """Return the sets of obligations in `ways` that are not supersets of another."""
+    """Return the minimal bit sets in `ways`: drop duplicates, and every superset of another one."""
     found: list[Obligations] = []
     for way in sorted(set(ways)):
         if not any(way & other == other for other in found):

@@ -13,7 +13,10 @@ from comitia.tla.values import ordered, plain, show
 
 
 def vacuity_warnings(spec: CompiledSpec, first: State) -> Iterator[str]:
-    """Yield the warnings about `spec`; `first` is one of its initial states."""
+    """Yield warnings that the model may check less than intended, such as a constant invariant.
+
+    `first` is one of the initial states of `spec`.
+    """
     config = spec.config
     yield from _shared_identifiers(spec, first)
     if not (config.invariants or config.properties or config.possible):

@@ -6,7 +6,10 @@ from comitia.check.state_encoding import Numbering, NumberingFrozenError
 
 
 class Coverage:
-    """The actions that have not yet produced a successor; the generated code calls `took`."""
+    """Action coverage: tracks which actions have never been taken during a search.
+
+    The generated code calls `took` when an action produces a successor state.
+    """
 
     def __init__(self) -> None:
         self.actions: dict[str, None] = {}

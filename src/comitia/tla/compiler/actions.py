@@ -91,21 +91,26 @@ class Actions:
         compiler.enabled, compiler.between = self.enabled, self.between
 
     def steps(self, node: s.Node, scope: Scope, action: str = "") -> list[ast.stmt]:
-        """Return code that appends each successor under the action `node` to a list.
+        """Return statements that append each successor under the action `node` to the list `out`.
 
-        In that code, the current state is named `s` and the list `out`.  If `action` gives the
-        action a name, the code also records in `coverage` when it or an action inside it is taken.
+        They read the current state from the Python variable `s`.  `action` is the action's name; if
+        it is given, they also record coverage for it and for the actions that it calls.
         """
         here = self._begin(scope, SearchMode(primes=True, covers=bool(action)))
         return self.branch(node, self._covering(action, here) if action else here)
 
     def listing(self, steps: list[ast.stmt]) -> Callable[[Any], list[Any]]:
-        """Return a function that runs the code `steps` on a state and returns the successors."""
+        """Build a function that maps a state to the list of its successors.
+
+        `steps` are its generated statements, which append each successor to the list `out`.
+        """
         return self.code.build(["s"], _listed(steps))
 
     def searched(self, node: s.Node, scope: Scope) -> list[ast.stmt]:
-        """Return the body of a generated function that lists the successors of its parameter `s`, a
-        state, under the action `node`."""
+        """Return statements that compute and return the list of successors under the action `node`.
+
+        They form the body of a function whose parameter `s` is the current state.
+        """
         return _listed(self.steps(node, scope))
 
     def initial(self, node: s.Node, scope: Scope) -> Callable[[], list[Any]]:
@@ -118,8 +123,10 @@ class Actions:
         return BranchContext(Environment(scope, CURRENT, None), search, slots, StateEmitter())
 
     def _covering(self, action: str, here: BranchContext) -> BranchContext:
-        """Return `here` with added code that marks `action` as taken, for coverage, whenever the
-        rest of the generated code finds a successor."""
+        """Return a copy of the context `here` that records coverage for `action`.
+
+        Code compiled in that context marks `action` as taken whenever it finds a successor state.
+        """
         self.coverage.actions[action] = None
         if isinstance(here.then, StateEmitter):
             return replace(here, then=StateEmitter((*here.then.actions, action)))
@@ -145,10 +152,10 @@ class Actions:
         return self._called([*steps, ast.Return(const(False))], around)
 
     def between(self, node: s.Apply, env: Environment) -> ast.expr:
-        """Return code that lists the intermediate states of `A \\cdot B`.
+        """Return code that lists the states between A and B in the action composition `A \\cdot B`.
 
-        A may leave a variable unassigned if B does not use it.  Any value would do, so the variable
-        keeps its current one.
+        These are the successors under A.  A may leave a variable unassigned if B does not use it;
+        that variable keeps its current value.
         """
         first, second = node.arguments
         used = self.analysis.dependencies(second, env.scope) >> FIRST_VARIABLE
@@ -168,7 +175,10 @@ class Actions:
         return self._called(_listed(self.branch(first, here)), env)
 
     def _called(self, body: list[ast.stmt], env: Environment) -> ast.expr:
-        """Define a function with this `body`, and return a call that passes its free variables."""
+        """Wrap the statements `body` in a new function, and return an expression that calls it.
+
+        The call passes the current state and the free variables of `body` as arguments.
+        """
         free = sorted(_free(body))
         return call(self.code.define(["s", *free], body), env.current.whole, *map(name, free))
 
@@ -197,8 +207,11 @@ class Actions:
         return Environment(env.scope, reader, None)
 
     def _index(self, variable: Variable | BarredVariable) -> int:
-        """Return the index of `variable` in the tuple of `Slot`s; a `BarredVariable` comes after
-        all ordinary variables."""
+        """Return the position of `variable` in the compiler's table of assignments (`Slots`).
+
+        The state's variables come first, then those that an INSTANCE substitutes
+        (`BarredVariable`).
+        """
         behind = len(self.variables) if isinstance(variable, BarredVariable) else 0
         return variable.index + behind
 
@@ -232,8 +245,11 @@ class Actions:
     # Branches.
 
     def branch(self, node: s.Node, here: BranchContext) -> list[ast.stmt]:
-        """Compile the action `node` to code that runs the rest of the enclosing action (the
-        continuation in `here`) once for each way in which `node` can be true."""
+        """Compile the action `node` to Python statements that enumerate the ways to satisfy it.
+
+        For each way, such as each disjunct or each `\\E` value, they run `here.then`: the code for
+        the rest of the enclosing action.
+        """
         env, primes = here.env, here.search.primes
         match node:
             case s.Junction(conjunction=True):
@@ -271,7 +287,7 @@ class Actions:
         return self._test(node, here)
 
     def _test(self, node: s.Node, here: BranchContext) -> list[ast.stmt]:
-        """Compile `node` as a guard, which assigns no variable."""
+        """Compile `node` as a plain condition: the rest of the action runs only if it is true."""
         test = self.compiler.truth(node, self._environment(here))
         if isinstance(test, ast.Constant):
             return here.continuation() if test.value is True else [ast.Pass()]
@@ -294,8 +310,11 @@ class Actions:
     def _any(
         self, ways: Sequence[Callable[[BranchContext], list[ast.stmt]]], here: BranchContext
     ) -> list[ast.stmt]:
-        """Compile the alternatives `ways` of an action.  The code that follows them becomes one
-        function that they all call, so that it is not duplicated."""
+        """Compile a disjunction of actions; each of `ways` generates the code of one disjunct.
+
+        The code that follows the disjunction becomes one function that all disjuncts call, so that
+        it is not duplicated.
+        """
         if isinstance(here.then, StateEmitter) or len(ways) == 1:
             return [step for way in ways for step in way(here)]
         after, ends = self.code.fresh("C"), list[tuple[Slots, list[ast.expr]]]()
@@ -379,7 +398,10 @@ class Actions:
         return [ast.FunctionDef(every, signature(parameters), steps, []), *begin]
 
     def may_branch(self, node: s.Node, scope: Scope, primes: bool = True) -> bool:
-        """Return whether `node` can be true in more than one way, or can assign a variable."""
+        """Return whether `node` must be compiled as an action, and not as a simple Boolean test.
+
+        That is so if it may assign a variable, or be true in several ways, as a disjunction can.
+        """
 
         def some(*parts: s.Node | None) -> bool:
             return any(self.may_branch(part, scope, primes) for part in parts if part)
@@ -503,8 +525,10 @@ class Actions:
         return self._test(node, here)
 
     def _recursion_assigns(self, meaning: Operator, here: BranchContext) -> bool:
-        """Return whether `meaning` is a recursive action that uses a possibly unassigned
-        variable."""
+        """Return whether `meaning` is a recursive action that might assign a primed variable.
+
+        It might if it uses a variable that is not certain to have a new value at the point `here`.
+        """
         depends = self.analysis.dependencies_of(meaning)
         if depends & (ACTION | LOCAL) != ACTION or meaning.definition.function or here.search.bars:
             return False
@@ -516,8 +540,10 @@ class Actions:
     def _recursion(
         self, meaning: Operator, arguments: list[s.Node], here: BranchContext
     ) -> list[ast.stmt]:
-        """Compile a call of a recursive action, whose function takes the continuation as an
-        argument."""
+        """Compile a call of the recursive action `meaning`, in continuation-passing style.
+
+        The action becomes a Python function, which receives the code after the call as a callback.
+        """
         compiler, definition, now = self.compiler, meaning.definition, self._environment(here)
         key = meaning, replace(here.search, covers=False)
         if key not in self._recursions:
@@ -576,7 +602,10 @@ class Actions:
     def _inlined(
         self, meaning: Operator, arguments: list[s.Node], here: BranchContext
     ) -> list[ast.stmt]:
-        """Inline the body of an action, computing each of its value arguments at most once."""
+        """Compile a call of the action `meaning` by inlining its body.
+
+        Where possible, an argument becomes a thunk, so that it is computed at most once.
+        """
         compiler, steps, outside = self.compiler, list[ast.stmt](), here.env.scope
         body, inner = self.analysis.inlined(meaning, arguments, outside)
         if not self.analysis.primed_arguments(meaning, arguments, outside):
@@ -623,7 +652,7 @@ class Actions:
     def _binding(
         self, node: s.Apply, variable: Variable | BarredVariable, here: BranchContext
     ) -> list[ast.stmt]:
-        """Compile `x' = e`, `x' \\in S` or `x' \\subseteq S`."""
+        """Compile `x' = e`, `x' \\in S` or `x' \\subseteq S`, which assigns x' if still unset."""
         now, given_ = self._environment(here), node.arguments[1]
         if node.name == "\\subseteq":
             given_ = s.Apply(node.place, "SUBSET", [given_])
@@ -640,9 +669,10 @@ class Actions:
         over: ast.expr | None,
         here: BranchContext,
     ) -> list[ast.stmt]:
-        """Return code that assigns `value`, or each element of the set `over`, to `variable`.
+        """Return code that assigns to `variable` and then runs the rest of the action.
 
-        If the variable already has a value, the code tests equality or membership instead.
+        It assigns `value`, or else each element of the set `over` in turn.  If the variable already
+        has a value, the code tests equality or membership instead.
         """
         values, index = here.values, self._index(variable)
         known, former = slot_at(values, index)
@@ -670,7 +700,10 @@ class Actions:
 
 
 def _loops_in(steps: list[ast.stmt]) -> int:
-    """Return the depth of nested loops in `steps`.  Each loop stores its own in `type_comment`."""
+    """Return the deepest nesting of `for` loops in the generated statements `steps`.
+
+    The depth of each loop is cached in its `type_comment` attribute.
+    """
     return max(
         (
             int(step.type_comment or 1)

@@ -108,7 +108,7 @@ class Analysis:
         return None
 
     def let_scope(self, node: s.Let, scope: Scope) -> Scope:
-        """Return the scope of a LET's body, in which its definitions are substituted by name."""
+        """Return the scope for the body of the LET `node`: `scope` plus the LET's definitions."""
         inner = scope.within({})
         for definition in node.definitions:
             inner.names.update(self.let_meanings(definition, inner))
@@ -199,7 +199,10 @@ class Analysis:
         return found
 
     def touched(self, node: s.Node, scope: Scope) -> int:
-        """Like `dependencies`, but omit the variables that the action only lists as UNCHANGED."""
+        """Return a bit mask of the variables that the action `node` reads or changes.
+
+        It is the result of `dependencies`, without the variables that appear only under UNCHANGED.
+        """
         self._skips_unchanged, self._dependencies, self._touched = (
             True,
             self._touched,
@@ -361,10 +364,10 @@ class Analysis:
 
 
 def _forwarded(node: s.Node, scope: Scope) -> Meaning:
-    """Return what a parameter is bound to when the argument `node` is passed by name.
+    """Return the binding for a parameter whose argument `node` is passed unevaluated (by name).
 
-    That is a closure of `node`, except that a plain identifier is looked up at once, which keeps
-    chains of closures short.
+    That is normally a closure of `node` and `scope`.  If `node` is just an identifier, it is that
+    identifier's own binding, which avoids long chains of closures.
     """
     if isinstance(node, s.Apply) and not node.arguments and not node.path:
         found = scope.get(node.name)
@@ -376,9 +379,10 @@ def _forwarded(node: s.Node, scope: Scope) -> Meaning:
 def _selected(
     whole: Operator, steps: Sequence[tuple[str, list[s.Node]]], scope: Scope, place: Place
 ) -> Operator:
-    """Return the subexpression that `Inv!2` or `Op(a)!label` selects, as an operator.
+    """Resolve a TLA+ subexpression reference such as `Inv!2` or `Op(a)!label` to an operator.
 
-    `steps` holds the name of `whole` and then the selectors, each with its arguments.
+    `whole` is the definition before the first `!`.  `steps` has one (name, arguments) pair for each
+    `!`-separated component, starting with `whole` itself.
     """
     definition, inner = whole.definition, whole.scope
     for (_, arguments), (step, _) in pairwise(steps):

@@ -1,5 +1,7 @@
-"""The context in which an action is compiled: which variables are assigned, and what code
-follows."""
+"""The compiler's context at one point inside an action.
+
+It records which primed variables have been assigned so far, and which code must follow.
+"""
 
 from __future__ import annotations
 
@@ -53,10 +55,10 @@ class SearchMode:
 
 @dataclass(frozen=True, slots=True)
 class StateEmitter:
-    """Generates the code at the end of an action, which appends the finished successor to the list
-    `out` and marks `actions` as taken.
+    """Generates the last statements of a compiled action, which output the successor state.
 
-    Its code is short, so each branch gets its own copy.
+    They append the state to the list `out`, and mark `actions` as taken, for coverage.  They are
+    short, so each branch of the action gets its own copy.
     """
 
     actions: tuple[str, ...] = ()
@@ -90,18 +92,21 @@ class BranchContext:
         return self.then(self.values)
 
     def returns(self, found: ast.expr) -> list[ast.stmt]:
-        """Return statements that execute `found`, a call of a generated helper function.
+        """Return statements that execute `found`, a call that continues the search for successors.
 
-        If the search needs only one successor, they return True as soon as the call finds one.
+        If the search stops at the first successor, as for ENABLED, they return True when the call
+        does.
         """
         if self.search.eager:
             return [ast.If(found, [ast.Return(const(True))], [])]
         return [ast.Expr(found)]
 
     def ends(self) -> list[ast.stmt]:
-        """Return the closing statements of a generated helper function: `return False` if the
-        search needs only one successor and so reports whether it found one, and otherwise
-        nothing."""
+        """Return the last statements of a generated function that searches for successor states.
+
+        That is `return False` if the search stops at the first successor, as for ENABLED.  If it
+        lists all successors, there are none.
+        """
         return [ast.Return(const(False))] if self.search.eager else []
 
 

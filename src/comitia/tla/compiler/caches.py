@@ -40,7 +40,10 @@ def records() -> Callable[..., v.Function]:
 
 
 def orders() -> Callable[[Any], Sequence[Any]]:
-    """Return a caching version of `values.ordered`.  Callers must not change the returned list."""
+    """Return a memoized function that sorts the elements of a set, as `values.ordered` does.
+
+    Its results are shared, so callers must not modify them.
+    """
     shared = lru_cache(maxsize=SETS)(v.ordered)
     subsets = lru_cache(maxsize=SETS)(lambda of: v.ordered(v.Subsets(of)))
 
@@ -55,11 +58,11 @@ def orders() -> Callable[[Any], Sequence[Any]]:
 
 
 def definition(compute: Callable[[Any], Any], used: Sequence[int]) -> Callable[[Any], Any]:
-    """Return a caching version of the state function `compute`.
+    """Memoize `compute`, a function of a state tuple, on the variables that it reads.
 
-    `used` has a 1 for each variable that it depends on, and a 0 for the others.  The cache key
-    holds the `id` of their values: a search keeps one object for each value, and the unassigned
-    variables of an incomplete successor cannot be hashed.
+    `used` has a 1 for each such variable, and a 0 for the others.  The cache key is the `id` of
+    each value instead of its hash: a search interns its values, and the placeholder for an
+    unassigned variable cannot be hashed.
     """
     known: dict[tuple[int, ...], tuple[Any, Any]] = {}
 

@@ -276,8 +276,10 @@ def composition(compiler: Compiler, node: s.Apply, env: Environment) -> ast.expr
 
 
 def big_union(compiler: Compiler, node: s.Apply, env: Environment) -> ast.expr:
-    """Compile UNION.  The sets inside `UNION {S, T}` and `UNION {S(x) : x \\in X}` may stay
-    symbolic."""
+    """Compile `UNION e`.
+
+    For `UNION {S, T}` and `UNION {S(x) : x \\in X}`, large inner sets need not be enumerated.
+    """
     match node.arguments[0]:
         case s.SetOf(items=items):
             return call("union_of", tuple_([compiler.expression(item, env) for item in items]))
@@ -324,8 +326,10 @@ def temporal(compiler: Compiler, node: s.Apply, env: Environment) -> ast.expr:
 
 
 def _arity(meaning: Meaning) -> int:
-    """Return the arity of a built-in operator or of an operator in a Python variable, which must be
-    wrapped in a LAMBDA to be passed as an argument.  Return 0 for any other `meaning`."""
+    """Return how many parameters a LAMBDA needs to wrap `meaning`, or 0 if it needs no wrapper.
+
+    A built-in operator, or one held in a Python variable, needs one to be passed as an argument.
+    """
     match meaning:
         case Builtin():
             return meaning.arity

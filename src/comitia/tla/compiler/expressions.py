@@ -26,9 +26,10 @@ FOLDING_ERRORS = (*v.EVALUATION_ERRORS, NameError)  # the last: a recursive oper
 
 
 class Compiler:
-    """Compiles the expressions of one specification.
+    """Compiles the TLA+ expressions of one specification to Python syntax trees.
 
-    Its methods differ in the form of value that the resulting code returns.
+    `expression` is the general method.  Others guarantee a certain kind of result: a Boolean
+    (`truth`), a fully enumerated value (`plain`), or a thunk (`lazy`).
     """
 
     def __init__(self, analysis: Analysis) -> None:
@@ -98,10 +99,10 @@ class Compiler:
         return self.code.mark(call("plain", found), node.place)
 
     def held(self, node: s.Node, env: Environment) -> tuple[ast.expr, bool]:
-        """Return code for the value of `node` in the form that a parameter or a LET name holds, and
-        whether that value is always fully enumerated.
+        """Compile `node` as the value of an operator argument or of a LET definition.
 
-        Small sets are enumerated; large ones stay symbolic.
+        In such a value, small sets are enumerated and large ones stay symbolic.  Returns the code,
+        and whether its result is certain to be fully enumerated.
         """
         found = self.expression(node, env)
         if (known := self.code.known(found)) is not None:
@@ -116,8 +117,10 @@ class Compiler:
         return self.code.mark(call("held", found), node.place), False
 
     def lazy(self, node: s.Node, env: Environment) -> ast.expr:
-        """Return code for a thunk that evaluates `node` on its first call, as `Compiler.held`
-        would."""
+        """Return code for a thunk that evaluates `node` on its first call, and caches the value.
+
+        Small sets in the value are enumerated; large ones stay symbolic.
+        """
         return delayed(self.held(node, env)[0])
 
     def unchanged(self, node: s.Node, env: Environment) -> ast.expr:
@@ -151,9 +154,9 @@ class Compiler:
     def rule(
         self, bounds: list[s.Bound], body: s.Node, env: Environment, inner: Environment
     ) -> tuple[ast.expr, ast.expr]:
-        """Return code for a function's domain, and for a lambda that maps an argument to `body`.
+        """Compile the TLA+ function `[bounds |-> body]` to a pair: (its domain, a Python lambda).
 
-        The bounds are compiled in `env`, and the body in `inner`.
+        The names in `bounds` are resolved in `env`, and those in `body` in `inner`.
         """
         overs: list[ast.expr] = []
         parameters: list[str | tuple[str, ...]] = []
@@ -177,7 +180,10 @@ class Compiler:
         return call("Tuples", *overs), function([key], call(function(flat, value), given))
 
     def _local(self, pattern: s.Pattern, names: dict[str, Meaning]) -> str | tuple[str, ...]:
-        """Create Python variables for `pattern`, add them to `names`, and return their names."""
+        """Allocate a Python variable for each TLA+ name in `pattern`, which is `x` or `<<x, y>>`.
+
+        Records the bindings in `names`, and returns the Python name, or a tuple of them.
+        """
         if isinstance(pattern, str):
             local = self.code.fresh()
             names[pattern] = Local(local)

@@ -29,7 +29,10 @@ PREDICATES = frozenset(["all", "any", "same", "true", "becomes", "member", "subs
 
 
 class GeneratedCode:
-    """The namespace of the generated functions, and what is known about the types in them."""
+    """The global namespace of the Python code that is generated for one specification.
+
+    It also records which generated functions are known to return Booleans or numbers.
+    """
 
     def __init__(self) -> None:
         self.globals: dict[str, Any] = dict(RUNTIME)
@@ -62,8 +65,10 @@ class GeneratedCode:
         return name(key)
 
     def known(self, found: ast.expr) -> Any:
-        """Return the compile-time value of the code `found`, if it names a global that `constant`
-        created; otherwise return None."""
+        """Return the value of the expression `found` if it is a compile-time constant, else None.
+
+        Only the globals made by the method `constant` are recognised, not literals.
+        """
         is_known = isinstance(found, ast.Name) and found.id.startswith("K_")
         return self.globals[found.id] if is_known else None  # type: ignore[attr-defined]
 
@@ -80,7 +85,7 @@ class GeneratedCode:
     def build(
         self, parameters: Sequence[str], body: ast.expr | list[ast.stmt]
     ) -> Callable[..., Any]:
-        """Define a function and return the function itself."""
+        """Compile a Python function from `parameters` and `body`, and return it as a callable."""
         found: Callable[..., Any] = self.globals[self.define(parameters, body)]
         return found
 
@@ -103,9 +108,10 @@ class GeneratedCode:
     # Code that enumerates a set.
 
     def enumerated(self, found: ast.expr) -> ast.expr:
-        """Optimise the code `found` for a caller that will enumerate its value.
+        """Optimise `found`, code for a set, given that all elements of the set will be needed.
 
-        A lazily filtered set becomes code that builds the set directly; other code is unchanged.
+        Code for a lazy `{x \\in S : P}` becomes code that builds the set eagerly.  Other code is
+        returned unchanged.
         """
         match found:
             case ast.Call(func=ast.Name(id="Filtered"), args=[over, _, ast.Lambda(body=made)]):
@@ -125,7 +131,10 @@ class GeneratedCode:
         return over if is_small or callee(over) in ENUMERATED_SETS else call("elements", over)
 
     def ordered(self, over: ast.expr) -> ast.expr:
-        """Return code for the sorted elements of the set `over`; a small constant is sorted now."""
+        """Return code for the sorted elements of the set `over`.
+
+        If `over` is a small constant set, it is sorted at compile time.
+        """
         known = self.known(over)
         if isinstance(known, frozenset | range) and v.size(known) < SMALL_SET:
             return self.constant(tuple(v.ordered(known)))

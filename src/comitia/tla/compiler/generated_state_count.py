@@ -1,4 +1,8 @@
-"""Counts the ways in which a condition is true, so that "states generated" matches TLC's count."""
+"""Makes the statistic "states generated" match TLC's.
+
+TLC generates a successor once for each way in which a condition is true, such as once for each true
+disjunct.  This module generates code that counts those ways.
+"""
 
 from __future__ import annotations
 
@@ -34,11 +38,11 @@ def repeated(
     steps: list[ast.stmt],
     then: Continuation,
 ) -> Continuation:
-    """Return a continuation that repeats the code of `then` once for each way in which `node` is
-    true.  `node` is an application `f[x]` of the Boolean function `definition`.
+    """Wrap the code generator `then` in a loop, to produce the same duplicate successors as TLC.
 
-    This matches TLC, which, if a LET defines f, generates one successor for each way in which the
-    body of f is true.  The code that defines the counting function is appended to `steps`.
+    `node` is a condition `f[x]`, where `definition` defines the Boolean function f in a LET.  TLC
+    generates one successor for each way in which the body of f is true, such as each true disjunct,
+    so the loop runs that many times.  The code that counts them is appended to `steps`.
     """
     assert isinstance(node, s.FunctionApplication) and isinstance(definition.body, s.Node)
     assert definition.function is not None
@@ -53,9 +57,10 @@ def repeated(
 
 
 def _ways(compiler: Compiler, node: s.Node, env: Environment, named: str, count: str) -> ast.expr:
-    """Return code that counts the ways in which `node` is true.
+    """Return code that counts the ways in which `node` is true: `\\/` adds, and `/\\` multiplies.
 
-    `count` is the generated function that counts them for an application of the function `named`.
+    `node` is part of the TLA+ function called `named`.  For a recursive use of that function, the
+    code calls the Python function called `count`.
     """
 
     def ways(part: s.Node, inside: Environment = env) -> ast.expr:

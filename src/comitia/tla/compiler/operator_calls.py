@@ -103,7 +103,10 @@ class OperatorCalls:
     def _by_name(
         self, meaning: Closure, arguments: list[s.Node], env: Environment, node: s.Apply
     ) -> ast.expr:
-        """Compile a call of an operator that was passed by its name or as a LAMBDA."""
+        """Compile a call of an operator parameter, by substituting the operator that was passed.
+
+        `meaning` holds that argument: the name of an operator, or a LAMBDA.
+        """
         passed = meaning.node
         if isinstance(passed, s.Lambda):
             given = {
@@ -188,12 +191,11 @@ class OperatorCalls:
     def _has_lazy_operator_argument(
         self, meaning: Operator, arguments: list[s.Node], scope: Scope
     ) -> bool:
-        """Return whether a call of the higher-order operator `meaning` should be inlined for
-        laziness.
+        """Return whether a call of `meaning` must be inlined to preserve lazy evaluation.
 
-        That is so if it is passed an operator that does not always evaluate all of its own
-        arguments.  The call is not inlined if `meaning` is recursive or the passed operator uses
-        primes.
+        That is so if one of `arguments` is itself an operator that may leave some of its own
+        arguments unevaluated.  The result is False if `meaning` is recursive, or if that operator
+        uses primes.
         """
         analysis = self.analysis
         for parameter, argument in zip(meaning.definition.parameters, arguments, strict=True):
@@ -208,7 +210,10 @@ class OperatorCalls:
     def _with_operators_by_name(
         self, meaning: Operator, arguments: list[s.Node], env: Environment
     ) -> ast.expr:
-        """Inline a call: operator arguments are substituted, and other arguments become thunks."""
+        """Compile a call of the higher-order operator `meaning` by inlining its body.
+
+        Arguments that are operators are substituted into the body.  The others become thunks.
+        """
         body, scope = self.analysis.inlined(meaning, arguments, env.scope)
         given = {}
         for parameter, argument in zip(meaning.definition.parameters, arguments, strict=True):
@@ -227,10 +232,10 @@ class OperatorCalls:
     def _function_of(
         self, meaning: Operator, depends: int, passing: tuple[PassingMode, ...]
     ) -> str:
-        """Return the name of the Python function that implements the operator `meaning`, with each
-        argument passed as `passing` specifies.
+        """Return the name of the generated Python function for the TLA+ operator `meaning`.
 
-        The function is generated on first use.
+        `passing` says how each argument is passed, for example as a value or as a thunk.  One
+        function is generated for each such combination, on first use.
         """
         if (meaning, passing) not in self._functions:
             definition = meaning.definition
@@ -280,10 +285,10 @@ class OperatorCalls:
     def local_definition(
         self, definition: s.Definition, rest: s.Node, env: Environment
     ) -> tuple[Local, ast.expr] | None:
-        """Compile a LET definition to a Python variable, and return the variable and its value.
+        """Compile a LET definition to a Python variable; return it and the code for its value.
 
-        Returns None if the definition must be substituted by name instead: it refers to the next
-        state, it is used primed in the `rest` of the LET, or it is constant.
+        Returns None if the definition must be inlined at each use instead: if it refers to the next
+        state, is primed in `rest` (the remainder of the LET), or is constant.
         """
         inner = env.scope.within({})
         operator = Operator(definition, inner)
@@ -326,8 +331,11 @@ class OperatorCalls:
 
 
 def _reads_barred(env: Environment, depends: int) -> bool:
-    """Return whether an expression with the dependency mask `depends` may read a `BarredVariable`,
-    whose value is not stored in the state tuple."""
+    """Return whether an expression may read a variable whose value is not in the state tuple.
+
+    Such a `BarredVariable` belongs to an instantiated module, and is substituted by an expression.
+    `depends` is the result of `Analysis.dependencies` for the expression in question.
+    """
     barred = env.current.barred or (env.next is not None and env.next.barred)
     return bool(depends & (STATE | ACTION) and barred)
 

@@ -55,7 +55,7 @@ def callee(found: ast.expr) -> str:
 
 
 def is_simple_read(found: ast.expr) -> bool:
-    """Return whether `found` only reads an existing value, and computes nothing."""
+    """Return whether the Python expression `found` is just a name, a constant or a subscript."""
     return isinstance(found, ast.Name | ast.Constant | ast.Subscript)
 
 
@@ -69,9 +69,9 @@ def delayed(found: ast.expr) -> ast.expr:
 
 
 def by_value(item: ast.expr, loops: list[ast.comprehension]) -> ast.expr:
-    """Bind the loop variables by value if the comprehension's `item` contains a lambda.
+    """Make lambdas in `item`, the element of a comprehension, capture loop variables by value.
 
-    A symbolic set may call that lambda after the loops have moved on to other values.
+    Python's closures bind late, and a lazy set may call such a lambda after `loops` have advanced.
     """
     if not any(isinstance(part, ast.Lambda) for part in ast.walk(item)):
         return item

@@ -68,8 +68,10 @@ def recursive(over: Any, make: Callable[[Any], Callable[[Any], Any]]) -> v.LazyF
 
 
 def fixed(make: Callable[[Any], Callable[..., Any]]) -> Callable[..., Any]:
-    """Return a recursive function, for a recursive LET operator.  `make` receives that function,
-    for use in recursive calls, and returns its implementation."""
+    """A fixed-point combinator: return a function `f` that behaves like `make(f)`.
+
+    It implements recursive LET operators, whose Python lambdas cannot name themselves.
+    """
 
     def call(*arguments: Any) -> Any:
         return rule(*arguments)
@@ -100,7 +102,10 @@ def given(value: Any, variable: str) -> Any:
 
 
 def complete(state: tuple[Any, ...], names: list[str]) -> tuple[Any, ...]:
-    """Return the successor `state`; raise EvalError if the action left a variable unassigned."""
+    """Return `state`, a new successor, after checking that the action assigned every variable.
+
+    Raises EvalError otherwise; `names` are the variables' names, for the message.
+    """
     missing = [n for value, n in zip(state, names, strict=True) if value is UNBOUND]
     if missing:
         raise v.EvalError(f"the action does not say what becomes of {', '.join(missing)}")
@@ -113,7 +118,10 @@ def combinations_of(*sets: Any) -> tuple[Any, ...]:
 
 
 def ways_of_each(ways: Iterable[int]) -> int:
-    """Multiply the numbers of ways in which conjuncts are true, and stop at a false conjunct."""
+    """Return the product of `ways`, and stop consuming them at the first 0.
+
+    Each number counts the ways in which one conjunct is true.
+    """
     total = 1
     for number in ways:
         total *= number

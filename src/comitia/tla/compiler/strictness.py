@@ -16,7 +16,10 @@ from comitia.tla.syntax.scopes import Meaning, Operator, Scope
 
 
 class Strictness:
-    """Analyses the operators of one specification.  When in doubt, an argument is not strict."""
+    """Finds which arguments each operator of a specification always evaluates (strict arguments).
+
+    The analysis is conservative: when in doubt, it reports an argument as not strict.
+    """
 
     def __init__(self, meaning: Callable[[s.Apply, Scope], Meaning]) -> None:
         self._meaning = meaning
@@ -24,7 +27,7 @@ class Strictness:
         self._open: list[s.Definition] = []
 
     def of(self, operator: Operator) -> list[bool]:
-        """Return for each parameter whether every call evaluates its argument."""
+        """Return one flag per parameter of `operator`: True if its argument is always evaluated."""
         needed = self._of_body(operator)
         return [parameter.name in needed for parameter in operator.definition.parameters]
 

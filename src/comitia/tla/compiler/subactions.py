@@ -49,7 +49,7 @@ pattern."""
 
 @dataclass(frozen=True)
 class Subaction:
-    """One of the actions that make up `Next`, with the `\\E` quantifiers that enclose it."""
+    """One disjunct of the next-state relation `Next`, with the `\\E` quantifiers around it."""
 
     name: str
     scope: Scope
@@ -73,14 +73,18 @@ class ActionSplitter:
         self.analysis = actions.analysis
 
     def parts_of(self, action: Closure) -> Iterator[tuple[Subaction, s.Node]]:
-        """Yield the subactions of `action`, each with its formula."""
+        """Split `action` at `\\/` and `\\E`; yield each resulting `Subaction` with its formula."""
         return self._split(action.node, Subaction("Next", action.scope))
 
     def _function(self, part: Subaction, body: Any) -> Callable[..., Any]:
         return self.compiler.code.build(["s", *part.locals], body)
 
     def _shown(self, part: Subaction) -> Callable[..., Any]:
-        """Return a function that computes the arguments and `\\E` values for a step's label."""
+        """Return a function that computes the values in a step's label, as in `Prepare("r1")`.
+
+        It returns a pair: the arguments of the action `part`, and the values of its `\\E`
+        variables.
+        """
         compiler = self.compiler
         arguments = [
             compiler.plain(a.node, Environment(a.scope, CURRENT, None))
@@ -106,16 +110,22 @@ class ActionSplitter:
                 yield part, node
 
     def _guarded(self, node: s.Junction, part: Subaction) -> Subaction | None:
-        """Return the subaction for `Action(a)` in a conjunction like `guard /\\ Action(a)`, to
-        label its steps.  Return None unless exactly one conjunct calls an action."""
+        """Find the name for the steps of a conjunction like `guard /\\ Action(a)`.
+
+        Returns the `Subaction` for `Action(a)`, or None unless exactly one conjunct calls an
+        action.
+        """
         calls = [item for item in node.items if isinstance(item, s.Apply)]
         actions = [each for each in calls if self.analysis.dependencies(each, part.scope) & ACTION]
         found = [inner for each in actions if (inner := self._expanded(each, part))]
         return found[0][1] if len(found) == 1 else None
 
     def _expanded(self, node: s.Apply, part: Subaction) -> tuple[s.Node, Subaction] | None:
-        """Return the body and subaction of the definition that `node` uses, if it can be
-        inlined."""
+        """Inline the definition that `node` calls; return None if it cannot be inlined.
+
+        The result is the definition's body, and a copy of `part` with its name, scope and
+        arguments.
+        """
         if node.name in CONDITIONS:
             return None
         scope = part.scope
@@ -136,7 +146,7 @@ class ActionSplitter:
         return body, inner
 
     def _chosen(self, node: s.Quantifier, part: Subaction) -> Subaction:
-        """Return `part` extended by the variables that the quantifier `node` binds."""
+        """Return a copy of `part` that also binds the variables of `node`, an `\\E`."""
         names: dict[str, Meaning] = {}
         locals_, choices, chosen = list(part.locals), list(part.choices), list(part.chosen)
         loops, touches = list(part.loops), part.touches
@@ -168,7 +178,7 @@ class ActionSplitter:
 
 
 class NamedActions(ActionSplitter):
-    """Lists the successors of a state, each with the subaction that leads to it."""
+    """Lists the successors of a state, each with the name and arguments of the action taken."""
 
     def __init__(self, actions: Actions, action: Closure) -> None:
         super().__init__(actions)
@@ -178,8 +188,11 @@ class NamedActions(ActionSplitter):
         ]
 
     def steps(self, state: Any) -> Iterator[tuple[str, tuple[Any, ...], Function, Any]]:
-        """Yield the action's name, its arguments, its `\\E` values and the successor of each
-        step."""
+        """Yield a tuple for each step that is possible in `state`.
+
+        The tuple is (action name, action arguments, values of its `\\E` variables, successor
+        state).
+        """
         for part, successors, shown in self.parts:
             for chosen in choices_of(part.choices, state, ()):
                 found = successors(state, *chosen)
@@ -191,7 +204,10 @@ class NamedActions(ActionSplitter):
                         yield part.name, arguments, known, after
 
     def failing(self, state: Any) -> str:
-        """Return the label of the first action whose evaluation fails in `state`, or ""."""
+        """Return the name and arguments of the first action that raises an error in `state`.
+
+        The result is text such as `Prepare("r1")`, or "" if no action raises.
+        """
         for part, successors, shown in self.parts:
             label = part.name
             try:
@@ -212,10 +228,10 @@ class NamedActions(ActionSplitter):
 
 
 def by_variables(actions: Actions, action: Closure) -> list[tuple[int, Callable[[Any], list[Any]]]]:
-    """Group the subactions by the variables that they read or change.
+    """Split `action` into its disjuncts, and group them by the variables that they read or change.
 
-    Returns, for each group, its dependency mask and a function that lists its successors of a
-    state.
+    Returns a pair for each group: a bit mask of those variables, and a function that maps a state
+    to its successors under the group.
     """
     groups: dict[int, list[ast.stmt]] = {}
     for part, node in ActionSplitter(actions).parts_of(action):
@@ -229,15 +245,17 @@ def by_variables(actions: Actions, action: Closure) -> list[tuple[int, Callable[
 
 
 def _first(function: Callable[..., Any], count: int) -> Callable[..., Any]:
-    """Wrap `function` so that it takes a state and ignores all but `count` further arguments."""
+    """Return a wrapper that calls `function` with a state and only the next `count` arguments."""
     return lambda state, *known: function(state, *known[:count])
 
 
 def choices_of(
     choices: tuple[Choice, ...], state: Any, known: tuple[Any, ...]
 ) -> Iterator[tuple[Any, ...]]:
-    """Yield each combination of values for the `\\E` variables; `known` holds those chosen so
-    far."""
+    """Yield each tuple of values that the nested `\\E` quantifiers `choices` can take in `state`.
+
+    `known` holds the values of the outer quantifiers, and is a prefix of each tuple.
+    """
     if not choices:
         yield known
         return

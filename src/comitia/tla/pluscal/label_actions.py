@@ -17,10 +17,10 @@ WIDTH = 64
 
 
 class RoutineTranslator:
-    """Translates the statements of one process or procedure.
+    """Translates the PlusCal statements of one process or procedure into TLA+ actions.
 
-    `changed` holds the variables that the step has assigned so far: later statements read them
-    with a prime.
+    Many methods take `changed`, the variables that the current atomic step has already assigned.
+    Later statements of that step must read them primed.
     """
 
     def __init__(
@@ -63,12 +63,12 @@ class RoutineTranslator:
         return beside("[", self.identity, "]") if wanted else Block()
 
     def _own(self, name: str) -> Block:
-        """Return the subscript `[self]` if the variable `name` has one value per process."""
+        """Return the text `[self]` if the variable `name` is process-local, or else no text."""
         control = name in (PC, STACK) and self.algorithm.variable(name, None) is None
         return self._index(name in self.indexed or (control and self.algorithm.concurrent))
 
     def read(self, name: str) -> Block:
-        """Return the expression for this process's value of the variable `name`."""
+        """Return the TLA+ text for the variable `name`, with `[self]` if it is process-local."""
         return beside(name, self._own(name))
 
     def _set(self, name: str, value: Block | str, changed: set[str]) -> Block:
@@ -96,11 +96,10 @@ class RoutineTranslator:
         changed: set[str],
         begun: p.Label | None = None,
     ) -> list[Block]:
-        """Translate the statements of `body` to conjuncts, stopping at the next label; `begun` is
-        the label of the action that is being translated, and does not stop it.
+        """Translate the statements of `body`, up to the next label, into TLA+ conjuncts.
 
-        `after` is the label at which the process continues after `body`, or None if the step
-        continues.
+        `begun` is the label at which the current action starts; translation does not stop there.
+        `after` is the label to jump to at the end of `body`, or None if the same action goes on.
         """
         found: list[Block] = []
         for at, statement in enumerate(body):
@@ -242,8 +241,11 @@ class RoutineTranslator:
     def _call(
         self, call: p.ProcedureCall, then: str | p.Statement, changed: set[str]
     ) -> list[Block]:
-        """Translate a procedure call.  `then` is the next label, or a following `goto` or
-        `return`."""
+        """Translate a PlusCal procedure call into TLA+ conjuncts.
+
+        `then` says where the procedure returns to.  It is a label, or the `goto` or `return`
+        statement that directly follows the call.
+        """
         callee, stack = self.algorithm.procedure(call.procedure), self.read(STACK)
         arguments = [self.value(each, changed) for each in call.arguments]
         found = [
@@ -268,7 +270,10 @@ class RoutineTranslator:
         return [*found, *self._goto(callee.labels[0].translated, changed)]
 
     def _push(self, callee: p.Procedure, back: Block, rest: Block, changed: set[str]) -> Block:
-        """Push a stack frame with the return label `back` and the callee's current variables."""
+        """Return the TLA+ assignment that sets `stack` to a new call frame followed by `rest`.
+
+        The frame saves the return label `back` and the current values of `callee`'s variables.
+        """
         fields = [beside(f'procedure |-> "{callee.translated}"'), beside("pc |-> ", back)]
         fields += [beside(f"{v.translated} |-> ", self.read(v.translated)) for v in callee.declared]
         frame = beside("<<[", commas(fields), "]>>")
@@ -296,8 +301,11 @@ class RoutineTranslator:
 
 
 def _assignment(name: str, changes: list[tuple[Block, Block]]) -> Block:
-    """Return the TLA+ formula that assigns to the variable `name`: `name' = value`, or an EXCEPT if
-    the (path, value) pairs in `changes` assign only parts of it."""
+    """Return the TLA+ formula that assigns to the variable `name`.
+
+    `changes` holds (path, value) pairs, where a path is like `[i].a`.  An empty path gives
+    `name' = value`; otherwise the result is `name' = [name EXCEPT !path = value, ...]`.
+    """
     path, value = changes[0]
     if not any(path):
         return beside(f"{name}' = ", value.bracketed(ABOVE_EQUALS))

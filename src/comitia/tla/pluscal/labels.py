@@ -14,8 +14,11 @@ JUMPS = {p.Goto: "goto", p.Return: "return", p.ProcedureCall: "call"}
 
 
 def place_labels(algorithm: p.Algorithm, root: str | None) -> None:
-    """Add the missing labels, named `root` plus a number; if `root` is None, raise SpecError
-    instead."""
+    """Add a label wherever PlusCal requires one and `algorithm` has none.
+
+    The new labels are named `root` plus a number.  If `root` is None, a missing label raises
+    SpecError instead.
+    """
     used = {label.name for routine in algorithm.routines for label in routine.labels}
     names = (name for number in count(1) if (name := f"{root}{number}") not in used)
     first = algorithm.processes if algorithm.concurrent else []  # TLC numbers them in this order
@@ -35,10 +38,11 @@ class LabelPlacer:
     def body(
         self, body: list[p.Statement], assigned: set[str], why: str = "", bound: bool = False
     ) -> set[str]:
-        """Label `body`, and return the variables that its last step may have assigned.
+        """Add the labels that PlusCal requires in `body`.
 
-        `assigned` holds the variables that the current step has assigned so far.  `why` is the
-        reason why the first statement needs a label, if it does.  `bound` is true inside a `with`.
+        Returns the variables that may have been assigned since the last label, at the end of
+        `body`; `assigned` is that set at its start.  `why` is the reason why the first statement
+        needs a label, or "".  `bound` is true inside a `with`.
         """
         for at, statement in enumerate(body):
             own = self._assigned(body, at)
@@ -80,10 +84,10 @@ class LabelPlacer:
         statement.label = p.Label(place, next(self.names))
 
     def _assigned(self, body: list[p.Statement], at: int) -> set[str]:
-        """Return the variables that `body[at]` assigns directly; a call or return assigns `stack`
-        too.
+        """Return the variables that the statement `body[at]` assigns.
 
-        The bodies of other statements than `with` do not count, since they may contain labels.
+        A call or return also assigns `stack`.  Assignments nested in a `with` count.  Those nested
+        in `if`, `while` or `either` do not, since a label may put them into another step.
         """
         statement = body[at]
         match statement:
@@ -112,7 +116,7 @@ class LabelPlacer:
 
 
 def is_tail(body: list[p.Statement], at: int) -> bool:
-    """Return whether `body[at]` is a `return` or `goto` in the same step as a preceding `call`."""
+    """Return whether `body[at]` is an unlabelled `return` or `goto` directly after a `call`."""
     return (
         0 < at < len(body)
         and isinstance(body[at], p.Return | p.Goto)
@@ -122,7 +126,7 @@ def is_tail(body: list[p.Statement], at: int) -> bool:
 
 
 def _after(statement: p.Statement) -> str:
-    """Return why the statement after this one needs a label, if it does."""
+    """Return the reason why PlusCal requires a label after `statement`, or "" if it does not."""
     if isinstance(statement, p.While) or not p.jumps(statement):
         return ""
     if type(statement) in JUMPS:

@@ -66,8 +66,11 @@ def translate(text: str, file: str) -> str:
 
 
 def _written_by_hand(source: AlgorithmSource) -> s.Module | None:
-    """Return the parsed module if it has hand-written variables and `Next` instead of a stored
-    translation, so that its algorithm is only a comment.  Otherwise return None."""
+    """Return the parsed module if its TLA+ is written by hand, and not translated from PlusCal.
+
+    That is so if it stores no translation, but declares variables and defines `Next`.  Otherwise
+    return None.
+    """
     if source.stored:
         return None
     module = parse(source.text, source.file)

@@ -60,9 +60,10 @@ def _check_call(algorithm: p.Algorithm, call: p.ProcedureCall) -> None:
 
 
 def _all(algorithm: p.Algorithm) -> list[tuple[p.Declaration, str]]:
-    """Return every declaration with the name of its routine, in the order of renaming.
+    """Return (declaration, name of its process or procedure) for every name in `algorithm`.
 
-    Of two with the same name, the earlier one is renamed; a global variable never is.
+    The order decides name clashes: the earlier declaration is renamed.  Global variables come last,
+    so they keep their names.
     """
     routines, procedures = algorithm.routines, algorithm.procedures
     return [
@@ -76,11 +77,11 @@ def _all(algorithm: p.Algorithm) -> list[tuple[p.Declaration, str]]:
 
 
 def rename(algorithm: p.Algorithm) -> list[p.Declaration]:
-    """Make all translated names unique, and return the declarations that were renamed.
+    """Give clashing PlusCal names unique TLA+ names; return the declarations that were renamed.
 
-    Invariants refer to the new names, so these match those of TLC's translator.  It appends an
-    underscore, then as many letters of the routine's name as needed, then a digit for the kind of
-    name.
+    The new names match those of TLC's translator, because users' invariants refer to them.  Until a
+    name is unique, it gets an underscore, then letters of the name of its process or procedure,
+    then a digit for the kind of declaration.
     """
     declared = _all(algorithm)
     uses = Counter(named.name for named, _ in declared)

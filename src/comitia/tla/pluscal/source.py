@@ -35,7 +35,10 @@ class Options:
 
 @dataclass(frozen=True)
 class AlgorithmSource:
-    """The text of a module with an algorithm.  The ranges are offsets into `text`."""
+    """The text of a TLA+ module, and where its PlusCal algorithm and its translation lie in it.
+
+    `algorithm` and `translation` are (start, end) offsets into `text`.
+    """
 
     text: str
     file: str
@@ -113,8 +116,10 @@ def find(text: str, file: str) -> AlgorithmSource | None:
 
 
 def _comments(text: str, at: int) -> tuple[list[tuple[int, int]], int]:
-    """Return the ranges of the `(* *)` comments in the module at `at`, and the module's end
-    offset."""
+    """Scan the TLA+ module that starts at the offset `at` for `(* *)` comments.
+
+    Returns the (start, end) offsets of the comments, and the offset at which the module ends.
+    """
     comments, modules = list[tuple[int, int]](), 0
     while found := OUTSIDE.search(text, at):
         at = found.end()

@@ -55,7 +55,7 @@ class Statement:
 
 @dataclass(eq=False)
 class Target:
-    """`x[i].a := e`"""
+    """A single PlusCal assignment, such as `x[i].a := e`: the variable, the path and the value."""
 
     place: Place
     variable: str
@@ -229,8 +229,10 @@ def within(body: list[Statement]) -> Iterator[Statement]:
 
 
 def jumps(statement: Statement) -> bool:
-    """Return whether a step can end inside `statement`: it has a goto, return, call or inner
-    label."""
+    """Return whether `statement` is or contains a goto, return or call, or contains a label.
+
+    Each of these ends the current atomic step.
+    """
     return any(
         isinstance(each, Goto | Return | ProcedureCall) or (each.label and each is not statement)
         for each in within([statement])

@@ -60,8 +60,10 @@ class Block:
         )
 
     def bracketed(self, harmless: frozenset[str] = SUFFIXES) -> Block:
-        """Return the expression in parentheses, unless all its outer operators are in
-        `harmless`."""
+        """Return this expression in parentheses, if it needs them to be used as an operand.
+
+        It needs none if all its top-level operators are in `harmless`.
+        """
         depth = 0
         for word in self:
             if word.text in OPENING:
@@ -93,10 +95,10 @@ class Block:
 
 
 def _indented(column: int, bullets: list[tuple[int, int]]) -> int:
-    """Return the new indentation of a row that began at `column`, so that bullets stay aligned.
+    """Return the new indentation of a line that began at `column` before names were replaced.
 
-    `bullets` has the (old, new) columns of the open bulleted lists; those that this row closes are
-    removed from it.
+    This keeps the bullets of `/\\` and `\\/` lists aligned.  `bullets` is a stack with the (old
+    column, new column) of each open list; lists that end at this line are popped.
     """
     closed = []
     while bullets and bullets[-1][0] > column:

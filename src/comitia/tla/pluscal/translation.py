@@ -116,8 +116,7 @@ class Translation:
     def _begins(self, variable: p.Variable, routine: p.Routine | None, of: Block | None) -> Block:
         """Return the conjunct of `Init` that initialises `variable`.
 
-        If `of`, a set of process identifiers, is given, the variable has one value for each
-        process.
+        For a variable with one value per process, `of` is the set of process identifiers.
         """
         steps, name = self._steps(routine), variable.translated
         value = steps.initially(variable)
@@ -141,7 +140,10 @@ class Translation:
     # The steps.
 
     def _applied(self, named: p.Declaration, routine: p.Routine, to: Block | str = "self") -> Block:
-        """Return the action of a label or routine, with its argument if it takes one."""
+        """Return the TLA+ text that refers to the action `named`, such as `Label` or `Label(self)`.
+
+        The argument `to` is added only if several processes may run `routine`.
+        """
         single = isinstance(routine, p.Process) and not routine.several
         if single or not self.algorithm.concurrent:
             return beside(named.translated).at(named.place)

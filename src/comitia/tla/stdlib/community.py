@@ -190,8 +190,8 @@ def common_prefixes(values: Any) -> frozenset[Any]:
 def select(items: Any, test: Rule, first: int = 1, back: bool = False) -> int:
     """Return the index of the first item that passes `test`, or 0 if no item does.
 
-    With `back`, the search runs from the end.  Indices start at `first`, because TLC numbers the
-    items of a subsequence as in the whole sequence.
+    If `back` is true, return that of the last such item.  `first` is the index of `items[0]`; it
+    lets a search in a subsequence return an index into the whole sequence, as TLC does.
     """
     found = list(enumerate(sequence(items), first))
     return next((at for at, item in (found[::-1] if back else found) if true(test(item))), 0)
@@ -437,8 +437,10 @@ STATISTICS = table(("ChiSquare", fits_distribution, 3))
 
 
 def is_causal(log: Any, clock: Rule) -> bool:
-    """Return whether `log` is in causal order: each entry's vector clock has some component that is
-    greater than in the clock of any given earlier entry."""
+    """Return whether `log` is in causal order, by the vector clocks that `clock` extracts.
+
+    That is so unless some entry's clock is, in every component, at most that of an earlier entry.
+    """
     clocks = [as_dict(clock(entry)) for entry in sequence(log)]
     return all(
         any(time > earlier.get(node, 0) for node, time in later.items())

@@ -134,7 +134,10 @@ def no_program(*_: Any) -> Any:
 
 
 def svg(name: str, *places_: str) -> Rule:
-    """Return the operator for the SVG element `name`; `places_` names its positional attributes."""
+    """Return a TLA+ operator that builds the SVG element `name`, such as a circle.
+
+    `places_` are the names of the SVG attributes that its positional arguments set.
+    """
 
     def draw(*arguments: Any) -> Function:
         *values, more = arguments

@@ -60,7 +60,10 @@ READS, RANDOM, IMPURE = Effect
 
 @dataclass(eq=False, slots=True)
 class Builtin:
-    """An operator implemented in Python.  `code` names an equivalent Python operator, if any."""
+    """A TLA+ operator that is implemented by the Python function `call`.
+
+    `code`, if set, names an equivalent Python operator.
+    """
 
     call: Callable[..., Any]
     arity: int
@@ -204,7 +207,7 @@ def sorted_by(items: Any, before: Callable[[Any, Any], bool]) -> tuple[Any, ...]
 
 
 class SearchNotStarted(Exception):
-    """An assumption reads the settings of the search while the specification is still loading."""
+    """Raised when an ASSUME reads the search settings with TLCGet before a search has started."""
 
 
 class SearchContext:
@@ -245,7 +248,7 @@ SearchContext.now = SearchContext()
 
 
 def at_level(ahead: int, compute: Callable[..., Any], *arguments: Any) -> Any:
-    """Call `compute` with `ahead` temporarily added to the value of `TLCGet("level")`."""
+    """Return the result of `compute`, run with `TLCGet("level")` temporarily raised by `ahead`."""
     now = SearchContext.now
     now.level += ahead
     try:
@@ -388,8 +391,10 @@ def as_json(value: Any) -> Any:
 
 
 def table(*rows: tuple[Any, ...]) -> dict[str, Builtin]:
-    """Build a dict of `Builtin` operators by name; each row is a name and the `Builtin`'s
-    fields."""
+    """Return a dict that maps operator names to `Builtin`s.
+
+    Each of `rows` is a tuple: the name, and then the arguments for `Builtin`.
+    """
     return {row[0]: Builtin(row[1], row[2], *row[3:]) for row in rows}
 
 

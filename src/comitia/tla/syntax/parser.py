@@ -217,7 +217,10 @@ class Parser:
         return self.tokens[self.at - 2].text
 
     def note(self, module: s.Module, name: str, says: s.Node) -> None:
-        """Add a named theorem or assumption as a definition, so that formulas can refer to it."""
+        """Add the named THEOREM or ASSUME to `module` as the definition `name == says`.
+
+        Other formulas can then refer to it by that name.
+        """
         module.units.append(s.Definition(says.place, name, [], says, theorem=True))
 
     def skip_theorem(self, begin: Token) -> None:
@@ -574,7 +577,7 @@ class Parser:
         return name, self.expression()
 
     def change(self) -> tuple[list[s.Node], s.Node]:
-        """Parse one clause of an EXCEPT, such as `![a].b = e`."""
+        """Parse one EXCEPT clause, such as `![a].b = e`; return its keys and the new value."""
         self.expect("!")
         path: list[s.Node] = []
         while not self.sees("="):

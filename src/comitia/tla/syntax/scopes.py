@@ -61,7 +61,10 @@ class Local:
 
 @dataclass(eq=False, slots=True)
 class Closure:
-    """An expression with its scope.  It is substituted wherever its name is used, primed or not."""
+    """An unevaluated expression, with the scope in which its names are resolved.
+
+    A name that is bound to it is replaced by the expression at each use (call by name).
+    """
 
     node: s.Node
     scope: Scope
@@ -69,10 +72,11 @@ class Closure:
 
 @dataclass(eq=False, slots=True)
 class BarredVariable(Closure):
-    """A variable of an instantiated module that is replaced by an expression.
+    """A variable of an instantiated module for which the INSTANCE substitutes an expression.
 
-    ENABLED searches for a next value of this variable, and not of the variables in the expression
-    (*Specifying Systems*, section 17.8).  `index` numbers it among the barred variables.
+    ENABLED treats it as a variable in its own right: it searches for a next value of this variable,
+    and not of those in the expression (*Specifying Systems*, section 17.8).  `index` is its
+    position among all such variables.
     """
 
     index: int = 0
@@ -103,9 +107,10 @@ class Namespace:
     made: dict[s.Node | None, Scope] = field(default_factory=dict)
 
     def names(self, arguments: list[s.Node], scope: Scope, use: s.Node | None = None) -> Scope:
-        """Return the scope with the instance's definitions, given the instance's `arguments`.
+        """Return the scope with the definitions of this module instance, for the given `arguments`.
 
-        Each `use`, a syntax node that refers to the instance, gets its own `BarredVariable`s.
+        `use` is the syntax node that refers to the instance.  Each use gets a separate scope, and
+        so its own copies of the substituted variables (`BarredVariable`).
         """
         assert isinstance(self.definition.body, s.Instance)
         if not self.definition.parameters:
@@ -234,10 +239,11 @@ class ModuleLinker:
         given: Callable[[str], Meaning] | None,
         inner: Mapping[str, s.Module],
     ) -> None:
-        """Add the definitions of `module`, and of the modules that it extends, to `shared`.
+        """Add the definitions of `module`, and of the modules it extends, to the scope `shared`.
 
-        `done` holds the scopes of the modules already added.  In an instance, `given` returns the
-        substitution for each constant and variable; for the root module it is None.
+        `done` maps the modules that were already added to their scopes.  If `module` is
+        instantiated, `given(name)` returns what is substituted for each of its constants and
+        variables; otherwise `given` is None.
         """
         if module.name in done:
             return
@@ -251,8 +257,11 @@ class ModuleLinker:
                     shared.names.setdefault(operator, built_in)  # a definition takes precedence
 
         def define(name: str, meaning: Meaning, into: Scope) -> None:
-            """Define `name`, unless it is already defined.  A definition replaces a built-in
-            operator, except in the modules that were added earlier."""
+            """Bind `name` to `meaning` in the scope `into`, unless it is already defined there.
+
+            A user's definition may shadow a built-in operator.  Modules that were linked earlier
+            keep seeing the built-in one.
+            """
             former = shared.names.get(name)
             if isinstance(former, Builtin) and not isinstance(meaning, Builtin):
                 for earlier in done.values():
@@ -295,10 +304,11 @@ class ModuleLinker:
                 target.names[name] = Value(other)
 
     def _stands_for(self, found: Meaning, name: str, module: s.Module, others: Scope) -> Meaning:
-        """Return what the variable `name` of an instantiated module means, given its substitution.
+        """Return the binding for the variable `name` of an instantiated module.
 
-        If the substitution `found` is itself a variable, and replaces none of the module's
-        `others`, the result is that variable.  Otherwise it is a new `BarredVariable`.
+        `found` is what the INSTANCE substitutes for it.  If that is simply a variable, and is not
+        also substituted for a name in `others`, that variable is returned.  Otherwise the result is
+        a new `BarredVariable` that wraps `found`.
         """
         while isinstance(found, Closure) and not isinstance(found, BarredVariable):
             node = found.node
@@ -341,8 +351,10 @@ class ModuleLinker:
             yield from make(definition.body, scope).names.items()
 
     def instance(self, instance: s.Instance, scope: Scope, inner: Mapping[str, s.Module]) -> Scope:
-        """Return the scope of an instantiated module, with its constants and variables
-        substituted."""
+        """Return the scope with the definitions of the module that an INSTANCE statement names.
+
+        In it, the module's constants and variables are replaced as the WITH clause says.
+        """
         module = inner.get(instance.module) or self.library.load(instance.module, instance.place)
         if module is None:
             return Scope(dict(MODULES.get(instance.module, {})))

@@ -72,7 +72,7 @@ class Interface:
 
 @dataclass(frozen=True)
 class Context:
-    """The names that are visible at one place."""
+    """The symbol table at one point of a module: the names and nested modules visible there."""
 
     names: ChainMap[str, Symbol]
     modules: dict[str, tuple[s.Module, Context]]
@@ -118,9 +118,10 @@ class SemanticChecker:
     def _module(
         self, module: s.Module, outer: Context | None, constants: Mapping[str, Level]
     ) -> Context:
-        """Check `module` once and return its context.
+        """Check `module`, and return its symbol table; the result is cached.
 
-        `constants` has the level of each constant that an INSTANCE replaces by a non-constant.
+        `constants` maps each constant for which an INSTANCE substitutes a non-constant expression
+        to the TLA+ level of that expression.
         """
         key = module, frozenset(constants.items())
         if key in self._read:
@@ -385,10 +386,10 @@ class SemanticChecker:
         return STATE if name == "ENABLED" else highest
 
     def _resolve(self, node: s.Apply, context: Context) -> tuple[Symbol | None, Level]:
-        """Return the symbol that `node` names, and the highest level among the arguments of its
-        instance prefixes, such as `a` in `M(a)!F`.
+        """Look up the possibly qualified name in `node`, such as `F` or `M(a)!F`.
 
-        The symbol is None if the name may come from a module of the proof system.
+        Returns its symbol, and the highest TLA+ level among the instance arguments (`a` above).
+        The symbol is None for an unknown name that may come from a module of the proof system.
         """
         names: Mapping[str, Symbol] = context.names
         partial, before, within = context.interface.partial, CONSTANT, ""
@@ -426,7 +427,7 @@ class SemanticChecker:
         return f"{text}; is it {alike[0]}?" if alike else text
 
     def _given(self, name: str, node: s.Apply, symbol: Symbol, context: Context) -> Levels:
-        """Return the levels of the arguments of `node`."""
+        """Check the arguments of the call `node` against `symbol`, and return their TLA+ levels."""
         if len(node.arguments) != len(symbol.arities):
             takes = _arguments(len(symbol.arities))
             raise SpecError(f"{name} takes {takes}, and is given {len(node.arguments)}", node.place)
@@ -436,7 +437,11 @@ class SemanticChecker:
     def _argument(
         self, node: s.Node, arity: int | None, context: Context, given: Level = CONSTANT
     ) -> Level:
-        """Return the level of an expression, or of an operator that takes `arity` arguments."""
+        """Check the argument `node`; return its TLA+ level (constant, state, action or temporal).
+
+        It must be an expression if `arity` is 0, and otherwise an operator with `arity` parameters,
+        which are assumed to have the level `given`.  An `arity` of None accepts either.
+        """
         takes, level = 0, CONSTANT
         if isinstance(node, s.Lambda):
             takes = len(node.parameters)
@@ -459,7 +464,10 @@ class SemanticChecker:
 
 
 def _symbol(origin: Any, place: Place, level: Level, arity: int = 0) -> Symbol:
-    """Return the symbol of a name that has no body."""
+    """Return a `Symbol` for a name without a definition to analyse, such as a declared constant.
+
+    The TLA+ level of a use is the highest of `level` and the levels of its arguments.
+    """
     return Symbol(origin, place, lambda given: _highest([level, *given]), (None,) * arity)
 
 
@@ -473,8 +481,10 @@ def _built_in(operators: Mapping[str, Builtin], reserved: Container[str]) -> dic
 def _part(
     whole: Symbol, name: str, steps: Sequence[tuple[str, list[s.Node]]], place: Place
 ) -> Symbol:
-    """Return the symbol for `Inv!2` or `Inv!label`.  The compiler checks the level of such a
-    part."""
+    """Return the symbol for a subexpression reference such as `Inv!2` or `Inv!label`.
+
+    The symbol counts as constant here; the compiler checks its real level later.
+    """
     if not isinstance(whole.origin, s.Definition):
         raise SpecError(f"{name} is no instance of a module", place)
     found = whole.origin

@@ -259,7 +259,7 @@ class Instance:
 
 
 class Algorithm(NamedTuple):
-    """What the checker needs to know about a module's PlusCal algorithm."""
+    """Metadata about a module's PlusCal algorithm, kept for the model checker after translation."""
 
     actions: dict[str, Place]
     """For each action, the position of the label at which it begins."""
@@ -335,9 +335,10 @@ def bound(node: Node) -> list[tuple[list[str], Node | None]]:
 
 
 def parts(node: Node) -> list[Node]:
-    """Return the direct subexpressions of `node` that are in the scope of the names it binds.
+    """Return the direct subexpressions of `node`, except the sets that its variables range over.
 
-    Operator applications, subscripted actions and LETs give none; see `all_parts`.
+    For `\\A x \\in S : P`, that is only P.  The result is empty for operator applications,
+    subscripted actions and LETs, which `all_parts` covers.
     """
     match node:
         case Junction() | SetOf() | TupleOf():

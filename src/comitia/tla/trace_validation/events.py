@@ -30,15 +30,17 @@ MAX_SET_WIDTH = 80
 
 
 class Binder(NamedTuple):
-    """The position of an `\\E` quantifier, and the conjuncts that precede it."""
+    """An `\\E` quantifier inside `Next`: its source position, and the conjuncts that precede it."""
 
     place: Place
     guards: Conjuncts
 
 
 class DeadEnd(NamedTuple):
-    """An `\\E` variable with no possible value, given the `known` values of the earlier
-    variables."""
+    """Records that an `\\E` variable had no possible value, to explain why a trace is rejected.
+
+    `known` holds the values that the enclosing `\\E` variables had at that point.
+    """
 
     binder: Binder
     known: tuple[Any, ...]
@@ -47,8 +49,11 @@ class DeadEnd(NamedTuple):
 
 @dataclass(frozen=True)
 class ActionPath:
-    """The path from `Next` to a subformula: its `\\E` choices, and the conjuncts before and after
-    it."""
+    """The context of a subformula inside `Next`.
+
+    It holds the `\\E` quantifiers that enclose the subformula, and the conjuncts that come before
+    and after it.
+    """
 
     part: Subaction
     before: Conjuncts = ()
@@ -84,7 +89,7 @@ class EventIndex(StepExplainer):
         return bool(self.analysis.dependencies(node, path.part.scope) & ACTION)
 
     def _named(self, node: s.Node, path: ActionPath) -> Iterator[EventRoute]:
-        """Yield an `EventRoute` for each use of a named action inside `node`, at any depth."""
+        """Yield the `EventRoute`s of every call of a named action inside `node`, at any depth."""
         if not self._is_action(node, path):
             return
         part = path.part
@@ -101,8 +106,10 @@ class EventIndex(StepExplainer):
                 yield from self._named(formula, inner_path)
 
     def _alternatives(self, node: s.Node, path: ActionPath) -> Iterator[tuple[ActionPath, s.Node]]:
-        """Split the body of an action at `\\/` and `\\E`, including an `\\E` that follows
-        guards."""
+        """Split the action `node` at `\\/` and `\\E`; yield each alternative as (context, formula).
+
+        An `\\E` that comes after guards, as in `guard /\\ \\E x \\in S : A(x)`, is split too.
+        """
         inside = []
         if isinstance(node, s.Junction | s.Quantifier):
             inside = list(self._inside(node, path))
@@ -115,7 +122,10 @@ class EventIndex(StepExplainer):
             yield from self._alternatives(formula, inner)
 
     def _inside(self, node: s.Node, path: ActionPath) -> Iterator[tuple[ActionPath, s.Node]]:
-        """Yield the direct subformulas of `node` that a step may satisfy, each with its path."""
+        """Yield (context, subformula) for each direct subformula of the action `node`.
+
+        The context is `path` plus the conditions and `\\E` variables that `node` puts around it.
+        """
         scope = path.part.scope
 
         def given(*tests: s.Node) -> ActionPath:
@@ -167,15 +177,20 @@ class EventIndex(StepExplainer):
     def false_guards(
         self, part: Subaction, binder: Binder, state: State, known: tuple[Any, ...]
     ) -> ActionMismatch:
-        """Return the false conjuncts among those that precede the quantifier `binder`."""
+        """Evaluate the guards that precede the `\\E` quantifier `binder`; report the false ones.
+
+        They are evaluated in `state`, with the values `known` for the enclosing `\\E` variables.
+        """
         part = replace(part, locals=part.locals[: len(known)], chosen=())
         return self._mismatch(part, tuple(self._asked(part, binder.guards, state, known)), (), ())
 
     def _asked(
         self, part: Subaction, conjuncts: Conjuncts, state: State, chosen: tuple[Any, ...]
     ) -> Iterator[tuple[Any, ...]]:
-        """Yield (source span, False, thunk that evaluates it in `state`) for each of `conjuncts`
-        that has no primes, and so is a guard."""
+        """Yield a triple for each guard among `conjuncts`, that is, each conjunct without primes.
+
+        The triple is (source span, False for "has primes", thunk that evaluates it in `state`).
+        """
         for each in conjuncts:
             key = each, len(part.locals)
             if key not in self._questions:
@@ -189,8 +204,11 @@ class EventIndex(StepExplainer):
     def refusals(
         self, routes: list[EventRoute], state: State, recorded: Mapping[str, Any]
     ) -> list[ActionMismatch]:
-        """Explain why an event is impossible in `state`: return the actions among its `routes` that
-        have the fewest false guards, each with those guards."""
+        """Explain why a trace event with the `recorded` arguments is impossible in `state`.
+
+        `routes` are the places at which `Next` calls the event's action.  Returns the actions with
+        the fewest false guards, each with those guards.
+        """
         found, stuck = dict[str, ActionMismatch](), dict[str, ActionMismatch]()
         for route in routes:
             part = route.path.part
@@ -218,7 +236,7 @@ class EventIndex(StepExplainer):
 
 
 class EventRoute:
-    """One use of an action in `Next`; it lists the steps that this use allows."""
+    """One place at which `Next` calls a named action; lists the steps that this call allows."""
 
     def __init__(
         self, events: EventIndex, path: ActionPath, node: s.Node, parameters: tuple[str, ...]
@@ -242,8 +260,10 @@ class EventRoute:
         return self.events.successors(self.path.part, self.conjuncts)
 
     def steps(self, state: State, recorded: Mapping[str, Any]) -> Iterator[tuple[Any, State]]:
-        """Yield each step from `state` whose arguments match the `recorded` ones, as a pair: the
-        values to show in its label (arguments and `\\E` values), and the successor state."""
+        """Yield each step of this action from `state` that has the trace's `recorded` arguments.
+
+        Each item is `((action arguments, values of its \\E variables), successor state)`.
+        """
         for chosen in self.choices(state, recorded, None):
             if found := self._successors(state, *chosen):
                 given = self.shown(state, *chosen)
@@ -266,11 +286,11 @@ class EventRoute:
         at: int = 0,
         known: tuple[Any, ...] = (),
     ) -> Iterator[tuple[Any, ...]]:
-        """Yield each tuple of values for the route's `\\E` variables that fits the `recorded`
-        arguments.
+        """Yield each tuple of values for the `\\E` variables that enclose this action in `Next`.
 
-        A variable that has no possible value is reported in `ends`.  `at` and `known` serve the
-        recursion: the index of the next variable, and the values chosen so far.
+        Only values that agree with the trace's `recorded` arguments are tried.  If a variable has
+        no possible value, that is appended to `ends`.  `at` and `known` are for the recursion: the
+        index of the next variable, and the values chosen so far.
         """
         part, binders = self.path.part, self.path.binders
         if at == len(part.choices):
@@ -310,12 +330,12 @@ def _parameters(meaning: object) -> tuple[str, ...]:
 
 
 def _is_parameter(node: s.Apply, part: Subaction, meaning: object) -> bool:
-    """Return whether `node` is a parameter through which an operator received an action."""
+    """Return whether `node` names an operator's parameter, like A in `Op(A) == guard /\\ A`."""
     return isinstance(meaning, Closure) and meaning is part.scope.get(node.name)
 
 
 def _local(argument: Closure) -> str | None:
-    """Return the Python name of `argument` if it is an `\\E` variable, or else None."""
+    """If `argument` is just an `\\E` variable, return its name in the generated code; else None."""
     found: object = argument
     while isinstance(found, Closure):
         node = found.node
@@ -330,7 +350,7 @@ def _negated(test: s.Node) -> s.Node:
 
 
 def _joined(part: Subaction, conjuncts: Conjuncts) -> Closure:
-    """Return the conjunction of formulas that have different scopes."""
+    """Return one closure for the conjunction of `conjuncts`, each of which keeps its own scope."""
     names = {f"conjunct {at}": each for at, each in enumerate(conjuncts)}
     place = conjuncts[0].node.place
     whole = s.Junction(place, True, [s.Apply(place, name) for name in names])

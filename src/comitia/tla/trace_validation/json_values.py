@@ -29,7 +29,10 @@ MAX_INTERPRETATIONS = 256
 
 @dataclass(frozen=True)
 class ExactValue:
-    """Wraps a TLA+ value that is given instead of a JSON value, and matches only itself."""
+    """Marks a trace argument as a TLA+ value already, so that it is matched by equality.
+
+    Other arguments are JSON, which may represent several TLA+ values.
+    """
 
     value: Any
 

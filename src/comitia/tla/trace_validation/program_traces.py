@@ -276,7 +276,11 @@ class TraceValidator:
     def _after(
         self, reading: ResolvedLine, possible: CandidateStates, begins: bool
     ) -> CandidateStates:
-        """Return the possible states after a line; with `begins`, it describes an initial state."""
+        """Return the states that are possible after the trace line `reading`.
+
+        `possible` are the states that were possible before it.  If `begins` is true, the line
+        describes an initial state, so they are only filtered, and no action is taken.
+        """
         found: CandidateStates = {}
         # States without a violation go first, so a successor has one only if all paths to it do.
         for state, violation in sorted(possible.items(), key=lambda item: item[1] is not None):
@@ -289,8 +293,10 @@ class TraceValidator:
         return found
 
     def _why(self, reading: ResolvedLine, state: State, begins: bool) -> list[str]:
-        """Explain why a line is impossible in `state`: each action is disabled or gives other
-        values."""
+        """Return messages that explain why the trace line `reading` is impossible in `state`.
+
+        They say which actions are disabled, and which lead to other values than the recorded ones.
+        """
         if begins:
             return self._other_values(reading, "the specification begins with", state)
         line, nearest = reading.line, dict[str, list[str]]()

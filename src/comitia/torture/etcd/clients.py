@@ -80,7 +80,7 @@ class EtcdLockSession:
     """Implements `LockSessionAPI` with a lease and etcd's Lock or Election service."""
 
     def __init__(self, renewing: EtcdClient, queueing: EtcdClient) -> None:
-        """One client renews the lease while the other waits for the lock."""
+        """The client `renewing` renews the lease while the client `queueing` waits for the lock."""
         self._renewing, self._queueing = renewing, queueing
         self._lease, self.valid_until_s, self._epoch = "", 0.0, 0
 
@@ -144,8 +144,8 @@ class EtcdLockSession:
     def _expired(self) -> IndeterminateOutcome:
         """Return the error to raise when this session's lease turns out to have expired.
 
-        An early expiry counts as a violation, unless the cluster was restored from a backup
-        meanwhile.
+        If the lease expired before its guaranteed time, the error reports a violation.  A restore
+        of the cluster from a backup excuses that.
         """
         restored = self._epoch != self._renewing.gate.epoch
         return expiry_error(f"lease {self._lease}", 0 if restored else self.valid_until_s)
@@ -184,9 +184,10 @@ class HistoryClient(WorkloadClient[EtcdClient]):
         self._histories = histories
 
     async def select_history(self) -> None:
-        """Switch to the history and the keys of the current epoch.  Each step calls this first.
+        """Point `self.history` and `self.keys` at those of the cluster's current incarnation.
 
-        A new epoch begins whenever the cluster is restored from a backup.
+        Each restore from a backup starts a new incarnation (epoch), with its own key prefix and
+        recorded history.  Clients call this before each operation.
         """
         epoch = self.connection.gate.epoch
         if epoch not in self._histories:
@@ -234,7 +235,11 @@ class TransactionClient(HistoryClient):
     async def transact(
         self, guard: str, expected: int, puts: list[str], deletes: list[str]
     ) -> None:
-        """Put and delete keys if `guard` has the revision `expected`, and record the outcome."""
+        """Run an etcd transaction, and record its outcome in the history.
+
+        It writes the keys `puts` and deletes the keys `deletes`, provided that the key `guard` has
+        the mod revision `expected`.
+        """
         value = f"{self.number}-{self.rng.getrandbits(60)}"
         each = RecordedTransaction(guard, expected, value, puts, deletes, asked_s=time.monotonic())
         self.history.transactions.append(each)

@@ -41,7 +41,11 @@ class RecordedCall(msgspec.Struct, kw_only=True):
 
 
 class RecordedTransaction(RecordedCall):
-    """A transaction: if `guard` has the mod revision `expected`, put `value` and delete keys."""
+    """A recorded etcd compare-and-swap transaction.
+
+    If the key `guard` has the mod revision `expected`, it writes `value` to the keys `puts` and
+    deletes the keys `deletes`.
+    """
 
     guard: str
     expected: int
@@ -209,7 +213,11 @@ class _HistoryChecker:
         return asked or now_s > self._history.restored_s
 
     def _check_real_time(self) -> Iterator[str]:
-        """Yield a violation if a call got a lower revision than one answered before it began."""
+        """Check real-time order: yield a violation for each call that returned a stale revision.
+
+        A call's revision must be at least that of every call that completed before it began, and
+        higher if it is a successful transaction.
+        """
         calls = [
             call for call in (*self._history.transactions, *self._history.reads) if call.revision
         ]

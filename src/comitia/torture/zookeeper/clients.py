@@ -43,7 +43,11 @@ async def with_retries(request: Callable[[], Awaitable[T]]) -> T:
 
 
 class ZooKeeperKeys:
-    """Stores a key as a child of the root, and a counter as a node's number of children."""
+    """The workload's registers and counters, implemented with ZooKeeper nodes.
+
+    Each key is the znode `/key`.  A register's value is that znode's data, and a counter's value is
+    its number of children.
+    """
 
     def __init__(self, session: ZooKeeperClient) -> None:
         self._session = session
@@ -60,7 +64,10 @@ class ZooKeeperKeys:
             continue  # another client has created the node in between
 
     async def increment(self, key: bytes) -> int:
-        """Create a sequential child.  After a connection loss, the outcome is indeterminate."""
+        """Increment the counter `key` by creating a sequential child znode; return the new value.
+
+        If the connection is lost meanwhile, the outcome is unknown.
+        """
         path, session = b"/" + key, self._session
         if path not in self._parents:
             try:
@@ -108,7 +115,10 @@ class ZooKeeperLockSession:
             await self._wait_for_deletion(parent + b"/" + queue[queue.index(own) - 1])
 
     async def _join(self, parent: bytes, prefix: bytes) -> bytes:
-        """Create this contender's node, unless an earlier attempt did; return its name."""
+        """Join the lock's queue: create an ephemeral sequential znode, and return its name.
+
+        If an earlier attempt already created a child of `parent` with this `prefix`, reuse that.
+        """
         for name in await self._queue(parent):
             if name.startswith(prefix):
                 return name

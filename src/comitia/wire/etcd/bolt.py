@@ -65,7 +65,7 @@ class BoltReader:
         self._buckets = dict(self._tree(root))
 
     def _meta(self, at: int) -> tuple[int, ...] | None:
-        """Return the fields of a meta page, if it is intact."""
+        """Return the fields of the bbolt meta page at the offset `at`, or None if it is invalid."""
         end = at + HEAD.size + META_BODY.size
         body = self._content[at + HEAD.size : end]
         if self._content[end : end + 8] != _checksum(body):

@@ -34,7 +34,7 @@ _json = msgspec.json.Encoder().encode
 
 
 class DecodeError(ValueError):
-    """The bytes or the JSON do not form the expected message; the text says why."""
+    """The input is not a valid protobuf or JSON encoding of the expected message type."""
 
 
 class TooManyElements(DecodeError):
@@ -195,7 +195,10 @@ class MessageDescriptor:
         yield b"]}" if before is not None and before.repeated else b"}"
 
     def _json_values(self, data: memoryview) -> Iterator[tuple[FieldDescriptor, Iterable[bytes]]]:
-        """Yield the fields in `data` with the JSON text of their values, a slice at a time."""
+        """Convert the binary fields in `data` to JSON; yield (field, fragments of its JSON text).
+
+        The input is converted in chunks of about `SLICE` bytes, and not all at once.
+        """
         begin = at = 0
         while at < len(data):
             tag, behind = read_varint(data, start := at)

@@ -29,9 +29,10 @@ EMPTY: Final = b"alarm auth authRoles authUsers cluster members members_removed"
 def write(
     file: BufferedRandom, revision: int, records: Iterable[bytes], leases: Mapping[int, int]
 ) -> None:
-    """Fill the empty `file` with a store that is compacted at `revision`.
+    """Write an etcd snapshot to the empty `file`, with no history before `revision`.
 
-    `records` has the encoded KeyValue of each key, and `leases` the seconds to live of each lease.
+    `records` has the encoded KeyValue of each key.  `leases` maps each lease ID to its TTL in
+    seconds.
     """
     buckets: dict[bytes, Iterable[tuple[bytes, bytes]]] = {
         **dict.fromkeys(EMPTY, ()),

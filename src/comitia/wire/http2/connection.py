@@ -314,14 +314,16 @@ class Http2Connection:
         return headers
 
     def open(self, id: int, stream: Http2Stream) -> None:
-        """Register `stream` for a request that `admit` has accepted."""
+        """Register `stream` under `id`, for a request that took the fast path through `admit`."""
         self.streams[id] = stream
         stream.id, stream.window, stream.receiving = id, self._first_window, False
 
     def respond_alone(self, size: int) -> bool:
-        """Reserve `size` bytes of the send window for a response that the caller writes itself.
+        """Reserve `size` bytes of the flow-control window, for a response that bypasses `output`.
 
-        Return False, and reserve nothing, if the window is too small or other output must go first.
+        If this returns True, the caller writes the response frames to the socket itself.  It
+        returns False, and reserves nothing, if the window is too small or other output must go
+        first.
         """
         if size > self._window or size > self._first_window or self._out or self._resize:
             return False
@@ -356,7 +358,10 @@ class Http2Connection:
                 self._schedule(stream)
 
     def _schedule(self, stream: Http2Stream) -> None:
-        """Schedule the queue of `stream` for `output`, or mark it stalled if its window is shut."""
+        """Make the queued data of `stream` eligible for sending by `output`.
+
+        If the stream's flow-control window is exhausted, mark it as stalled instead.
+        """
         stalled = stream.window <= 0
         self.stalled += (stalled - stream.stalled) * stream.queued
         stream.stalled = stalled

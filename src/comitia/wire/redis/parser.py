@@ -221,9 +221,9 @@ class IncrementalParser:
         return position + len(read)
 
     def _grow(self, size: int, longest: int) -> None:
-        """Add `size` bytes to the current command's size; discard the command if it is too large.
+        """Count `size` more bytes towards the command being read; discard it if it exceeds a limit.
 
-        `longest` is the length of the longest of the new arguments.
+        `longest` is the length of the longest argument among those bytes.
         """
         self._size += size
         if longest > MAX_BULK or self._size > MAX_REQUEST:

@@ -95,7 +95,8 @@ def transactions(log: bytes) -> Iterator[LogRecord]:
 def _is_last(log: bytes, begin: int, used: int) -> bool:
     """Return whether the unreadable record at `begin` is a torn write at the end of the log.
 
-    It is not if its checksum matches at some end marker: then only its length field is damaged.
+    If the record's checksum matches the bytes up to some end-of-record marker, the record was
+    written completely and only its length field is corrupt, so the result is False.
     """
     (checksum,), summed = LONG.unpack_from(log, begin - _RECORD.size), 1
     while (end := log.find(_END_OF_RECORD, begin, used)) >= 0:
@@ -204,7 +205,7 @@ class RecoveredTree:
         self._digest = digest if version == 2 else None
 
     def _apply(self, transaction: LogRecord) -> int:
-        """Replay a transaction; return the offset after its fields."""
+        """Apply `transaction` to the tree; return how many bytes of its body were consumed."""
         operation, body = transaction.operation, transaction.body
         if operation in _CREATES:
             return self._create(transaction)

@@ -90,7 +90,7 @@ class FrameParser:
         """The framing error that has made the connection unreadable; empty if there is none."""
 
     def cut(self, data: bytes) -> list[Request]:
-        """Return the requests that `data` completes."""
+        """Add `data` to the bytes received so far, and return the newly completed requests."""
         if self._pieces:
             self._pieces.append(data)
             self._missing -= len(data)
