@@ -32,7 +32,10 @@ _WITH_OLD_NAMES = (
 
 
 def install() -> None:
-    """Put the hook before all other finders; it replaces that of an earlier import of Comitia."""
+    """Put an `AliasFinder` first in `sys.meta_path`.
+
+    It replaces any `AliasFinder` that an earlier import of Comitia has left there.
+    """
     others = [each for each in sys.meta_path if type(each).__module__ != __name__]
     sys.meta_path[:] = [AliasFinder(), *others]
     for name in _WITH_OLD_NAMES:
@@ -47,7 +50,10 @@ def warn(old: str, new: str) -> None:
 
 
 def _calling_frame() -> tuple[int, FrameType]:
-    """Return the stack level and the frame of the program's code that has led to this package."""
+    """Return (stack level, frame) of the user code that has triggered an alias, for a warning.
+
+    Frames of this package and of Python's import machinery are skipped.
+    """
     level, frame = 1, sys._getframe(1)
     while frame.f_back and (
         (module := frame.f_globals.get("__name__", "")).startswith(("importlib", __package__))
@@ -59,10 +65,10 @@ def _calling_frame() -> tuple[int, FrameType]:
 
 
 def _in_star_import() -> bool:
-    """Return whether `from ... import *` asks for a name, and not the program itself.
+    """Return whether the current attribute lookup on a module comes from `from ... import *`.
 
-    This is also true while Python checks that a package has the names of any `from` import; it then
-    fetches each named one in a separate step.
+    The result is also true while `from package import name` first checks that the name exists.
+    That does no harm: Python then looks the name up again, and the result is false.
     """
     from opcode import opname
 
@@ -126,9 +132,11 @@ class _PicklableModule(ModuleType):
 
 
 class _GuardedPackage(_PicklableModule):
-    """A package that has a function with the old name of a submodule, such as `raft.view`.
+    """A package in which a function has the name that a submodule used to have, such as
+    `raft.view`.
 
-    Python binds each submodule that it loads in its package, which would replace the function.
+    Importing the old submodule would make Python overwrite the function with that module.  This
+    class ignores the assignment.
     """
 
     def __setattr__(self, name: str, value: object) -> None:
@@ -166,9 +174,11 @@ def _current(proxy: ModuleType) -> ModuleType:
 
 
 class _GetattrLoader(Loader):
-    """Has the ordinary loader execute a module, and gives it a `__getattr__` for old names.
+    """An import loader that wraps the ordinary one, and adds a module-level `__getattr__` that
+    resolves deprecated names.
 
-    In the module's source, a `__getattr__` would hide every misspelt import from mypy.
+    It is added at run time because mypy reports no misspelt imports from a module whose source
+    defines `__getattr__`.
     """
 
     def __init__(self, loader: Loader | None) -> None:

@@ -23,9 +23,10 @@ _MISSING = object()
 
 
 def old_keywords(*names: str) -> Callable[[F], F]:
-    """Let the callers of a function pass keyword arguments under these old names.
+    """Return a function decorator that accepts the deprecated keyword arguments `names`.
 
-    If a call has both names, the old one wins: `dataclasses.replace` always adds the new one.
+    If a call passes both an old name and its new name, the old one wins, because
+    `dataclasses.replace` always passes the new one too.
     """
 
     def decorate(function: F) -> F:
@@ -51,9 +52,10 @@ def old_keywords(*names: str) -> Callable[[F], F]:
 
 
 def old_members(*names: str) -> Callable[[C], C]:
-    """Let programs use members of a class under these old names, and override them in subclasses.
+    """Return a class decorator that keeps the deprecated member names `names` working.
 
-    The constructor of a dataclass also accepts the names as keywords.
+    Programs can use them and override them in subclasses.  The constructor of a dataclass also
+    accepts them as keywords.
     """
 
     def decorate(base: Any) -> Any:
@@ -76,7 +78,9 @@ def old_members(*names: str) -> Callable[[C], C]:
 
 
 def old_attributes(*names: str) -> Callable[[C], C]:
-    """Let programs use the attributes that a constructor sets under these old names."""
+    """Return a class decorator that keeps `names`, the deprecated names of instance attributes,
+    working as aliases.
+    """
 
     def decorate(cls: C) -> C:
         for old in names:
@@ -87,9 +91,10 @@ def old_attributes(*names: str) -> Callable[[C], C]:
 
 
 def adapt(implementation: object, interface: type, old: str) -> None:
-    """Give the class of `implementation` the new name of the attribute `old`, if it lacks it.
+    """Support a user's object that still defines the deprecated attribute `old` of `interface`.
 
-    Call this where a program hands over an object that need not inherit from its `interface`.
+    If `implementation` lacks the new name, warn, and add that name to its class as an alias of
+    `old`.  Call this wherever the API accepts a duck-typed object.
     """
     new = METHODS[old]
     if _defines(implementation, new):
@@ -102,7 +107,11 @@ def adapt(implementation: object, interface: type, old: str) -> None:
 
 
 def _link_names(cls: type, base: type, names: Sequence[str]) -> None:
-    """Make the old and the new name of each member lead to the definition that `cls` uses."""
+    """For each deprecated member name in `names`, make the old and the new name equivalent in
+    `cls`.
+
+    Whichever of the two `cls` defines or inherits first, the other becomes an alias of it.
+    """
     for old in names:
         new = METHODS[old]
         owner = next(each for each in cls.__mro__ if old in vars(each) or new in vars(each))
@@ -114,10 +123,10 @@ def _link_names(cls: type, base: type, names: Sequence[str]) -> None:
 
 
 class _Alias:
-    """A second name for the member `target` of the class `owner`.
+    """A descriptor that is an alias of the member `target` of the class `owner`.
 
-    It leads to the definition in `owner`, and not to an override of it, so that an override can
-    call `super()` under either name.
+    It always resolves to the definition in `owner`, never to an override in a subclass.  An
+    override can therefore call `super()` under either name without endless recursion.
     """
 
     def __init__(self, owner: type, target: str, deprecated: str = "") -> None:

@@ -160,9 +160,10 @@ def _counters(cluster: LocalCluster) -> dict[str, float]:
 
 
 def _victims(led: bool, kills: int) -> Iterator[tuple[bool, str]]:
-    """Yield, for each planned kill, whether it hits the leader, and a description of the victim.
+    """Yield (whether to kill the leader, description of the node) for each node kill of the
+    failover benchmark.
 
-    `led` says whether the protocol has a leader.
+    If the protocol has a leader (`led`), `kills` leaders are followed by as many followers.
     """
     if led:
         yield from [(True, "the leader")] * kills

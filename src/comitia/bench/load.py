@@ -99,7 +99,11 @@ def _generate(
     end_s: float,
     round_trips: float,
 ) -> None:
-    """Run until every driver has stopped; record the latencies from `begin_s` to `end_s`."""
+    """Keep a request in flight on each connection in `drivers`, until the time `end_s` or until it
+    has made `round_trips` round trips.
+
+    The latencies of replies that arrive between `begin_s` and `end_s` are added to `result`.
+    """
     clock, record, running = time.perf_counter, result.latencies_s.append, len(drivers)
     for driver in drivers:
         driver.sent_s = clock()

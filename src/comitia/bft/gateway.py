@@ -78,7 +78,10 @@ class ReplicaTransport(Protocol):
 
 
 class Gateway:
-    """A `Backend` that trusts no single replica."""
+    """The PBFT client, as a `Backend` for front ends such as the Redis listener.
+
+    It sends commands to all replicas, and accepts a reply only when enough of them agree on it.
+    """
 
     level = usable = LEVEL
 
@@ -134,14 +137,17 @@ class Gateway:
         self._wake()
 
     def sync(self, done: ReplyCallback) -> None:
-        """Call `done` soon: there is no local state that would have to catch up."""
+        """Schedule the callback `done` without waiting: a gateway has no copy of the data that
+        could lag behind the cluster.
+        """
         asyncio.get_running_loop().call_soon(done, ())
 
     def _answer_reader(
         self, done: ReplyCallback, replies: Sequence[Reply] | FailedOutcomes
     ) -> None:
-        """Deliver the replies of ordered reads.  A failed read is reported as not executed, because
-        it is always safe to retry.
+        """Pass to `done` the replies to reads that went through consensus.
+
+        Failed reads are reported as not executed, because a read is always safe to retry.
         """
         if type(replies) is FailedOutcomes:
             replies = FailedOutcomes([self._refusal] * len(replies), self._refusal)
@@ -168,7 +174,9 @@ class Gateway:
 
     @property
     def _due(self) -> bool:
-        """Return whether reads or writes are waiting, and none of the same kind are in flight."""
+        """Return whether something can be sent now: queued reads while no read-only query is in
+        flight, or a queued batch while no ordered request is.
+        """
         return self._reads.due or (self._in_flight is None and bool(self._waiting))
 
     def _wake(self) -> None:
@@ -177,7 +185,11 @@ class Gateway:
             asyncio.get_running_loop().call_soon(self._turn)
 
     def _turn(self) -> None:
-        """Send the waiting commands, after a short wait for more from the clients just answered."""
+        """Send the queued reads and the next batch of writes; this is an event-loop callback.
+
+        It may first wait briefly, so that clients that were just answered can add their next
+        commands.
+        """
         self._scheduled = False
         if not self._due:
             return
@@ -203,7 +215,9 @@ class Gateway:
         self._reads.begin(len(self._replicas.connected), self.now_ms())
 
     def _order(self, batch: PendingBatch) -> None:
-        """Queue reads as an ordered request, because the read-only path could not answer them."""
+        """Queue a `batch` of reads for consensus, like writes, after PBFT's read-only optimisation
+        has failed to answer them.
+        """
         batch.wrap_callbacks(self._answer_reader)
         self._waiting.append(batch)
         self.intake.waiting += len(batch.commands)
@@ -219,9 +233,10 @@ class Gateway:
             self._begin_incarnation(max(self.now_ms(), self._incarnation + 1))
 
     def _begin_incarnation(self, incarnation: int) -> None:
-        """Register a new `incarnation` (session number) with the replicas, by an empty request.
+        """Start a new client session with the number `incarnation`, and register it with the
+        replicas by sending an empty request.
 
-        If they know a later incarnation, the gateway tries again with a higher number, so that no
+        If they already know a higher number, the gateway tries again above that number, so that no
         command is executed twice.
         """
         self._incarnation, self._sequence, self._registered = incarnation, 0, False
@@ -251,9 +266,10 @@ class Gateway:
         return timestamp(self._incarnation, self._sequence)
 
     def _repeat_later(self, weight: int) -> None:
-        """Set the retry timer, extended by the time needed to transfer `weight` bytes.
+        """Schedule a retry of the request in flight.
 
-        Sending a second copy during a long transfer would only add delay.
+        The delay is extended by the time needed to transfer `weight` bytes, since resending during
+        a long transfer would only slow it down.
         """
         if self._retry_timer is not None:
             self._retry_timer.cancel()
@@ -275,7 +291,10 @@ class Gateway:
         self._repeat_later(self._request_bytes)
 
     def _fetch(self) -> None:
-        """Ask another replica for the full replies, after their digest has been agreed."""
+        """Ask another replica for the full replies to the request in flight.
+
+        Enough replicas have agreed on the digest of these replies, but none has sent their content.
+        """
         self._replicas.ask(encode(ReplicaQuery(self._timestamp)), self._votes.next_replier())
         self._repeat_later(self._votes.size)
 
@@ -314,7 +333,12 @@ class Gateway:
             self._on_newer_incarnation(max(newest, self._incarnation))
 
     def _on_newer_incarnation(self, newest: int) -> None:
-        """Handle the news that the replicas have replaced this incarnation with a later one."""
+        """Handle the replicas' report that this client's session is superseded by the session
+        number (incarnation) `newest`.
+
+        A gateway that is still registering retries with a higher number.  Otherwise another gateway
+        uses the same key, and the commands in flight fail.
+        """
         if not self._registered:  # the clock was set back since an earlier run of this gateway
             self._begin_incarnation(newest + 1)
             return

@@ -24,7 +24,9 @@ SEQUENCE_BITS = 20
 
 
 class ReplicaQuery(Record):
-    """Asks a replica to resend the reply to a request, or to execute read-only `commands`."""
+    """A client's message to one replica, outside consensus: it asks the replica either to resend
+    its reply to an earlier request, or to execute the read-only `commands`.
+    """
 
     timestamp: int
     """The timestamp of the request; negative for read-only commands, which are not ordered."""
@@ -85,13 +87,16 @@ decode_reply = msgspec.msgpack.Decoder(ReplicaReply).decode
 
 
 def timestamp(incarnation: int, sequence: int) -> int:
-    """Return the timestamp of a batch, which is unique for its client."""
+    """Return the PBFT timestamp of a request, which is unique for its client.
+
+    It packs the client's session number (`incarnation`) and the request's `sequence` number.
+    """
     assert 0 < sequence < 1 << SEQUENCE_BITS
     return incarnation << SEQUENCE_BITS | sequence
 
 
 def batch_of(timestamp: int) -> tuple[int, int]:
-    """Return the incarnation and the sequence of the batch with this timestamp."""
+    """Unpack a PBFT request's timestamp into (client's session number, sequence number)."""
     return timestamp >> SEQUENCE_BITS, timestamp & (1 << SEQUENCE_BITS) - 1
 
 

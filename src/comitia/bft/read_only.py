@@ -51,7 +51,10 @@ class ReadOnlyRequests:
     def add(
         self, commands: Sequence[Command], size: int, done: ReplyCallback, now_ms: int, before: int
     ) -> None:
-        """Add `commands` to the next query; `before` is the number of bytes already in flight."""
+        """Queue the read-only `commands` for the next query; `done` gets their replies.
+
+        `before` is the number of bytes already in flight, whose transfer extends the timeout.
+        """
         if self.waiting is None:
             self.waiting = PendingBatch(now_ms, before)
         self.waiting.add(commands, size, done)
@@ -62,7 +65,11 @@ class ReadOnlyRequests:
         return self.waiting is not None and self._asked is None
 
     def begin(self, replicas: int, time_ms: int) -> None:
-        """Send the waiting reads as a query; `replicas` is the number of connected replicas."""
+        """Broadcast the queued reads as one read-only query.
+
+        `replicas` is the number of connected replicas.  If it is below a quorum, the reads go
+        through consensus instead.
+        """
         assert self.waiting is not None
         self._asked, self.waiting, self._replicas = self.waiting, None, replicas
         if replicas < self._replica_set.quorum:
@@ -80,14 +87,21 @@ class ReadOnlyRequests:
         )
 
     def _wait(self, size: int = 0) -> None:
-        """Restart the timeout, extended by the time needed to transfer `size` bytes."""
+        """Restart the timer that limits how long the read-only query may take.
+
+        The timeout is extended by the time needed to transfer `size` bytes.
+        """
         if self._timer is not None:
             self._timer.cancel()
         pause_s = AGREEMENT_TIMEOUT_S + size / BYTES_A_MS / 1000
         self._timer = asyncio.get_running_loop().call_later(pause_s, self._on_timeout)
 
     def on_told(self, src: NodeId, reply: ReplicaReply) -> None:
-        """Count the answer of replica `src`, and finish the query if that decides it."""
+        """Count the reply of replica `src` to the read-only query in flight.
+
+        Once a quorum agrees, deliver the result.  If no quorum can agree any more, send the reads
+        through consensus instead.
+        """
         if self._asked is None or reply.timestamp != self._number:
             return
         agreed = self._votes.agreed

@@ -65,7 +65,7 @@ class MemoryAddressBook(AddressBook):
 
 
 class ReplicaLinks:
-    """A gateway's connections to the replicas: see `comitia.bft.gateway.ReplicaTransport`."""
+    """A gateway's network connections to the PBFT replicas; implements `ReplicaTransport`."""
 
     def __init__(self, settings: GatewaySettings) -> None:
         ring, codec = settings.keyring, PROTOCOL.codec
@@ -86,7 +86,10 @@ class ReplicaLinks:
         self.links.dial(self)
 
     async def follow_membership(self) -> None:
-        """Poll the membership for ever.  Raises KeysError if another gateway uses this key."""
+        """Ask the replicas for the cluster's membership at regular intervals, until cancelled.
+
+        Raises KeysError if another gateway runs with the same signing key as this one.
+        """
         await asyncio.sleep(MEMBERSHIP_POLL_S)
         while not self.key_in_use:
             self.gateway.ask_who()

@@ -40,11 +40,11 @@ MAX_CLOCK_SKEW_MS = 86_400_000
 
 
 def is_authorized(client: NodeId, operation: bytes) -> bool:
-    """Return whether `client` may have the batch in `operation` executed.
+    """Return whether `client` is allowed to submit `operation`, an encoded batch of commands.
 
-    No client may act in the name of another.  The batch's time is checked too (PBFT, section 4.6),
-    because the state machine's time never goes back: with a time far in the future, one client
-    could expire all keys at once, and keep later ones from expiring.
+    The batch must name `client` as its origin, and its time must not be far in the future (PBFT,
+    section 4.6).  The state machine's clock never goes back, so such a time would expire all keys
+    at once, and keep later ones from expiring.
     """
     batch = decode_raw_batch(operation)
     latest_ms = time.time_ns() // 1_000_000 + MAX_CLOCK_SKEW_MS
@@ -61,7 +61,11 @@ class TentativeBatch(NamedTuple):
 
 
 class ReplicaService(ReplicatedService):
-    """The service of a PBFT replica; it also answers gateways, which ask all replicas."""
+    """The replicated service on a PBFT replica.
+
+    Besides what a `ReplicatedService` does, it sends replies to gateways (the PBFT clients) and
+    answers their read-only queries.
+    """
 
     def __init__(
         self,
@@ -84,7 +88,11 @@ class ReplicaService(ReplicatedService):
         return databases
 
     def listen(self, hear: Callable[[Any], None] | None) -> None:
-        """Call `hear` with the keys that were touched, after each batch."""
+        """Register the callback `hear`, which gets the Redis keys that each batch of commands has
+        changed.
+
+        Front ends use it to wake blocked clients.  None removes the callback.
+        """
         self._databases.listen(hear)
 
     def subscribe(self, deliver: Callable[[Any], None] | None) -> None:
@@ -92,7 +100,10 @@ class ReplicaService(ReplicatedService):
         self._databases.subscribe(deliver)
 
     def track(self, warn: Callable[[Any], None] | None) -> None:
-        """Call `warn` with the changed keys, before clients have their replies."""
+        """Register the callback `warn`, which gets the Redis keys that commands have changed.
+
+        It is called before clients receive the replies to those commands.
+        """
         self._databases.track(warn)
 
     @property
@@ -146,7 +157,9 @@ class ReplicaService(ReplicatedService):
         super().restore(chunks)
 
     def _is_replier(self, number: int) -> bool:
-        """Return whether this replica must send the full replies to request `number`."""
+        """Return whether this replica is the designated replier of request `number`: it sends the
+        full replies, while the others send only a digest.
+        """
         return designated_replier(self.host.view.voters, number) == self.member
 
     def application_message(self, src: NodeId, payload: bytes) -> None:
@@ -208,10 +221,11 @@ class ReplicaService(ReplicatedService):
             self._send(client, MEMBERSHIP_QUERY, packed, True, 0)
 
     def _send_result(self, client: NodeId, timestamp: int, fully: bool) -> None:
-        """Send `client` the stored replies to its request with this `timestamp`, if there are any.
+        """Send `client` the cached replies to its request with this `timestamp`, if it was
+        executed.
 
-        If a later incarnation (session) of the client has replaced the request's, report that
-        instead.
+        If the request belongs to a session that the client has since replaced, send the number of
+        the newest session (incarnation) instead.
         """
         incarnation, sequence = batch_of(timestamp)
         newest = self.sessions.incarnation(client)

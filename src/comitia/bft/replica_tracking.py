@@ -54,10 +54,10 @@ class ReplicaSet:
         return quorum_size(len(self.members), self.needed - 1)
 
     def suspect(self, number: int) -> None:
-        """Mark the replica that failed to send the full replies to request `number` as suspected.
+        """Suspect the designated replier of request `number` of being faulty, for `SUSPICION_S`.
 
-        At most f replicas are suspected at a time: if more fail, the network or the load is the
-        cause.
+        Call this when that replica has failed to send the full replies.  At most f replicas are
+        suspected at a time: if more fail, the network or the load is the cause.
         """
         who = designated_replier(self.members, number)
         self._suspected.pop(who, None)
@@ -66,14 +66,16 @@ class ReplicaSet:
             del self._suspected[next(iter(self._suspected))]
 
     def is_suspected(self, number: int) -> bool:
-        """Return whether the designated replier of request `number` is suspected."""
+        """Return whether the replica that should send the full replies to request `number` has
+        recently failed to reply, and is thus suspected of being faulty.
+        """
         return self._suspected.get(designated_replier(self.members, number), 0) > time.monotonic()
 
     def on_told(self, src: NodeId, packed: bytes | None) -> tuple[ReplicaInfo, ...] | None:
-        """Record the membership that replica `src` reports.
+        """Record the encoded cluster membership that replica `src` reports.
 
-        Once f + 1 replicas report the same newer one, adopt it and return its new members; until
-        then return None.
+        Once f + 1 replicas report the same newer membership, adopt it and return the replicas that
+        it adds.  Until then return None.
         """
         try:
             reply = decode_membership(packed or b"")

@@ -12,8 +12,10 @@ class ReplyQuorum:
     """The answers to one request that have arrived so far."""
 
     def __init__(self, needed: int, quorum: int = 0, epoch: int = 0) -> None:
-        """A reply is trusted once `needed` replicas send it as committed, or once a `quorum` of the
-        configuration `epoch` sends it, some of them tentatively.
+        """Set the thresholds for trusting a reply.
+
+        Either `needed` replicas must send it after the commit, or `quorum` replicas must send it,
+        counting tentative replies (sent before the commit) from the configuration `epoch`.
         """
         self._needed, self._quorum, self._epoch = needed, quorum, b"%d/" % epoch
         self._answers: dict[NodeId, ReplicaReply] = {}
@@ -24,7 +26,11 @@ class ReplyQuorum:
         """The size of the replies in bytes, once their digest is agreed."""
 
     def add(self, src: NodeId, reply: ReplicaReply) -> bytes | None:
-        """Count the answer of `src`; return the encoded replies once they are trusted and known."""
+        """Count the `reply` of replica `src`.
+
+        Return the encoded results once enough replicas agree on their digest and one has sent them
+        in full.  Until then return None.
+        """
         self._answers[src] = reply
         if reply.replies is not None:
             self._replies[src] = digest(reply.replies), reply.replies
@@ -40,13 +46,16 @@ class ReplyQuorum:
 
     @property
     def agreed(self) -> bool:
-        """Return whether the digest is agreed; the replies themselves may still be missing."""
+        """Return whether enough replicas have sent the same reply digest; the full replies may
+        still be missing.
+        """
         return bool(self._right)
 
     def next_replier(self) -> NodeId:
-        """Choose a replica to ask for the full replies; return 0 if all should be asked.
+        """Return a replica to ask for the full replies: one that has sent only their agreed digest,
+        and has not been asked yet.
 
-        The chosen replica has sent the agreed digest, and has not been asked before.
+        If there is none, return 0, which means that all replicas should be asked.
         """
         for src, reply in self._answers.items():
             has = reply.digest[:DIGEST_BYTES] == self._right and reply.replies is None
@@ -56,11 +65,12 @@ class ReplyQuorum:
         return 0
 
     def _is_certified(self, of: bytes) -> bool:
-        """Return whether enough replicas vouch for the replies with the digest `of`.
+        """Return whether enough replicas have sent the reply digest `of` for the client to trust
+        it.
 
-        Answers that say "committed" also count towards a quorum of tentative votes: either one of
-        their senders is correct, or all are Byzantine and could just as well have sent the
-        tentative vote.
+        That takes `needed` committed replies, or a quorum of tentative ones (sent before the
+        commit).  Committed replies count towards that quorum too: either one of their senders is
+        correct, or all are Byzantine and could just as well have sent a tentative reply.
         """
         size = len(of)
         votes = [each.digest[size:] for each in self._answers.values() if each.digest[:size] == of]
@@ -72,9 +82,10 @@ class ReplyQuorum:
 
     @property
     def ended(self) -> int | None:
-        """Return the client's latest incarnation if the request came from an outdated one.
+        """If the replicas reject the request because its client session is outdated, return the
+        number of the client's newest session (incarnation).
 
-        Return None until `needed` replicas have reported that.
+        Return None until `needed` replicas have rejected it.
         """
         later = sorted(reply.newest for reply in self._answers.values() if not reply.digest)
         # At least one correct replica has seen this incarnation or a later one.

@@ -55,7 +55,9 @@ _START = (
 
 @dataclass(frozen=True)
 class TaskEnvironment:
-    """The versions, hash seed and user code with which all tasks of a campaign must run."""
+    """The Python and Comitia versions, the PYTHONHASHSEED and the user code that every worker of a
+    distributed run must use.
+    """
 
     campaign: str
     """A unique ID of this run of the driver."""
@@ -70,7 +72,9 @@ class TaskEnvironment:
 
 @dataclass
 class TaskResult:
-    """The pickled outcome of a task.  Only the driver unpickles it: workers lack the user's
+    """The outcome of a task: the items that it has yielded, and any error.
+
+    Both stay pickled until they reach the coordinating process, because workers may lack the user's
     classes.
     """
 
@@ -139,7 +143,11 @@ class _Child:
         return answer
 
     def _where(self) -> str:
-        """Interrupt the child, and return the code location where it was stuck, if it answers."""
+        """Send SIGINT to a hung child process, and return a text that says where in the code it
+        was.
+
+        The text is empty if the child does not answer.
+        """
         self.process.send_signal(signal.SIGINT)
         if (
             self._pipe.poll(INTERRUPT_TIMEOUT_S)
@@ -175,7 +183,10 @@ _lock = threading.Lock()
 
 
 def run_in_child(setup: TaskEnvironment, task: bytes, timeout_s: float) -> TaskResult:
-    """Run a pickled task in a child of this process.  Engines call this function."""
+    """Run the pickled `task` in a child process, and return its result.
+
+    This is the function that the executor (a process pool, Dask or Spark) calls on a worker.
+    """
     with _lock:
         if setup.campaign in _stopped:
             return TaskResult(lost="came after the end of its campaign")
@@ -269,7 +280,11 @@ def serve(descriptor: int) -> None:
 
 
 def _run(task: bytes, timeout_s: float, pipe: Connection) -> bytes:
-    """Run `task` and send its items to the worker; return the final message, with its status."""
+    """Run the pickled generator `task` in this child process, and send each item through `pipe`.
+
+    Return the last message for the parent, which says whether the task finished, raised an error or
+    was aborted.
+    """
     from comitia.kernel.error_origin import USER_ERRORS, locate_error
 
     signal.setitimer(signal.ITIMER_REAL, STARTUP_TIMEOUT_S + WATCHDOG_MARGIN_S)
@@ -301,7 +316,9 @@ def _run(task: bytes, timeout_s: float, pipe: Connection) -> bytes:
 
 
 def _check_modules() -> None:
-    """Raise CampaignError if the task has imported user code that the bundle does not cover."""
+    """Raise CampaignError if the task has imported a user module that is not in the campaign's code
+    bundle, where a resumed campaign would not notice changes to it.
+    """
     if _setup is not None and _setup.kept and len(sys.modules) != len(_covered):
         _setup.bundle.must_cover(sys.modules.keys() - _covered)
         _covered.update(sys.modules)

@@ -77,7 +77,10 @@ class Bundle:
 
     @classmethod
     def around(cls, *functions: Callable[..., Any]) -> Bundle:
-        """Bundle the modules that define `functions`, including callables bound by a `partial`."""
+        """Return a bundle of the modules that define `functions`.
+
+        For a `functools.partial`, the modules of its callable arguments are included too.
+        """
         return cls.of(module for function in functions for module in _modules(function))
 
     def compare(self) -> None:

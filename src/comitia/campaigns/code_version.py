@@ -24,6 +24,6 @@ def versions() -> str:
 
 
 def hash_seed() -> str:
-    """Return the PYTHONHASHSEED for child processes: the driver's own if it is set, otherwise 1."""
+    """Return the PYTHONHASHSEED for child processes: that of this process if set, otherwise 1."""
     chosen = os.environ.get("PYTHONHASHSEED", "")
     return chosen if chosen.isdecimal() else "1"

@@ -201,9 +201,10 @@ class DiskSearch(BreadthFirst):
     # ---- the three stages ----
 
     def _expansions(self, arrived: list[Path]) -> Generator[tuple[range, ExpandResult], None, None]:
-        """Expand the frontier in batches, and yield (range of keys, result) for each, in order.
+        """Expand the frontier in batches; yield (the batch's range of sort keys, its result) in
+        order.
 
-        The files with the successors are appended to `arrived`.
+        The paths of the files that hold the successors are appended to `arrived`.
         """
         level = self._levels[-1]
         if level.size <= MAX_LOCAL_LEVEL:
@@ -237,7 +238,11 @@ class DiskSearch(BreadthFirst):
     def _expand_left(
         self, expanded: ExpandResult, arrived: list[Path]
     ) -> tuple[int, State, Violation] | None:
-        """Expand the states that a worker has skipped; return the first violation, if any."""
+        """Expand, in this process, the states that a worker could not expand (`expanded.left`).
+
+        The file of their successors is appended to `arrived`.  Return (position in the level,
+        state, violation) for the first violation, or None.
+        """
         found, violating, space = Successors(), None, self._numbering.space
         for count, (rank, state) in enumerate(expanded.left, 1):
             if count % POLL_EVERY == 0 and self.look(self.waiting() - rank):
@@ -257,9 +262,11 @@ class DiskSearch(BreadthFirst):
     def _merge(
         self, arrived: list[Path], before: int | None
     ) -> tuple[Level, tuple[int, State] | None]:
-        """Build the next level from the files of successors in `arrived`.
+        """Build the next breadth-first level by deduplicating the successors in the files
+        `arrived`.
 
-        Returns the level, and (key, state) of its first state that violates an invariant, or None.
+        Return (level, broken).  `broken` is the (sort key, state) of the level's first state that
+        violates an invariant, or None.
         """
         level = self._level(len(self._levels))
         shutil.rmtree(level.folder, ignore_errors=True)  # an interrupted run may have begun it
@@ -296,8 +303,10 @@ class DiskSearch(BreadthFirst):
         return path
 
     def _clear_work(self) -> None:
-        """Switch to a new work directory, so that late tasks of an earlier level cannot write to
-        it.
+        """Delete the temporary files, and create a work directory with a new name.
+
+        Straggling tasks of an earlier search level know only the old name, so they cannot
+        interfere.
         """
         shutil.rmtree(self._folder / "work", ignore_errors=True)
         self._work = self._folder / "work" / uuid.uuid4().hex
@@ -309,7 +318,9 @@ class DiskSearch(BreadthFirst):
         return Level(self._folder / f"pass-{self.passes}" / f"level-{number}", self._width)
 
     def _enter(self, level: Level) -> None:
-        """Append a finished level, write a checkpoint, and remove obsolete files."""
+        """Record a completed level of the breadth-first search, write a checkpoint, and delete the
+        files that are no longer needed.
+        """
         self._check_modules()
         self._levels.append(level)
         self._count += level.size
@@ -347,10 +358,11 @@ class DiskSearch(BreadthFirst):
     # ---- counterexamples ----
 
     def _recount(self, starts: list[tuple[int, range, int]], rank: int, inclusive: bool) -> None:
-        """Set `generated` to the number of successors that a sequential search would have counted.
+        """Correct the statistic `generated` after the search has stopped in the middle of a level.
 
-        That search would have stopped at position `rank` of the last level; `inclusive` says
-        whether it has expanded the state there.
+        Workers may have run ahead.  Count only the successors that a sequential search generates
+        before position `rank` of the last level; with `inclusive`, also those of the state at that
+        position.
         """
         first, keys, self.generated = [start for start in starts if start[0] <= rank][-1]
         states = self._levels[-1].states(keys)[1][: rank - first + inclusive]

@@ -42,7 +42,10 @@ class Engine:
 
     @property
     def grain(self) -> int:
-        """How many times larger than local tasks this engine's must be, to offset its overhead."""
+        """The factor by which to enlarge tasks, to amortize this engine's overhead per task.
+
+        It is 1 for local processes.
+        """
         return 1 if self.local else 12 if isinstance(self.executor, SparkJobs) else 2
 
 

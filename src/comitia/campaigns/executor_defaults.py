@@ -24,7 +24,10 @@ def slots(on: str, jobs: int | None) -> int | None:
 
 
 def bundle_of(target: str, specifications: Iterable[str | None] = ()) -> Bundle:
-    """Pack the user's files that workers need for `target`, an already imported MODULE:NAME."""
+    """Return an archive of the user's source files that workers need to load `target`.
+
+    `target` has the form MODULE:NAME, and its module must be imported already.
+    """
     from comitia.campaigns.code_bundle import Bundle
 
     path = target.rpartition(":")[0]

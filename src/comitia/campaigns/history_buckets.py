@@ -62,7 +62,7 @@ class HistorySource:
     buckets: int
 
     def bucket(self, part: Any) -> int:
-        """Return the number of the bucket that holds the operations of the object `part`."""
+        """Return the index of the hash bucket for `part`, the key of one object in the history."""
         return (stable_hash(part) * 0x9E3779B97F4A7C15 >> 40) % self.buckets
 
     def text(self, chunk: range) -> tuple[int, str]:
@@ -95,7 +95,11 @@ class HistorySource:
 
     @contextmanager
     def placed(self, first: int) -> Iterator[None]:
-        """Make the line number in a HistoryError absolute, for text that begins at byte `first`."""
+        """Correct the line number of a HistoryError that the block raises.
+
+        The block parses text that begins at byte `first`; the corrected number counts from the
+        start of the file.
+        """
         try:
             yield
         except HistoryError as error:
@@ -139,7 +143,12 @@ class ChunkSummary:
 
 
 def split(source: HistorySource, chunk: range, out: Path) -> Iterator[bool | None]:
-    """Write the operations of `chunk` to `out` by bucket, and its summary to a `.found` file."""
+    """Parse the byte range `chunk` of a history file, and partition its operations into hash
+    buckets.
+
+    The buckets go to the file `out`, and a `ChunkSummary` to a `.found` file beside it.  This is a
+    worker task: it yields None as a heartbeat, and True when done.
+    """
     require_visible(source.file)
     require_visible(out.parent)
     yield None
@@ -175,9 +184,10 @@ def split(source: HistorySource, chunk: range, out: Path) -> Iterator[bool | Non
 def _split_boundary(
     placed: Sequence[PositionedEvent],
 ) -> tuple[list[PositionedEvent], list[PositionedEvent]]:
-    """Split a chunk's events into those that may pair with events of other chunks, and the rest.
+    """Split the events of one chunk of a history file into (boundary events, inner events).
 
-    For each process, the first list has its events up to the return of its first call, which show
+    Inner calls and returns can be paired within the chunk; boundary events may need other chunks.
+    For each process, the boundary has its events up to the return of its first call, which show
     whether a call from an earlier chunk was still open.  It also has the process's last call, if
     that does not return within the chunk.
     """
@@ -203,7 +213,10 @@ def _split_boundary(
 
 
 def _paired(placed: Sequence[PositionedEvent]) -> list[Operation]:
-    """Pair calls with returns; the operations, and any EventError, carry offsets in the file."""
+    """Pair the call and return events in `placed` into operations.
+
+    Positions in the operations, and in any EventError, are byte offsets in the history file.
+    """
     try:
         found = operations(event for _, event in placed)
     except EventError as error:
@@ -223,11 +236,12 @@ def _witnesses(found: Iterable[Operation], model: Model) -> list[Operation]:
 
 
 def _outline(placed: Sequence[PositionedEvent]) -> list[PositionedEvent]:
-    """Return the few events of a chunk that suffice to tell whether the file is sorted by time.
+    """Return a sample of the events in one chunk of a history file, from which
+    `history.formats.client_merge` can tell whether the whole file is sorted by time.
 
-    They are the first and last event of each process, the latest event before each first one, the
-    earliest and the latest of all, and those around the largest backward steps in time.
-    `history.formats.client_merge` evaluates them.
+    The sample has each process's first and last event, and the event with the highest timestamp
+    before each first one.  It also has the earliest and the latest event of the chunk, and those
+    around the largest backward jumps in time.
     """
     events = [event for _, event in placed]
     times = [event.time_ns for event in events if event.time_ns is not None]
@@ -280,7 +294,11 @@ def _unpickled(data: bytes, path: Path) -> Any:
 def _write_buckets(
     source: HistorySource, model: Model, found: list[Operation], out: Path
 ) -> list[int]:
-    """Write the operations to `out` by bucket, after a table of offsets; return their sizes."""
+    """Partition the operations `found` into hash buckets by object, and write these to `out`.
+
+    The file begins with a table of the buckets' offsets.  Return the number of operations in each
+    bucket.
+    """
     buckets: list[list[Operation]] = [[] for _ in range(source.buckets)]
     for part, some in model.parts(found).items():
         buckets[source.bucket(part)] += some
@@ -312,7 +330,11 @@ class JoinedHistory(ParsedHistory):
     """
 
     def __init__(self, source: HistorySource, chunks: Sequence[tuple[range, Path]]) -> None:
-        """Pair the events that cross the borders of chunks, and write them to bucket files."""
+        """Combine the summaries of a history file's `chunks`.
+
+        Calls whose returns lie in a later chunk are paired here, and written to additional bucket
+        files.
+        """
         super().__init__("")
         self._source, self._chunks = source, [chunk for chunk, _ in chunks]
         self._model = source.load()

@@ -71,7 +71,10 @@ _VERDICT_SHARE = 0.85
 
 
 class _OutOfTimeError(BaseException):
-    """Raised by the alarm; it is a BaseException, so that no checker catches it by accident."""
+    """Raised by the SIGALRM handler when the time limit has passed.
+
+    It is a BaseException, so that no `except Exception` in a checker catches it.
+    """
 
 
 @contextmanager
@@ -98,7 +101,10 @@ def _time_limit(seconds: float) -> Iterator[None]:
 
 
 def verify_file(file: str, options: VerifyOptions) -> FileVerdict:
-    """Return the verdict on a file, with as much explanation as the timeout has allowed."""
+    """Check the history in `file`, and return the verdict.
+
+    If the timeout expires first, the verdict is "unknown", or lacks part of its explanation.
+    """
     began = time.monotonic()
     found = FileVerdict(file, text=f"unknown: out of time after {options.timeout_s:g} s")
     try:
@@ -115,7 +121,9 @@ def verify_file(file: str, options: VerifyOptions) -> FileVerdict:
 
 
 def _stages(file: str, options: VerifyOptions, began: float) -> Iterator[FileVerdict]:
-    """Yield ever more complete results: the verdict, then its explanation, then the HTML page."""
+    """Check the history in `file`, and yield the result after each stage: the bare verdict, then
+    with its explanation, then with the HTML report.
+    """
     from comitia.history import HistoryError, html_report
     from comitia.history.formats.readers import recorded
     from comitia.history.formats.text_decoding import text_of
@@ -171,7 +179,10 @@ def _ambiguous_keys(keys: set[Any]) -> Iterator[str]:
 
 
 def suspicious_states(verdict: Verdict, model: Model) -> Iterator[str]:
-    """Yield a warning if a user's `Model.step` returns None or False, likely meaning IMPOSSIBLE."""
+    """Yield a warning if a user's `Model.step` has returned None or False as the next state.
+
+    Its author probably meant to reject the operation, which requires returning IMPOSSIBLE.
+    """
     states: dict[Any, Any] = {}
     for operation in (o for part in verdict.parts for o in part.order):
         part = model.part(operation)

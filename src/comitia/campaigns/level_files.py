@@ -50,20 +50,27 @@ _KINDS = ("seen", "keys", "next")
 
 
 def key_of(rank: int, step: int = 0) -> int:
-    """Return the sort key for successor number `step` of the state at position `rank` in its level.
+    """Return the sort key of a successor state, which orders it as a sequential search would.
 
-    The key is never 0, which is reserved for visited states.
+    `rank` is its parent's position in the parent's breadth-first level, and `step` its index among
+    the parent's successors.  The key is never 0, which marks states that were visited earlier.
     """
     return (rank + 1 << _STEP_BITS) + step
 
 
 def origin(key: int) -> tuple[int, int]:
-    """Decode a state's sort key into (its parent's position in its level, successor number)."""
+    """Decode a state's sort key into (its parent's position in the previous breadth-first level,
+    its index among the parent's successors).
+    """
     return (key >> _STEP_BITS) - 1, key & (1 << _STEP_BITS) - 1
 
 
 def width_of(space: Space) -> int:
-    """Return the size in bytes of a stored state: at least 6, a 4-byte head and a 2-byte tail."""
+    """Return the size in bytes of one state of `space` on disk.
+
+    It is at least 6: the first 4 bytes choose the state's shard, and the last 2 hold its fault
+    budget.
+    """
     return max(space.width, 6)
 
 
@@ -76,7 +83,7 @@ def rows_of(states: Iterable[State], width: int) -> Array:
 
 
 def states_of(rows: Array) -> list[State]:
-    """Return the states that `rows_of` has turned into `rows`."""
+    """Decode a byte array with one state per row into states; the inverse of `rows_of`."""
     plain, width = rows.copy(), rows.shape[1]
     plain[:, :4] = _bytes((_heads(rows) * np.uint32(_UNMIX)) ^ _middle(rows), "<u4")
     data, number = plain.tobytes(), int.from_bytes
@@ -92,7 +99,9 @@ def _middle(rows: Array) -> Array:
 
 
 def _column(rows: Array, at: int, kind: str) -> Array:
-    """Return the numbers of type `kind` that begin at byte `at` of each row."""
+    """Return the integer at byte offset `at` of each row of a byte array; `kind` is its NumPy
+    dtype.
+    """
     numbers = np.ascontiguousarray(rows[:, at : at + np.dtype(kind).itemsize]).view(kind)
     return numbers.ravel().astype(kind[1:])
 
@@ -106,7 +115,9 @@ def _heads(rows: Array) -> Array:
 
 
 def _words(rows: Array) -> Array:
-    """Return each row as one string, which NumPy compares and sorts byte by byte."""
+    """View each row of a 2-D byte array as one byte string, so that NumPy can compare and sort
+    whole rows.
+    """
     return np.ascontiguousarray(rows).view(f"S{rows.shape[1]}").ravel()
 
 
@@ -125,7 +136,10 @@ def _read(path: Path, width: int, start: int, stop: int) -> Array:
 
 
 def _blocks(path: Path, width: int, heads: range) -> Iterator[Array]:
-    """Yield, in blocks, the rows of a sorted file whose first four bytes lie in `heads`."""
+    """Read a sorted file of `width`-byte records, and yield them in arrays of bounded size.
+
+    Only records whose first four bytes, as an integer, lie in the range `heads` are read.
+    """
     count = path.stat().st_size // width
     if not count:
         return
@@ -137,7 +151,11 @@ def _blocks(path: Path, width: int, heads: range) -> Iterator[Array]:
 
 
 class Successors:
-    """Collects the successors of a level's states; callers must add them in the level's order."""
+    """A buffer for the successors of the states in one breadth-first level.
+
+    Callers must add the parent states' successors in the order in which the search visits the
+    parents.
+    """
 
     def __init__(self) -> None:
         self._ranks: list[int] = []
@@ -151,8 +169,9 @@ class Successors:
         self.states += successors
 
     def write(self, path: Path, width: int) -> None:
-        """Write the successors to `path`, sorted and without duplicates, each with its smallest
-        key.
+        """Write the buffered successor states to `path`, sorted and without duplicates.
+
+        Each is stored with the sort key of its first occurrence, which identifies its parent.
         """
         if max(self._counts, default=0) >> _STEP_BITS:
             raise CampaignError(f"a state has {max(self._counts):,} successors, which is too many")
@@ -166,7 +185,9 @@ class Successors:
 
 
 class LevelPart(NamedTuple):
-    """One shard of a level: the states whose hashed first bytes lie between `start` and `stop`."""
+    """One shard of a breadth-first level: the states whose 32-bit hash lies in [`start`,
+    `stop`).
+    """
 
     start: int
     stop: int
@@ -189,12 +210,18 @@ class Level:
         return sum(part.size for part in self.parts)
 
     def seen(self, heads: range) -> list[Path]:
-        """Return the sorted files that hold this level's states in the range `heads`."""
+        """Return the paths of this level's `.seen` files (its states, sorted) for the shards that
+        overlap the hash range `heads`.
+        """
         parts = (p for p in self.parts if p.size and p.start < heads.stop and heads.start < p.stop)
         return [self._file(part, "seen") for part in parts]
 
     def write(self, heads: range, rows: Array, keys: Array) -> LevelPart:
-        """Write the files of the shard `heads`, given its sorted rows and their keys."""
+        """Write the shard of this level that covers the hash range `heads`, and return its
+        description.
+
+        `rows` are its encoded states, sorted; `keys` give their order in the search.
+        """
         part, order = LevelPart(heads.start, heads.stop, len(rows)), keys.argsort()
         if not part.size:
             return part
@@ -204,7 +231,10 @@ class Level:
         return part._replace(checksums=[zlib.crc32(content.data) for content in contents])
 
     def verify(self, *, retired: bool) -> None:
-        """Raise CampaignError if a file is missing or corrupt, since states would be missed."""
+        """Raise CampaignError if a file of this search level is missing or has a wrong checksum.
+
+        A `retired` level has already been expanded, and no longer needs its `.next` files.
+        """
         for part in self._filled():
             for kind, checksum in zip(_KINDS, part.checksums, strict=True):
                 if retired and kind == "next":
@@ -214,19 +244,27 @@ class Level:
                     raise CampaignError(f"{path} is damaged: begin again in an empty directory")
 
     def retire(self) -> None:
-        """Delete the `.next` files, which are needed only until this level has been expanded."""
+        """Delete this search level's `.next` files (its states in search order), which are no
+        longer needed once the level has been expanded.
+        """
         for path in self.folder.glob("*.next"):
             path.unlink()
 
     def pieces(self, ranks: Iterable[int] = ()) -> list[range]:
-        """Split this level into ranges of keys, at about the positions given in `ranks`."""
+        """Split this level's states into batches, and return each batch as a range of sort keys.
+
+        `ranks` are the approximate positions in the level at which to split.
+        """
         sample = self._keys(max(self.parts, key=lambda part: part.size))
         size = self.size
         inner = {int(sample[len(sample) * rank // size]) for rank in ranks if 0 < rank < size}
         return [range(*pair) for pair in pairwise([0, *sorted(inner), self._last_key() + 1])]
 
     def states(self, keys: range) -> tuple[int, list[State]]:
-        """Return (position of the first state, states) for the range `keys`, in search order."""
+        """Load this level's states whose sort keys lie in `keys`.
+
+        Return (position of the first one in the level, the states in search order).
+        """
         rank, rows, found = 0, [], []
         for part in self._filled():
             known = self._keys(part)
@@ -237,17 +275,20 @@ class Level:
         return rank, states_of(np.concatenate(rows)[np.concatenate(found).argsort()])
 
     def every_state(self) -> Iterator[State]:
-        """Yield all states of this level in no particular order; this works after `retire`, too."""
+        """Yield all states of this search level, in no particular order.
+
+        This still works after `retire` has deleted some of the level's files.
+        """
         for path in self.seen(HEADS):
             for rows in _blocks(path, self.width, HEADS):
                 yield from states_of(rows)
 
     def rank_of(self, key: int) -> int:
-        """Return how many states have a smaller key."""
+        """Return the number of states in this search level whose sort key is below `key`."""
         return sum(int(self._keys(part).searchsorted(key)) for part in self._filled())
 
     def key_at(self, rank: int) -> int:
-        """Return the key of the state at position `rank` in this level."""
+        """Return the sort key of the state at position `rank` of this breadth-first level."""
         return bisect_right(range(self._last_key() + 1), rank, key=self.rank_of) - 1
 
     def _last_key(self) -> int:
@@ -266,11 +307,12 @@ class Level:
 def new_states(
     space: Space, heads: range, arrived: Iterable[Path], seen: Iterable[Path], before: int | None
 ) -> tuple[Array, Array]:
-    """Deduplicate the successors in the shard `heads`; return the new ones' sorted rows and keys.
+    """Return the successor states in the hash range `heads` that the search has not visited yet, as
+    (encoded states in sorted order, their sort keys).
 
-    Candidates come from the files `arrived`, and must have keys below `before`, if that is given.
-    A candidate is dropped if the files `seen`, or an earlier candidate, have the same state or one
-    that subsumes it.
+    Candidates come from the files `arrived`; with `before`, only those with a smaller key count.  A
+    candidate is dropped if it equals, or is subsumed by, an earlier candidate or a visited state in
+    the files `seen`.
     """
     width = width_of(space)
     blocks = [block for path in arrived for block in _blocks(path, width + _KEY, heads)]
@@ -289,10 +331,12 @@ def new_states(
 
 
 def _near(records: Array, heads: range, seen: Iterable[Path]) -> Iterator[Array]:
-    """Yield the visited states in the files `seen` that may equal or subsume one of `records`.
+    """Yield arrays of those visited states in the files `seen` that may equal or subsume one of the
+    candidate states `records`.
 
-    Each is a row with the key 0.  A bitmap of the hashed first bytes of `records` filters out most
-    rows much faster than a comparison would; it lets a few false positives through.
+    A bitmap of the candidates' hashes serves as a Bloom filter: it is much faster than comparing,
+    and lets a few false positives through.  Each state gets the sort key 0, which marks it as
+    visited.
     """
     shift = np.uint32(max(0, len(heads).bit_length() - (16 * len(records)).bit_length()))
     marks = np.zeros((len(heads) >> int(shift)) + 1, bool)
@@ -304,7 +348,11 @@ def _near(records: Array, heads: range, seen: Iterable[Path]) -> Iterator[Array]
 
 
 def _subsumed(space: Space, rows: Array, keys: Array) -> Array:
-    """Return for each sorted row whether an earlier state subsumes it (see `Space.richer`)."""
+    """Return a boolean array that says which of the encoded states `rows` are redundant.
+
+    A state is redundant if one with a smaller key subsumes it, that is, allows all of its runs
+    (`Space.richer`).  `rows` must be sorted.
+    """
     body = rows.shape[1] - 2
     tails = _column(rows, body, "<u2").astype(np.int64)
     pairs = [

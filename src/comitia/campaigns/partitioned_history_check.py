@@ -57,10 +57,11 @@ Remarks = Callable[[Verdict], Iterable[str]]
 
 @dataclass(frozen=True)
 class SplitVerdict(Verdict):
-    """The verdict on a history that was checked object by object.
+    """The verdict on a large history that was split by object (key) and checked in parts.
 
-    `parts` has the objects that are incorrect or undecided, and a few correct ones, all without
-    their `order`.  `history` has only the operations of the first incorrect object.
+    To save memory, `parts` lists only the incorrect and undecided objects and a few correct ones,
+    without their linearization `order`.  `history` has only the operations of the first incorrect
+    object.
     """
 
     totals: tuple[int, int] = (0, 0)
@@ -116,14 +117,16 @@ def histories(
     bundle: Bundle | None = None,
     remarks: Remarks | None = None,
 ) -> SplitVerdict:
-    """Check whether the history in `file` is linearizable for the model that `load` returns.
+    """Check in parallel whether the history in `file` is linearizable for the model that `load`
+    returns.  The history is split by object (key).
 
     All workers must see `file` and the directory `folder` under the same paths; a later call
-    resumes from the results in `folder`.  `timeout_s` applies to each object, and `largest` is the
-    most operations of one object that fit into the memory of a worker.  `independent` and `echo`
-    are the options of `comitia history verify`; `remarks` returns additional notes on the verdict
-    for some objects.  See `seeds` for the other arguments.  Raises HistoryError, or its subclass
-    Unsplittable.
+    resumes from the results in `folder`.  `timeout_s` applies to each object.  `largest` is the
+    maximum number of operations on one object that a worker's memory can hold.  `independent` and
+    `echo` are the options of `comitia history verify`.  The callback `remarks` returns additional
+    notes on the verdict for some objects.  See `seeds` for the other arguments.
+
+    Raises HistoryError, or its subclass Unsplittable.
     """
     model, file = load(), Path(file).absolute()
     if not model.partitioned and type(model).part is Model.part:
@@ -199,7 +202,10 @@ def _name(piece: range) -> str:
 
 
 def _finished(folder: Path, suffix: str) -> tuple[list[range], Ranges]:
-    """Return the ranges whose result files exist in `folder`, as a list and as `Ranges`."""
+    """Return the ranges of work that earlier tasks have completed, as a list and as a `Ranges` set.
+
+    Each completed range has a result file in `folder` that is named after it and ends in `suffix`.
+    """
     pieces, done = [], Ranges()
     for path in sorted(folder.glob(f"*{suffix}")):
         piece = range(*map(int, path.stem.split("-")))
@@ -210,7 +216,10 @@ def _finished(folder: Path, suffix: str) -> tuple[list[range], Ranges]:
 
 
 def _split(pool: WorkerPool, source: HistorySource, folder: Path) -> list[tuple[range, Path]]:
-    """Split the file on the workers; return each chunk, in order, with the path of its buckets."""
+    """Have the workers partition the history file into hash buckets, one byte range per task.
+
+    Return (byte range, path of its bucket file) for each range, in file order.
+    """
     size = source.file.stat().st_size
     length = min(MAX_CHUNK_BYTES, size // (2 * pool.slots) + 1)
     pieces, done = _finished(folder, ".found")
@@ -278,7 +287,10 @@ def _verdict(model: Model, found: Iterable[_BucketResult]) -> SplitVerdict:
 
 
 def _check_buckets(asked: _CheckRequest, buckets: range) -> Iterator[_BucketResult | None]:
-    """Check the objects in `buckets`, as a task: yield None as a heartbeat, and then the result."""
+    """Check the linearizability of each object in the hash buckets `buckets`.
+
+    This is a worker task: it yields None as a heartbeat, and finally the result.
+    """
     source, model = asked.source, asked.source.load()
     found: list[Operation] = []
     for file in asked.files:

@@ -1,4 +1,8 @@
-"""The worker tasks of a search on disk: `expand` a part of the frontier, `merge` successors."""
+"""The two tasks that workers run in a disk-backed breadth-first search.
+
+`expand` computes the successors of a part of the frontier; `merge` deduplicates them into the next
+level.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +31,9 @@ class SearchContext:
 
 @dataclass(frozen=True)
 class ExpandResult:
-    """The result of `expand`."""
+    """The result of a worker's `expand` task, which computes the successors of a batch of
+    states.
+    """
 
     first: int
     """The rank, within its level, of the first state of the piece."""
@@ -38,7 +44,9 @@ class ExpandResult:
 
 @dataclass(frozen=True)
 class MergeTask:
-    """The input of `merge`: which shard of the next level to build, and from which files."""
+    """The input of a worker's `merge` task: which shard of the next breadth-first level to build,
+    and from which files of successor states.
+    """
 
     level: Level
     heads: range
@@ -52,7 +60,9 @@ class MergeTask:
 
 @dataclass(frozen=True)
 class MergeResult:
-    """The result of `merge`."""
+    """The result of a worker's `merge` task: the shard of the next breadth-first level that it
+    wrote, the `sometimes` properties that became true, and any state that violates an invariant.
+    """
 
     part: LevelPart
     shown: list[str]
@@ -67,7 +77,11 @@ _replicas: dict[str, NumberingReplica] = {}
 def with_space(
     context: SearchContext, task: Callable[..., Iterator[object]], *arguments: object
 ) -> Iterator[object]:
-    """Bring this process's state space up to date with the driver's, and call `task` with it."""
+    """Run `task(space, *arguments)` on a worker, and yield its items.
+
+    `space` is this process's copy of the state space.  It is loaded on first use, and then
+    synchronized with that of the coordinating process.
+    """
     require_visible(context.folder)
     if context.campaign not in _replicas:
         _replicas[context.campaign] = NumberingReplica(context.load(), context.folder)
@@ -77,12 +91,19 @@ def with_space(
 
 
 def prepare(space: Space) -> Iterator[None]:
-    """Do nothing: this task only makes `with_space` load the state space in advance."""
+    """Do nothing.
+
+    Running this task through `with_space` warms up a worker: it loads the state space.
+    """
     yield None
 
 
 def expand(space: Space, level: Level, keys: range, out: Path) -> Iterator[ExpandResult | None]:
-    """Expand the states of `level` in the range `keys`, and write their successors to `out`."""
+    """Compute the successors of the states of `level` whose sort keys lie in `keys`, and write them
+    to `out`.
+
+    This is a worker task: it yields None as a heartbeat, and finally the result.
+    """
     first, states = level.states(keys)
     found, left = Successors(), []
     with frozen_numbering():
@@ -101,7 +122,11 @@ def expand(space: Space, level: Level, keys: range, out: Path) -> Iterator[Expan
 
 
 def merge(space: Space, merge_task: MergeTask) -> Iterator[MergeResult | None]:
-    """Deduplicate successors into one shard of the next level, and check each new state."""
+    """Deduplicate successor states into one shard of the next breadth-first level, and check the
+    invariants in each new state.
+
+    This is a worker task: it yields None as a heartbeat, and finally the result.
+    """
     rows, keys = new_states(
         space, merge_task.heads, merge_task.arrived, merge_task.seen, merge_task.before
     )

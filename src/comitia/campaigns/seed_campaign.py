@@ -154,7 +154,11 @@ class _SeedScheduler:
         self._waiting.extendleft(piece for piece in reversed(pieces) if piece)
 
     def _taken(self, piece: range, answer: TaskResult) -> ResultBatch:
-        """Return the results of a task, and requeue the seeds of `piece` that have no result."""
+        """Return the results of the task that simulated the seeds `piece`, and requeue its
+        unfinished seeds.
+
+        A seed on which a task hangs or dies for the second time is recorded as lost.
+        """
         outcomes: list[Outcome] = answer.items()
         line = ResultBatch([(piece.start, piece.start + len(outcomes))])
         for outcome in outcomes:

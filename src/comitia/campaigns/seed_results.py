@@ -1,7 +1,7 @@
-"""The results of a simulation campaign, and the file to which the driver appends them.
+"""The results of a simulation campaign, and the append-only file that stores them.
 
-Each line of the file has the ranges of seeds that have finished since the previous line, and their
-tally.  Seeds that appear in no line are still to be run.
+Each line of the file has the ranges of seeds that have finished since the previous line, and the
+counts of their outcomes.  Seeds that appear in no line are still to be run.
 """
 
 from __future__ import annotations

@@ -39,7 +39,9 @@ NONDETERMINISTIC_MODEL = (
 
 @contextmanager
 def frozen_numbering() -> Iterator[None]:
-    """Within the block, a state space raises NumberingFrozenError instead of numbering a value."""
+    """Forbid interning new values within the block: a state space that meets a value without a
+    number raises NumberingFrozenError.
+    """
     Numbering.allowed = False
     try:
         yield
@@ -56,9 +58,10 @@ class _PlainStringPickler(pickle.Pickler):
 
 @dataclass(frozen=True)
 class NumberingUpdate:
-    """The state space calls that assigned numbers to new values, for workers to replay.
+    """A batch of logged method calls by which the coordinating process has interned new values.
 
-    An update has the calls that the driver process has made since its previous update.
+    Workers replay the calls to give the values the same numbers.  Each update continues where the
+    previous one ended.
     """
 
     calls: list[tuple[Any, ...]]
@@ -91,7 +94,11 @@ def _checksum(data: bytes) -> bytes:
 
 
 class NumberingReplica:
-    """A copy of the driver's state space, which follows the updates in the directory `folder`."""
+    """A worker's copy of the state space, which gives interned values the same numbers as the
+    coordinating process does.
+
+    It stays in sync by applying the update files that the coordinating process writes to `folder`.
+    """
 
     def __init__(self, space: Space, folder: Path) -> None:
         self.space, self._folder, self.updates = space, folder, 0
@@ -99,7 +106,10 @@ class NumberingReplica:
         self._sources: list[NumberingCall] = []
 
     def catch_up(self, updates: int) -> Iterator[None]:
-        """Apply the driver's updates up to number `updates`; yield None as a regular heartbeat."""
+        """Apply the coordinating process's update files until `updates` of them are applied in all.
+
+        This is a generator, which regularly yields None as a heartbeat.
+        """
         while self.updates < updates:
             for count, _ in enumerate(self._apply(NumberingUpdate.read(self._next_file())), 1):
                 if count % 256 == 0:
@@ -140,7 +150,9 @@ class NumberingReplica:
             Numbering.numbered = Numbering.sources = None
 
     def _hashes(self) -> tuple[int, ...]:
-        """Return the hashes of the values that were numbered since the previous call."""
+        """Return a hash of each value that was interned since the previous call, to detect
+        processes that diverge.
+        """
         values, self._numbered = self._numbered, []
         # Most values are `Seat`s, which hold only integers, so Python's own hash is stable.
         return tuple(
@@ -149,7 +161,11 @@ class NumberingReplica:
 
 
 class NumberingLeader(NumberingReplica):
-    """A proxy for the driver's state space that logs every call that numbers new values."""
+    """Wraps the state space of the coordinating process, and logs each call that interns new
+    values.
+
+    Workers replay this log to give the values the same numbers.
+    """
 
     def __init__(self, space: Space, folder: Path) -> None:
         super().__init__(space, folder)
@@ -159,11 +175,17 @@ class NumberingLeader(NumberingReplica):
         folder.mkdir(exist_ok=True)
 
     def __getattr__(self, name: str) -> Any:
-        """Delegate all other attributes, which number no values, to the state space."""
+        """Delegate to the wrapped state space; these attributes intern no values, so need no
+        logging.
+        """
         return getattr(self.space, name)
 
     def publish(self) -> int:
-        """Write the logged calls as a new update, if any; return the number of updates."""
+        """Write the calls logged since the last update, if any, to a new update file for the
+        workers.
+
+        Return the total number of update files.
+        """
         if self._calls:
             hashes = self._hashes()
             noted = tuple(hashes[at] for source in self._sources for at in source.numbered)

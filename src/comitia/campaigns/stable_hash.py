@@ -16,8 +16,9 @@ from comitia.kernel import Log, Table
 def stable_hash(value: Any, *, fields: bool = False) -> int:
     """Return a hash of `value` that is the same in every process, and for all equal values.
 
-    Objects of unknown classes may define equality as they like, so they all get one hash.  With
-    `fields`, records, classes and enum members are hashed by their fields or names.
+    By default, all objects of unknown types get the same hash, since they may define equality in
+    any way.  If `fields` is true, a record is hashed by its fields, and a class or an enum member
+    by its name.
     """
     if isinstance(value, int | float):
         return hash(value) if value == value else 0

@@ -112,7 +112,8 @@ class WorkerPool:
         )
 
     def wake(self, task: Task, *arguments: Any) -> None:
-        """Warm up the workers: run `task` once for each slot, without waiting for the results.
+        """Warm up the workers: submit as many copies of `task` as can run at once, without waiting
+        for their results.
 
         Only the first call has an effect.  Failures go unnoticed, so `task` must only do work that
         later tasks would otherwise do themselves.
@@ -121,11 +122,12 @@ class WorkerPool:
             self._woken = [self._submit(TASK_TIMEOUT_S, task, arguments) for _ in range(self.slots)]
 
     def cut(self, total: int, smallest: int, largest: int, rounds: int = 2) -> list[int]:
-        """Divide `range(total)` into one subrange per task; return the bounds, from 0 to `total`.
+        """Divide `range(total)` into one subrange per task; return the boundaries, from 0 to
+        `total`.
 
-        Each task slot of the engine gets at least `rounds` subranges, none longer than `largest`.
-        They shrink towards the end, so that all slots finish together.  However, work is not
-        divided further than into subranges of `smallest` times `Engine.grain`.
+        Each worker gets about `rounds` subranges or more, none longer than `largest`.  They shrink
+        towards the end, so that all workers finish together, but only down to about `smallest`
+        times the engine's overhead factor (`Engine.grain`).
         """
         slots, bounds = self.slots, [0]
         usual = min(largest, total // slots // rounds)
@@ -144,11 +146,12 @@ class WorkerPool:
         timeout_s: float = TASK_TIMEOUT_S,
         hopeless: Callable[[range, str], Any] | None = None,
     ) -> Generator[tuple[range, Any], None, None]:
-        """Run a task for each range in `pieces`; yield (range, the task's last item) as tasks end.
+        """Run one task for each range in `pieces`, and yield (range, result) as the tasks finish.
 
-        `task(piece)` returns a generator function followed by its arguments.  If a task dies or
-        times out, its range is retried in halves, which need less memory.  If that does not help,
-        `hopeless(piece, reason)` supplies the result; without `hopeless`, CampaignError is raised.
+        `task(piece)` returns the tuple (generator function, *arguments); the last item that the
+        generator yields is the result.  If a task dies or times out, its range is retried in
+        halves, which need less memory.  If that does not help, `hopeless(piece, reason)` supplies
+        the result; without `hopeless`, CampaignError is raised.
         """
         waiting = deque((piece, 0) for piece in pieces)
         try:
@@ -226,9 +229,10 @@ class WorkerPool:
 def open_pool(
     on: str | Executor, jobs: int | None, bundle: Bundle, kept: bool = True
 ) -> Iterator[WorkerPool]:
-    """Connect to the engine `on`, and yield a pool whose workers run the code in `bundle`.
+    """Connect to the executor `on`, and yield a pool whose workers run the user code in `bundle`.
 
-    `kept` says whether the results are stored in a directory.
+    Set `kept` if the results are stored for resuming later; `bundle` must then hold all user code
+    that the tasks import.
     """
     with connected(on, jobs) as engine:
         pool = WorkerPool(engine, bundle, kept)

@@ -143,7 +143,8 @@ class Counterexample:
 def build_counterexample(
     world: World, path: Sequence[State], violation: Violation, again: int | None = None
 ) -> Counterexample:
-    """Rebuild the steps through the states of `path`, up to the step that causes `violation`.
+    """Return the counterexample for `violation`, by replaying the steps between the states of
+    `path`.
 
     For an infinite run, the cycle begins with the step that leads to `path[again]`.
     """
@@ -176,7 +177,8 @@ def build_counterexample(
 def _violating_step(world: World, last: State, state: State, violation: Violation) -> TraceStep:
     """Return the step from `state` that causes `violation`.
 
-    The search found the violation in `last`, which is `state` or a symmetric permutation of it.
+    `last` is the state in which the search found the violation.  With symmetry reduction, it may be
+    `state` with its nodes permuted.
     """
     assert violation.action is not None
     if last == state:

@@ -19,11 +19,15 @@ MASK = (1 << BITS) - 1
 
 
 class NumberingFrozenError(Exception):
-    """A value that has no number yet appeared while `Numbering.allowed` was false."""
+    """A process that may not intern new values (`Numbering.allowed` is false) has met a new
+    value.
+    """
 
 
 class NumberingCall(NamedTuple):
-    """A logged call of a method that has assigned numbers to new values."""
+    """A logged method call that has interned new values; another process replays it to give them
+    the same numbers.
+    """
 
     owner: object
     method: str
@@ -46,11 +50,12 @@ class Numbering:
 
 
 def assigns_numbers(method: Method) -> Method:
-    """Decorate a method that may intern a model's values, such as nodes and messages, so that its
-    calls are logged and another process can replay them to get the same numbers.
+    """Decorate a method that may intern new values, such as a model's nodes and messages.
 
-    The arguments must be plain data.  The result must depend neither on how `Seat`s are numbered
-    nor on earlier calls that interned nothing.  See `comitia.check.nodes.cache_transfer`.
+    Calls that do so are logged, and other processes replay them to assign the same numbers (see
+    `comitia.check.nodes.cache_transfer`).  The arguments must therefore be plain data.  The result
+    must not depend on what a replay omits: the numbers of `Seat`s, and earlier calls that interned
+    nothing.
     """
 
     @wraps(method)

@@ -22,8 +22,11 @@ class Violation(Exception):
     """A property is violated in a state or by a step."""
 
     def __init__(self, property: str, reason: str = "", action: int | None = None) -> None:
-        """`action` locates the violation: it is an index into the successors of the state that was
-        being expanded, or into the initial states."""
+        """`action` is the index of the violating step among the successors of the state being
+        expanded.
+
+        For a violation in an initial state, it is that state's index.
+        """
         super().__init__(property, reason)
         self.property, self.reason, self.action = property, reason, action
 
@@ -60,7 +63,9 @@ class Space(Protocol):
     """The size of a packed state in bytes."""
 
     def warm(self) -> None:
-        """Fill the caches in advance, for callers that fork searches of their own."""
+        """Fill the state space's caches in advance, so that child processes inherit them after a
+        fork.
+        """
 
     def initial(self) -> list[State]:
         """Return the initial states; raise Violation when a property fails in one."""
@@ -79,20 +84,24 @@ class Space(Protocol):
         """Return whether `property`, of `sometimes` or `eventually`, is true in `state`."""
 
     def doubtful(self) -> bool:
-        """Return whether a reduction's assumption has already proved wrong in this pass."""
+        """Return whether a state-space reduction has already made a wrong assumption, so that the
+        current search will have to be repeated.
+        """
 
     def confirmed(self) -> bool:
-        """End a pass, and return whether all assumptions of the reductions held.
+        """Finish one search of this space; return whether the optimistic assumptions of its
+        state-space reductions all held.
 
-        If not, the space has corrected them, and the search must be repeated.  In both cases the
-        states of this pass become invalid.
+        If not, the space has corrected them, and the search must be repeated.  Either way, the
+        encoded states of the finished search must not be used any more.
         """
 
     def richer(self, state: State) -> Sequence[State]:
         """Return the states that subsume `state`: they allow all of its runs, and more.
 
-        A search that has visited one of them may skip `state`.  They differ from `state` only in
-        its last two bytes, and depend only on those.
+        An example is the same state with more crashes left.  A search that has visited one of them
+        may skip `state`.  They must differ from `state` only in its two most significant bytes, and
+        these bytes alone must determine the difference.
         """
 
     def edges(self, state: State) -> list[tuple[object, State | None]]:

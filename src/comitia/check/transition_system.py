@@ -220,7 +220,9 @@ class SystemSpace:
         return run
 
     def _step_to(self, key: State, state: Any) -> tuple[Any, Any]:
-        """Return the step from `state` to the one that `key` represents."""
+        """Return the (label, successor) of the step from `state` whose successor is encoded as
+        `key`.
+        """
         for step in self._steps(state):
             if self.pack(step[1]) == key:
                 return step
@@ -242,7 +244,10 @@ def check_symmetry(system: System, canonical: Callable[[Any], Any], states: int 
         return after, {name: bool(judge(state)) for name, judge in judges.items()}
 
     def following(state: Any) -> list[Any]:
-        """Check `state` against its representative; return its successors, or none on an error."""
+        """Raise WrongModel if `state` and `canonical(state)` behave differently.
+
+        Return the successors of `state`, or an empty list if the user's code raises an exception.
+        """
         try:
             twin = canonical(state)
             known, image = seen(state), seen(twin)

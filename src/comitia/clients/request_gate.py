@@ -34,13 +34,16 @@ class RequestGate:
         return self.epoch
 
     def check(self, epoch: int) -> None:
-        """Raise IndeterminateOutcome if the gate has closed since a request was sent in `epoch`."""
+        """Raise IndeterminateOutcome if clients were paused for a backup since a request was sent.
+
+        `epoch` is the value that `wait` returned before that request.
+        """
         if epoch != self.epoch:
             raise IndeterminateOutcome("a backup was taken meanwhile")
 
     @contextlib.contextmanager
     def closed(self) -> Iterator[None]:
-        """Keep the gate closed for the duration of the block."""
+        """Hold back all client requests for the duration of the `with` block."""
         self.closed_s.append(time.monotonic())
         self._open.clear()
         try:

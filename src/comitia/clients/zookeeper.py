@@ -1,8 +1,8 @@
 """A ZooKeeper client that sends one request at a time, and moves its session between servers.
 
-Unlike a client library, it sends no pings by itself, so its caller can fall silent like a program
-that has crashed.  It shares no encoding with the front end, so a test through this client notices
-where the front end misreads the protocol.
+It sends no pings by itself, so a test can simulate a crashed client by staying silent.  It shares
+no encoding code with Comitia's ZooKeeper front end, so that their mistakes cannot cancel out in a
+test.
 """
 
 from __future__ import annotations
@@ -109,7 +109,9 @@ class ZooKeeperClient:
 
     @property
     def predates_restore(self) -> bool:
-        """Whether a backup was restored since the last reply; if so, the session may be gone."""
+        """Whether the cluster was restored from a backup since this client's last reply, so that
+        its session may no longer exist.
+        """
         return self._epoch != self._gate.epoch
 
     def disconnect(self) -> None:
@@ -159,7 +161,11 @@ class ZooKeeperClient:
         await self._call(PING, b"")
 
     async def _call(self, operation: int, body: bytes, *expected: int) -> bytes | None:
-        """Return the body of the reply, or None if its error code is among the `expected` ones."""
+        """Send a request, and return the body of its reply.
+
+        Return None if the reply has one of the error codes `expected`; raise UnexpectedReply for
+        any other error.
+        """
         error, reply = await self.request(operation, body)
         if error and error not in expected:
             self.disconnect()

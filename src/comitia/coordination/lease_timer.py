@@ -76,7 +76,10 @@ class SingleFlight(Generic[R]):
         self._task: asyncio.Task[R] | None = None
 
     async def result(self) -> R:
-        """Return the result of the call in flight; start a new one if there is none or it fails."""
+        """Wait for the call that is already in flight, and return its result.
+
+        If there is no such call, or if it fails, start a new call and return the result of that.
+        """
         if (running := self._task) is not None and not running.done():
             await asyncio.wait([running])
             if not running.cancelled() and running.exception() is None:
@@ -124,14 +127,17 @@ class Lease:
 
     @property
     def ended(self) -> bool:
-        """Whether the lease has ended.  Reading this permanently ends a lease that is in doubt."""
+        """Whether the lease has ended.
+
+        Reading this has a side effect: a lease whose renewal is overdue ends for good.
+        """
         if self.in_doubt:
             problem = f": {self.last_error}" if self.last_error else ""
             self.end_reason = f"it was not renewed for {self.ttl_s:g} s{problem}"
         return bool(self.end_reason)
 
     async def wait_while_in_doubt(self, within_s: float) -> None:
-        """Wait while the lease is in doubt, but no longer than `within_s`."""
+        """If the lease's renewal is overdue but may still succeed, wait up to `within_s` for it."""
         until_s = elapsed_s() + within_s
         while self._resumable and self.in_doubt and elapsed_s() < until_s:
             await asyncio.sleep(RETRY_S)

@@ -54,9 +54,10 @@ def get(key: bytes) -> bytes:
 
 
 class EtcdDriver(Driver):
-    """Makes one call per round trip.  A request must fit into one HTTP/2 frame of 16 KiB.
+    """A load generator connection to etcd, which makes one gRPC call per round trip.
 
-    Like a real client, it sends its headers once and refers to them by index afterwards.
+    A request must fit into one HTTP/2 frame of 16 KiB.  Like a real client, it compresses repeated
+    headers with HPACK.
     """
 
     def __init__(self, at: Address, method: str, requests: Iterator[bytes]) -> None:

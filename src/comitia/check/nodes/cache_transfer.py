@@ -58,8 +58,9 @@ class CacheDelta:
             world.keep_dead_values()
 
     def matches(self, world: World) -> bool:
-        """Return whether `world` has interned as many values as the `World` that produced this
-        delta."""
+        """Return whether `world` has interned exactly as many values as the sender of this cache
+        delta had; this is a check that the two are in sync.
+        """
         return _counts(world) == self.counts
 
 

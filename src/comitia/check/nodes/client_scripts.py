@@ -41,9 +41,11 @@ class ClientScripts:
         return self._number.get(request)
 
     def after(self, end: tuple[object, ...]) -> tuple[NodeId, int] | None:
-        """Return the request that a client sends next, as (node, request number), once the node
-        output `end` has completed its previous request.  Return None if `end` triggers no
-        request."""
+        """Return the client request that becomes enabled by `end`, a node's answer or delivery.
+
+        If `end` completes a request, the result is the next one in that client's script, as (target
+        node, request number).  Otherwise, or at the end of the script, it is None.
+        """
         match end:
             case ("answer", _, Request() as request, _):
                 done = self._number.get(request)

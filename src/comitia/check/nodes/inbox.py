@@ -24,13 +24,21 @@ class Inbox(Protocol):
     """
 
     def put(self, box: Box, envelopes: Iterable[int]) -> Box:
-        """Return `box` after `envelopes` were sent to it, in this order."""
+        """Return the inbox contents `box` with the messages `envelopes` added, in the order
+        sent.
+        """
 
     def takes(self, box: Box) -> list[tuple[int, Box]]:
-        """Return (envelope, remaining box) for every message that may arrive next."""
+        """Return (message, inbox without it) for every message in the inbox `box` that may arrive
+        next.
+
+        A network that duplicates messages leaves the message in the inbox.
+        """
 
     def losses(self, box: Box) -> list[tuple[int, Box]]:
-        """Return (envelope, remaining box) for every message that may be lost next."""
+        """Return (message, inbox without it) for every message in the inbox `box` that may be lost
+        next.
+        """
 
 
 def _each_but_one(box: Box) -> list[tuple[int, Box]]:
@@ -74,7 +82,7 @@ class DuplicatingInbox(SetInbox):
 
 
 class FifoInbox:
-    """Messages arrive in order on each link; the box is grouped by sender."""
+    """A FIFO network: the messages from each sender arrive in the order in which they were sent."""
 
     ordered = True
 
@@ -100,7 +108,10 @@ class FifoInbox:
 
 
 def inbox_of(network: Network, sender: Callable[[int], int]) -> Inbox:
-    """Return the `Inbox` that implements the semantics `network`."""
+    """Return the `Inbox` for the kind of `network`: set, bag, duplicating or FIFO.
+
+    `sender` maps the number of a message in flight to its sender.
+    """
     match network:
         case Network.SET:
             return SetInbox()

@@ -36,9 +36,10 @@ class InvariantTable:
         clients: Sequence[Script],
         nodes: Callable[[tuple[int, ...]], Mapping[NodeId, Node]],
     ) -> None:
-        """Instantiate `invariants`, and add the standard log invariants that apply to `clients`.
+        """Instantiate the classes `invariants`, and add the built-in replicated-log invariants that
+        apply to the client scripts `clients`.
 
-        `nodes` maps a tuple of value IDs to the nodes, for invariants that inspect them.
+        `nodes` looks up node objects by their interned IDs, for invariants that inspect nodes.
         """
         self._nodes = nodes
         for make in invariants:
@@ -103,18 +104,17 @@ class InvariantTable:
         return [self._promises[which][number] for which, number in enumerate(numbers)]
 
     def record(self, invariants: Sequence[Invariant]) -> int:
-        """Intern the attribute values of all `invariants` together, and return the resulting
-        number."""
+        """Intern the combined state (attribute values) of `invariants`, and return its ID."""
         return self._records.number(tuple(self._keep(k, p) for k, p in enumerate(invariants)))
 
     def observation(
         self, heard: Sequence[tuple[Any, ...]], before: Node | None, after: Node | None
     ) -> int | None:
-        """Intern the part of a step that invariants can observe, and return its number; return None
-        if no invariant observes the step.
+        """Intern what the invariants can observe of one step, and return its ID; return None if no
+        invariant observes the step.
 
         `heard` lists the step's events for the invariants' hooks, such as ("request", node,
-        request).  `before` and `after` are the node before and after the step; `before` is None
+        request).  `before` and `after` are the node before and after the step.  `before` is None
         when the node starts, and all attributes then count as changed.
         """
         told = tuple(event for event in heard if self._listen[f"on_{event[0]}"])
@@ -122,11 +122,12 @@ class InvariantTable:
         return self._observations.number((told, woken)) if told or woken else None
 
     def observe(self, record: int, observation: int, me: NodeId, value_ids: tuple[int, ...]) -> int:
-        """Run the invariants on a step of node `me`, and return the number of their new state.
+        """Run the stateful invariants on a step of node `me`; return the ID of their new combined
+        state.
 
-        `record` is the number of their state before the step, `observation` is the result of the
-        method of that name, and `value_ids` identify the nodes after the step.  Raises Violation if
-        the step breaks an invariant.
+        All arguments but `me` are interned IDs: `record` of the invariants' state before the step,
+        `observation` of what they can see of the step, and `value_ids` of the nodes after it.
+        Raises Violation if the step breaks an invariant.
         """
         _, woken = self._observations.values[observation]
         key = (record, observation, me, value_ids) if woken else (record, observation)

@@ -66,12 +66,19 @@ class Linearizable(Invariant):
             self.give(request, result)
 
     def call(self, id: Hashable, f: str, value: Any) -> None:
-        """Record the invocation of an operation; it replaces an earlier one that was refused."""
+        """Add the invocation `f(value)` to the history, as the operation `id`.
+
+        It replaces an earlier invocation with this `id`: clients repeat a request that a node has
+        refused.
+        """
         others = frozenset(call for call in self.calls if call.id != id)
         self.calls = others | {ClientCall(id, f, value, PendingOutput(), self.returned)}
 
     def give(self, id: Hashable, output: Any) -> None:
-        """Record an operation's return; raise Broken if the history is no longer linearizable."""
+        """Record that the operation `id` has returned `output`.
+
+        Raises Broken if the history is no longer linearizable.
+        """
         if id in self.returned or all(call.id != id for call in self.calls):
             return  # a repeated answer, or one that no client waits for
         self.returned |= {id}

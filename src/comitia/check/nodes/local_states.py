@@ -43,7 +43,9 @@ DOWN = -1
 
 
 class LocalState(NamedTuple):
-    """The state of one node, plus its host's armed timers, applied slot and snapshot slot."""
+    """The state of one node in a model: the node object's interned ID, its armed timers, and the
+    log slots up to which it has applied entries and taken a snapshot.
+    """
 
     value_id: int
     timers: tuple[Timer, ...]
@@ -52,7 +54,9 @@ class LocalState(NamedTuple):
 
 
 class Seat(NamedTuple):
-    """One node's share of a global state: its local state, its inbox and its pending requests."""
+    """The part of a global state that belongs to one node: its local state, the messages in flight
+    to it, and the client requests that wait for it.
+    """
 
     local: int
     box: Box
@@ -96,7 +100,11 @@ class StepResult(NamedTuple):
 
 
 class NodeSpace:
-    """Interns the local states of one node, and executes and caches its steps."""
+    """The state space of a single node of a model.
+
+    It gives each local state an integer ID, and caches the result of each event in each local
+    state.
+    """
 
     def __init__(
         self,
@@ -209,8 +217,11 @@ class NodeSpace:
             self.idle.add(event.kind)
 
     def compare_twins(self) -> None:
-        """Raise NotDead if resetting the attributes in `Model.dead` changes the result of a known
-        step."""
+        """Verify the attributes that the model declares dead (never read again) in `Model.dead`.
+
+        Each step that the search took with these attributes reset is repeated with their real
+        values.  Raises NotDead if the results differ.
+        """
         for local, twin, event in self.twins.unproven():
             step = self._make_step(local, event)
             self.twins.compare(self, twin, event, self._steps[twin, event], step)
@@ -222,8 +233,10 @@ class NodeSpace:
                         self._learn(twin, crash)
 
     def outcome(self, local: int, event: NodeEvent) -> StepResult:
-        """Return the result of `event` in the local state `local`, as `step` does, but without
-        caching it or verifying the attributes that the model declares dead."""
+        """Return the result of `event` in the local state with the ID `local`.
+
+        Unlike `step`, this adds nothing to the cache of steps, and does not verify `Model.dead`.
+        """
         return self._steps.get((local, event)) or self._make_step(local, event)
 
     @assigns_numbers
@@ -270,17 +283,19 @@ class NodeSpace:
         return self.nodes[self.locals.values[local].value_id]
 
     def _after(self, step: StepResult) -> Node:
-        """Return the node after `step`, before its dead attributes (`Model.dead`) were reset.
+        """Return the node object after `step`, with the real values of the attributes that the
+        search normally resets (`Model.dead`).
 
-        Their real values matter here, because they are written to disk too.
+        Crash recovery needs the real values, because they are written to disk too.
         """
         return self._node(step.local if step.real is None else step.real)
 
     def halfway(self, local: int, event: NodeEvent) -> list[int]:
-        """Return the crash points within a step that leave a partly written state on disk.
+        """Return the points at which a crash during `event` would leave partly written state on
+        disk.
 
-        A node class may write its stable attributes in several groups (`Node.apart`).  Each crash
-        point is the number of groups that were written before the crash.
+        A node may persist its attributes in several separate writes (`Node.apart`).  Each point is
+        the number of writes that complete before the crash.
         """
         return self._halfway(local, self.step(local, event))
 
@@ -335,7 +350,9 @@ class NodeSpace:
         )
 
     def _must_be_values(self, node: Node, out: OutputRecorder) -> None:
-        """Raise LawBroken when an output of `node` is mutable, or cannot be sent."""
+        """Raise LawBroken if an output that `node` has left in `out` is mutable, or if the codec
+        cannot encode one of its messages.
+        """
         for _, envelope in out.sent:
             if describe_mutable(envelope) or envelope not in self.envelopes.of:
                 check_message(self._codec, envelope.message)
@@ -344,8 +361,10 @@ class NodeSpace:
                 raise LawBroken(f"{type(node).__name__} {hook}s {said}")
 
     def _settle(self, node: Node, local: LocalState) -> int:
-        """Reset the attributes of `node` that are listed in `Model.dead`, intern the resulting
-        local state, and return its number."""
+        """Intern the local state of `node` after normalizing it, and return its ID.
+
+        Normalizing resets the attributes that will never be read again (`Model.dead`).
+        """
         number = self.locals.number(local)
         dead = next((self._dead[kind] for kind in type(node).__mro__ if kind in self._dead), None)
         if dead is None:
@@ -379,8 +398,11 @@ class NodeSpace:
         return self.scripts.requests[number][1]
 
     def events(self, seat: int, inbox: Inbox) -> list[tuple[NodeEvent, Box, int]]:
-        """Return (event, remaining inbox, remaining requests) for each event that the node can
-        handle next; `seat` is the number of its local state plus pending input."""
+        """Return the events that the node can handle next: message deliveries, timers and requests.
+
+        `seat` is the interned ID of the node's local state and pending input.  Each item is (event,
+        inbox after the event, bit mask of the client requests that still wait).
+        """
         local_number, box, waiting, _ = self.seats.values[seat]
         local = self.locals.values[local_number]
         if local.value_id == DOWN:

@@ -29,7 +29,11 @@ class LogInvariant(Invariant):
     """
 
     def rename(self, new: Mapping[bytes, bytes]) -> None:
-        """Replace each remembered value by its image in `new`, when symmetry permutes the nodes."""
+        """Replace each proposed value `v` that this invariant remembers by `new[v]`.
+
+        Symmetry reduction calls this when it permutes the nodes, since values may be tied to node
+        IDs.
+        """
         raise NotImplementedError
 
 
@@ -51,9 +55,9 @@ class Agreement(LogInvariant):
 
 
 class Refusal(LogInvariant):
-    """A value that a client proposes is decided at most once, since no script repeats it.
+    """The invariant that a value that a client proposes is decided in at most one log slot.
 
-    Other values are exempt: the nodes of a model may propose some of their own.
+    Clients propose each value only once.  Values that the nodes propose on their own are exempt.
     """
 
     def __init__(self, proposed: frozenset[bytes]) -> None:

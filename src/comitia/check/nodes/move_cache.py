@@ -1,4 +1,8 @@
-"""Caches the moves of each node, given its local state and pending input (its seat)."""
+"""Computes and caches the transitions of each node in a model.
+
+A node's transitions depend only on its `Seat`: its local state plus its pending messages and client
+requests.
+"""
 
 from __future__ import annotations
 
@@ -40,7 +44,11 @@ class MessageBatch(NamedTuple):
 
 
 class Move(NamedTuple):
-    """One enabled transition of one node, precomputed as changes to the packed global state."""
+    """One enabled transition of one node.
+
+    A global state is packed into one integer, so the transition is precomputed as amounts to add to
+    it.
+    """
 
     delta: int
     """The amount to add to the packed state: it updates the node's seat and the fault budget."""
@@ -54,7 +62,11 @@ class Move(NamedTuple):
 
 
 class MoveEffect(NamedTuple):
-    """The part of a move that depends only on the local state and the event, not on the inbox."""
+    """The cached effect of one event in one local state of a node: the step's result, the messages
+    sent, and what invariants observe.
+
+    Unlike a `Move`, it does not depend on the other messages in the node's inbox.
+    """
 
     step: StepResult
     own: tuple[int, ...]
@@ -82,7 +94,10 @@ class Memo(dict[int, Any]):
 
 
 class NodeTable:
-    """The nodes of a model, with the cached moves per seat (local state plus pending input)."""
+    """The nodes of a model, with a cache of each node's enabled transitions.
+
+    The cache is keyed by the node's local state and its pending messages and requests.
+    """
 
     def __init__(
         self,
@@ -145,12 +160,13 @@ class NodeTable:
         }
 
     def brings(self, bundle: int) -> tuple[int, ...]:
-        """Return the numbers of the envelopes in the message batch `bundle`."""
+        """Return the IDs of the messages in the `MessageBatch` with the ID `bundle`."""
         return self._bundles.values[bundle].envelopes
 
     def warm(self) -> None:
-        """Precompute each node's transitions from every `Seat` (local state plus pending input)
-        seen so far, so that forked child processes find them cached."""
+        """Fill the transition cache for every node state seen so far, so that forked child
+        processes inherit the entries.
+        """
         for index, space in enumerate(self.spaces):
             known = len(space.seats.values)
             for seat in range(self._warm[index], known):
@@ -160,9 +176,12 @@ class NodeTable:
             self._warm[index] = known
 
     def forget_seats(self) -> None:
-        """Discard all interned `Seat`s (local state plus pending input) and the transitions cached
-        for them.  The cached steps of local states, and what is known about stale messages,
-        stay."""
+        """Discard all interned `Seat`s (a node's local state plus its inbox), and their cached
+        transitions.
+
+        The cached results of events in local states are kept, and so is the knowledge of which
+        messages are stale.
+        """
         count = range(len(self.ids))
         self.forgotten += 1
         self._warm = [0 for _ in count]
@@ -178,7 +197,7 @@ class NodeTable:
         """
 
     def sit(self, index: int, seat: Seat) -> int:
-        """Intern `seat`, a local state plus pending input of node `index`, and return its number.
+        """Intern `seat`, the local state and pending input of node `index`, and return its ID.
 
         Messages that can no longer have an effect are first dropped from its inbox.
         """
@@ -190,7 +209,9 @@ class NodeTable:
         return number
 
     def _has_effect(self, index: int, local: int, envelope: int) -> bool:
-        """Return whether the delivery of `envelope` in `local` changes anything."""
+        """Return whether delivering the message `envelope` to node `index` changes anything, when
+        the node is in the local state `local`.
+        """
         space = self.spaces[index]
         if space.locals.values[local].value_id == DOWN:
             return False
@@ -205,16 +226,20 @@ class NodeTable:
         return bool(step.refused) or not step.is_silent(local)
 
     def _put(self, bundle: int, seat: int) -> int:
-        """Return the amount to add to a packed global state when the message batch `bundle` is sent
-        to a node whose local state and pending input have the number `seat`."""
+        """Return the change in the packed global state (an integer to add) when messages are sent
+        to a node.
+
+        `bundle` is the ID of the `MessageBatch`, and `seat` the ID of the receiver's local state
+        and inbox.
+        """
         index = self._bundles.values[bundle].to
         return (self.put(index, seat, bundle) - seat) << self._shifts[index]
 
     def put(self, index: int, seat: int, bundle: int) -> int:
-        """Add the message batch `bundle` to the pending input of node `index`.
+        """Add the `MessageBatch` with the ID `bundle` to the inbox of node `index`.
 
-        `seat` is the number of the node's local state plus pending input; the new number is
-        returned.
+        `seat` is the interned ID of the node's local state and inbox.  Return the ID after the
+        addition.
         """
         _, envelopes, requests = self._bundles.values[bundle]
         space = self.spaces[index]
@@ -241,8 +266,11 @@ class NodeTable:
         return tuple(move for move in moves if move is not None)
 
     def _find_cuts(self, index: int, seat: int) -> list[NodeEvent]:
-        """Return the enabled events of node `index` that would take it beyond the model's bound
-        (`Model.within`); `seat` is the number of its local state plus pending input."""
+        """Return the enabled events of node `index` that the search prunes because they would
+        exceed the model's bound (`Model.within`).
+
+        `seat` is the interned ID of the node's local state and inbox.
+        """
         space = self.spaces[index]
         local = space.seats.values[seat].local
         events = space.events(seat, self.inbox)
@@ -260,8 +288,10 @@ class NodeTable:
         )
 
     def _find_fault_moves(self, index: int, seat: int) -> tuple[tuple[Move, ...], tuple[Move, ...]]:
-        """Return two lists of transitions of node `index`: its possible crashes, and its permanent
-        stops.  `seat` is the number of its local state plus pending input."""
+        """Return the fault transitions of node `index`, as (crashes with restart, permanent stops).
+
+        `seat` is the interned ID of the node's local state and inbox.
+        """
         space = self.spaces[index]
         now = space.seats.values[seat]
         if space.locals.values[now.local].value_id == DOWN:
@@ -314,9 +344,10 @@ class NodeTable:
         )
 
     def _effect(self, index: int, local: int, event: NodeEvent) -> MoveEffect | None:
-        """Return the effect of `event` on node `index` in the local state `local`.
+        """Return what happens when node `index` handles `event` in the local state `local`.
 
-        Returns None if the step would exceed the model's bound (`Model.within`) or is a no-op.
+        Return None if the search skips this step, because it changes nothing or would exceed the
+        model's bound (`Model.within`).
         """
         space = self.spaces[index]
         step = space.step(local, event)
@@ -331,8 +362,9 @@ class NodeTable:
 
     @assigns_numbers
     def _observation(self, index: int, local: int, event: NodeEvent) -> int | None:
-        """Intern the part of a step that invariants can observe, and return its number; return None
-        if no invariant observes the step."""
+        """Return the interned ID of what invariants can observe when node `index` handles `event`
+        in the local state `local`; None if they observe nothing.
+        """
         space = self.spaces[index]
         step = space.outcome(local, event)
         before: Node | None = space.nodes[space.locals.values[local].value_id]
@@ -362,7 +394,10 @@ class NodeTable:
     def _messages(
         self, space: NodeSpace, event: NodeEvent | None, step: StepResult
     ) -> list[tuple[Any, ...]]:
-        """Return the messages of a step, for invariants that ask for them."""
+        """Return the event that shows invariants the messages received and sent in `step`.
+
+        The list is empty if no invariant defines `on_messages`.
+        """
         if not self.invariant_table.see_messages:
             return []
         envelopes, received = self.envelopes.values, None
@@ -372,7 +407,11 @@ class NodeTable:
         return [("messages", space.id, received, sent)]
 
     def _is_no_op(self, space: NodeSpace, local: int, event: NodeEvent) -> bool:
-        """Return whether `event` changes nothing and stays enabled, for all random choices."""
+        """Return whether the search can skip `event` in the local state `local`.
+
+        It can if, for every random choice, the node changes nothing and the event can occur again
+        later.
+        """
         if not space.step(local, event).is_silent(local):
             return False
         steps = [space.step(local, it) for it in space.variants(local, event._replace(chosen=()))]
@@ -392,15 +431,18 @@ class NodeTable:
                 return kind == "timer"
 
     def _asked(self, step: StepResult, node: NodeId) -> int:
-        """Return the bit mask of the requests that clients send to `node` in reaction to `step`."""
+        """Return a bit mask of the client requests for `node` that `step` enables.
+
+        A client sends its next request once a step has completed its previous one.
+        """
         following = (self.scripts.after(end) for end in step.ends)
         return sum({1 << number for to, number in filter(None, following) if to == node})
 
     def _sends(self, index: int, step: StepResult, own: bool) -> tuple[tuple[int, int], ...]:
-        """Group the messages of `step` by receiver, and return (receiver index, batch number)
-        pairs.
+        """Group the messages that node `index` sends in `step` by receiver.
 
-        The messages that node `index` sends to itself are included only if `own` is true.
+        Return (receiver's index, ID of its `MessageBatch`) pairs.  Messages that the node sends to
+        itself are included only if `own` is true.
         """
         sends = []
         self.unknown_receivers |= {

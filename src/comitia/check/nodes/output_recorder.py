@@ -44,7 +44,11 @@ class HostContractError(AssertionError):
 
 
 class OutputRecorder(Out):
-    """The `Out` of a node in a model: it records outputs, and tracks timers and slots as a host."""
+    """The model checker's implementation of `Out`, the interface through which a node acts.
+
+    It records messages and replies instead of sending them, and tracks the node's timers and
+    applied log slots as the real runtime would.
+    """
 
     __slots__ = (
         "applied",
@@ -63,7 +67,9 @@ class OutputRecorder(Out):
     )
 
     def __init__(self, me: NodeId, timers: frozenset[Timer], applied: Slot, snapshot: Slot) -> None:
-        """`applied` is the last slot that the host has applied, `snapshot` that of its snapshot."""
+        """`applied` is the last log slot that node `me` has applied, and `snapshot` the last slot
+        that its snapshot covers.
+        """
         self.me, self.timers, self.applied, self.snapshot = me, timers, applied, snapshot
         self.arrived = 0
         """The slot of the snapshot that came with the message being handled."""

@@ -43,7 +43,10 @@ class NoSuchStep(WrongModel):
 def apply_prologue(
     world: World, openings: list[RunPrefix], lines: Iterable[ScriptedStep]
 ) -> list[RunPrefix]:
-    """Extend the prefixes `openings` by the steps in `lines`; return one for each state reached."""
+    """Execute the scripted steps `lines` after each of the run prefixes `openings`.
+
+    Return the extended prefixes, one for each distinct state that they reach.
+    """
     for number, line in enumerate(lines, 1):
         after: dict[State, RunPrefix] = {}
         for starts, told, state in openings:
@@ -64,9 +67,11 @@ def apply_prologue(
 
 
 def _is_silent(world: World, state: State, index: int, move: Move) -> bool:
-    """Return whether the node ignores the event of `move`.
+    """Return whether node `index` ignores the event of `move`: it changes no state and has no
+    output.
 
-    If a line of `Model.prologue` matches several steps, those that are not ignored are preferred.
+    When a scripted step of `Model.prologue` matches several moves, the ignored ones are the last
+    choice.
     """
     space = world.spaces[index]
     local = space.seats.values[world.seats(state)[index]].local

@@ -1,10 +1,13 @@
 """The state space of a bounded model of a protocol, with every order of events.
 
-A state packs one number for each node's seat, which is its local state plus its pending input
-(`comitia.check.nodes.local_states`), one for the memories of the invariants
-(`comitia.check.nodes.invariants`), and the remaining budget of crashes and stops.  The moves of a
-node depend only on its seat, so they are computed once per seat; a step of the search is then a few
-integer additions.
+A global state is one integer with these bit fields:
+
+- for each node, the ID of its *seat*: its local state plus its pending input (`local_states.py`);
+- the ID of the invariants' own state (`invariants.py`);
+- the numbers of crashes and stops that may still occur.
+
+The transitions of a node depend only on its seat, so they are computed once per seat; a step of the
+search is then a few integer additions.
 """
 
 from __future__ import annotations
@@ -49,15 +52,15 @@ class World(NodeTable):
         subsume: bool = True,
         codec: Codec | None = None,
     ) -> None:
-        """Build the state space of `model`, which must also satisfy its protocol's `invariants`.
+        """Build the state space of `model`, in which the protocol's `invariants` are checked too.
 
         - `drop_stale`: drop messages that can never have an effect again
           (`comitia.check.reductions.stale_messages`).
         - `symmetric`: use symmetry reduction, if the model declares a symmetry.
-        - `subsume`: skip states that differ from a visited one only by a smaller fault budget.
+        - `subsume`: skip a state if it equals a visited one but allows fewer further faults.
         - `codec`: if given, it must be able to encode every message.
 
-        Liveness properties turn off symmetry and subsumption, since fairness needs the exact
+        Liveness properties turn off `symmetric` and `subsume`, since fairness needs the exact
         states.  Raises NotSymmetric if the model does not have the symmetry that it declares.
         """
         super().__init__(model, invariants, drop_stale, codec)
@@ -81,28 +84,36 @@ class World(NodeTable):
         return self._end_is_doubtful() or (self.stale is not None and self.stale.wrong > 0)
 
     def _end_is_doubtful(self) -> bool:
-        """Return whether an optimisation of this pass may have hidden a deadlock or reported a
-        false one.  `comitia.check.search.deadlocks` lists these optimisations."""
+        """Return whether the deadlock verdict of this search pass is unreliable, because an
+        optimisation may have hidden a deadlock or produced a false one.
+
+        `comitia.check.search.deadlocks` lists these optimisations.
+        """
         return self._hid_an_end or (self.dead_end is not None and self._lacks_steps())
 
     def _lacks_steps(self) -> bool:
-        """Return whether this pass has omitted steps that might continue a run forever."""
+        """Return whether the search's optimisations have skipped steps that might let a run go on
+        forever, in which case an apparent deadlock may be false.
+        """
         return self._dropped_cut or self._idles()
 
     def _idles(self) -> bool:
-        """Return whether some repeatable event, such as a timer, has changed nothing but attributes
-        in `Model.dead`; the search omits such steps, though they might repeat forever."""
+        """Return whether the search has skipped a step that could repeat forever.
+
+        Such a step handles a repeatable event, such as a timer, and changes only attributes that
+        are never read again (`Model.dead`).
+        """
         repeats = {"timer", "request"}
         if self.model.network == Network.DUPLICATING:
             repeats.add("deliver")
         return any(space.idle & repeats for space in self.spaces)
 
     def may_hide_an_end(self, states: Iterable[State]) -> bool:
-        """Return whether the search may have missed a deadlock by treating lost messages as
-        delayed.
+        """Return whether the search may have missed a deadlock, because it keeps lost and ignored
+        messages in flight as if they were only delayed.
 
-        That is so if one of `states`, the states of a whole pass, would be an unexpected terminal
-        state once the messages that may be lost or ignored are removed from it.
+        `states` are all visited states.  The result is true if one of them, without such messages,
+        would be a terminal state that the model does not expect.
         """
         if not self._only_late or self.model.ends or not (self.model.lossy or self._ignored):
             return False
@@ -118,9 +129,10 @@ class World(NodeTable):
         )
 
     def doubt_ends(self, all_end: bool) -> None:
-        """Request another pass of the search, without the optimisations that can hide a deadlock.
+        """Request that the search be repeated without the optimisations that can hide a deadlock.
 
-        No pass is requested if all runs terminate (`all_end`) and this pass has omitted no steps.
+        This is unnecessary, and not requested, if all runs are finite (`all_end`) and the
+        optimisations have skipped no steps.
         """
         self._hid_an_end = not all_end or self._lacks_steps()
 
@@ -151,20 +163,26 @@ class World(NodeTable):
             self._symmetry.forget_seats()
 
     def tables(self) -> list[dict[int, Any]]:
-        """Return the caches that `expand` reads, for copying to another process.
+        """Return the transition caches that `expand` reads, so that they can be copied to another
+        process.
 
-        The nested cache `puts` is left out, and is copied separately.
+        They are all flat dicts.  The two-level cache `puts` is not among them, and is copied
+        separately.
         """
         images = [] if self._symmetry is None else self._symmetry.tables()
         return [*self._moves, *self._fault_moves, *self._cuts, *self._value_ids, *images]
 
     def owners(self) -> list[object]:
-        """Return the objects whose methods are marked with `assigns_numbers`, in a fixed order."""
+        """Return the objects that intern values, through methods decorated with `assigns_numbers`.
+
+        The order is fixed, so that another process can identify each object by its index.
+        """
         return [self, self.invariant_table, self._symmetry, *self.spaces]
 
     def numbers(self) -> list[Interner[Any]]:
-        """Return the interners of the model's own values: messages, nodes and invariants'
-        attributes."""
+        """Return the tables that intern the model's messages, its nodes and the state of its
+        invariants.
+        """
         local = [it for space in self.spaces for it in (space.node_values, space.locals)]
         return [self.envelopes, *local, *self.invariant_table.numbers()]
 
@@ -291,10 +309,10 @@ class World(NodeTable):
         )
 
     def _end(self, state: State) -> None:
-        """Check whether the model expects a run to end in `state`, which has no ordinary step left.
+        """Check the terminal `state`, in which no step other than a fault is enabled.
 
-        An unexpected end is recorded as a possible deadlock.  Raises Violation if the model's
-        `ends` predicate is false.
+        If the model does not expect a run to end there, record it as a possible deadlock.  Raises
+        Violation if the model's `ends` predicate is false.
         """
         cut = not self.model.final and any(
             self._cuts[index][seat] for index, seat in enumerate(self.seats(state))
@@ -444,8 +462,11 @@ class World(NodeTable):
 
 
 def _spare(model: Model, shift: int) -> Mapping[int, list[int]]:
-    """Map each packed budget of remaining crashes and stops to a list of increments; adding one to
-    a packed state gives the same state with a larger budget."""
+    """Return a lookup table for finding the states that subsume a given one.
+
+    A key is a fault budget: the remaining crashes and stops, packed into an integer.  Its value
+    lists the integers to add to a packed state to get the same state with each larger budget.
+    """
     budgets = [
         (crashes, stops) for crashes in range(model.crashes + 1) for stops in range(model.stops + 1)
     ]

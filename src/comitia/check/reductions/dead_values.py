@@ -38,7 +38,8 @@ class DeadValueCheck:
     def __init__(self, crashes: int) -> None:
         """`crashes` is the maximum number of crashes in a run.
 
-        The limit keeps the check finite if a dead attribute counts crashes.
+        Without this limit, an attribute that counts restarts would give the check endless states to
+        compare.
         """
         self._most, self._crashes = crashes, 0
         # For each twin: the local states that it represents, each with the fewest crashes needed.
@@ -47,10 +48,11 @@ class DeadValueCheck:
         self._waiting: list[tuple[int, int, NodeEvent]] = []
 
     def met(self, local: int, twin: int, crashes: int = 0) -> bool:
-        """Record that the local state `local` becomes `twin` when its dead attributes are reset.
+        """Record that resetting the dead (never read) attributes of the local state `local` gives
+        the state `twin`.
 
-        `crashes` is the number of further crashes on the way to `local`.  Returns whether the pair
-        is new, or was reached with fewer crashes than before.
+        `crashes` is added to the number of crashes in the run being checked.  Return whether the
+        pair is new, or was reached with fewer crashes than before.
         """
         known, crashes = self._stands_for.setdefault(twin, {}), self._crashes + crashes
         if crashes >= known.get(local, self._most + 1):
@@ -60,20 +62,29 @@ class DeadValueCheck:
         return True
 
     def pairs(self) -> list[tuple[int, int, int]]:
-        """Return all known triples: a local state, the same state with its dead attributes reset,
-        and the number of crashes that lead to it."""
+        """Return (original, normalized, crashes) for each local state that the search has
+        normalized by resetting its dead attributes.
+
+        `crashes` is the fewest crashes with which a run reaches the original state.
+        """
         known = self._stands_for.items()
         return [(local, twin, n) for twin, locals in known for local, n in locals.items()]
 
     def made(self, twin: int, event: NodeEvent) -> None:
-        """Record that the search has executed `event` in `twin`, a state with dead attributes
-        reset, and queue the same event for each original state that `twin` represents."""
+        """Record that the search has executed `event` in the normalized local state `twin`.
+
+        The event is queued to be repeated in each original state that was normalized to `twin`, so
+        that the results can be compared.
+        """
         self._made.setdefault(twin, []).append(event)
         self._waiting += [(local, twin, event) for local in self._stands_for.get(twin, ())]
 
     def unproven(self) -> Iterator[tuple[int, int, NodeEvent]]:
-        """Yield each (original state, state with dead attributes reset, event) whose two steps must
-        still be compared.  Comparing them may queue further triples, which are yielded too."""
+        """Yield the pending comparisons, as (original state, normalized state, event).
+
+        The caller must verify that the event has the same result in both local states.  Comparisons
+        that are queued meanwhile are yielded too.
+        """
         while self._waiting:
             local, twin, event = self._waiting.pop()
             self._crashes = self._stands_for[twin][local] + (event.kind == "crash")
@@ -84,11 +95,11 @@ class DeadValueCheck:
     def compare(
         self, space: NodeSpace, twin: int, event: NodeEvent, known: StepResult, step: StepResult
     ) -> None:
-        """Raise NotDead if `event` has different results with and without the dead attributes
-        reset.
+        """Raise NotDead if the result of `event` depends on an attribute that the model declares
+        dead (never read again).
 
-        `known` is its result in the reset state `twin`, and `step` its result in the original
-        state.
+        `step` is the result in the original state.  `known` is the result in `twin`, the same state
+        with the dead attributes reset.
         """
         if step._replace(real=known.real) == known or (step.error and known.error):
             return
@@ -97,7 +108,9 @@ class DeadValueCheck:
 
 
 def _differences(space: NodeSpace, twin: int, others: dict[int, int]) -> set[str]:
-    """Return the names of the attributes in which `twin` differs from the local states `others`."""
+    """Return the names of the node attributes whose values differ between the local state `twin`
+    and any of the local states `others`.
+    """
     value_ids = [space.locals.values[local].value_id for local in (twin, *others)]
     first, *rest = (attributes_of(space.nodes[value_id]) for value_id in value_ids)
     names: set[str] = {k for other in rest for k in first if first[k] != other.get(k)}

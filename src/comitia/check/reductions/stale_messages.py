@@ -31,7 +31,11 @@ Local = tuple[int, int]
 
 
 class StaleMessageFilter:
-    """Drops messages that their receiver seems to ignore forever, and detects wrong drops."""
+    """Shrinks the state space by dropping messages in flight that their receiver will always
+    ignore.
+
+    It guesses optimistically, and detects when a later state proves a guess wrong.
+    """
 
     def __init__(self, has_effect: Callable[[int, int, int], bool]) -> None:
         """`has_effect(index, local, envelope)` returns whether that delivery changes anything."""
@@ -48,7 +52,9 @@ class StaleMessageFilter:
         """The number of drops in this pass that have turned out to be wrong."""
 
     def trim(self, index: int, local: int, box: Box) -> Box:
-        """Return `box` without the messages that are stale for node `index` in `local`."""
+        """Return the inbox `box` without the messages that node `index` is assumed to ignore, in
+        its local state `local` and in all later ones.
+        """
         live = self._live.setdefault((index, local), set())
         for envelope in box:
             if envelope in live or envelope in self._dropped.get((index, local), ()):
@@ -61,7 +67,11 @@ class StaleMessageFilter:
         return box if live.issuperset(box) else tuple(e for e in box if e in live)
 
     def leads(self, index: int, local: int, after: int) -> None:
-        """Record that node `index` can step from the local state `local` to `after`."""
+        """Record that node `index` has a transition from the local state `local` to the local state
+        `after`.
+
+        A message that has an effect in `after` must then not be dropped in `local`.
+        """
         if local == after or (index, after) in self._after.setdefault((index, local), set()):
             return
         self._link((index, local), (index, after))
@@ -100,9 +110,10 @@ class StaleMessageFilter:
                 waiting += self._after.get(local, ())
 
     def next_pass(self) -> bool:
-        """Start a new pass of the search; return whether the last pass dropped a message wrongly.
+        """Prepare for repeating the search; return whether the previous search dropped a message
+        that did have an effect.
 
-        What the filter has learned about which messages may be dropped is kept.
+        The filter remembers which messages had an effect, and does not drop those again.
         """
         wrong, self.wrong = self.wrong, 0
         self._dropped.clear()

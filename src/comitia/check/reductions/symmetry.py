@@ -50,7 +50,10 @@ class SymmetryGroup:
         self.forget_seats()
 
     def forget_seats(self) -> None:
-        """Clear the cached permutations of `Seat` numbers, which the `World` has just discarded."""
+        """Clear the cache that maps each `Seat` ID (a node's state and inbox) to its permuted IDs.
+
+        Call this when the `World` has discarded its seats, which invalidates their IDs.
+        """
         self._plans = []
         for change, targets in enumerate(self._targets):
             moves = [
@@ -67,15 +70,22 @@ class SymmetryGroup:
     def mirror(
         self, index: int, locals: tuple[int, ...], envelopes: tuple[int, ...]
     ) -> Iterator[tuple[int, tuple[int, ...], tuple[int, ...]]]:
-        """Yield the arguments as each permutation maps them: a node's index, the numbers of some of
-        its local states, and the numbers of some messages."""
+        """Yield (`index`, `locals`, `envelopes`) as renamed by each permutation of the nodes.
+
+        `index` identifies a node, `locals` are IDs of its local states, and `envelopes` are IDs of
+        messages.
+        """
         for change, targets in enumerate(self._targets):
             rename = self._locals[change][index]
             images = tuple(rename[local] for local in locals)
             yield targets[index], images, tuple(self._envelopes[change][e] for e in envelopes)
 
     def compare_twins(self) -> None:
-        """Raise NotDead if a dead attribute is read in some permutation of a visited state."""
+        """Verify the attributes that the model declares dead (never read) for all symmetric
+        variants of the visited states, too.
+
+        Raises NotDead if a step depends on one of these attributes.
+        """
         spaces, news = self._table.spaces, True
         while news:
             news = False
@@ -172,7 +182,9 @@ class SymmetryGroup:
         return self._table.invariant_table.record(twins)
 
     def _values(self, new: Mapping[NodeId, NodeId]) -> Mapping[bytes, bytes]:
-        """Map each value that clients propose to its image under the permutation `new`."""
+        """Return a map from each value that clients propose to the value that replaces it when node
+        IDs are permuted by `new`.
+        """
         proposals = [r for _, r in self._table.scripts.requests if isinstance(r, Propose)]
         return {r.value: self._changed(new, r).get("value", r.value) for r in proposals}
 
@@ -198,9 +210,10 @@ def check_symmetry(world: Space, group: SymmetryGroup, states: int = 300) -> Non
 
 
 def _compared(world: Space, group: SymmetryGroup, state: State) -> list[State]:
-    """Return the successors of `state`; raise NotSymmetric if its images behave differently.
+    """Check the symmetry at one `state`, and return its successors.
 
-    The list is empty if a step violates an invariant, which the search itself will report.
+    Raises NotSymmetric unless permuting the nodes of `state` permutes its successors in the same
+    way.  The list is empty if a step violates an invariant, which the search itself will report.
     """
     successors = _expanded(world, state)
     images = [group.images(after) for after in successors or ()]

@@ -67,7 +67,10 @@ class Search(ABC):
 
     @abstractmethod
     def one_pass(self) -> Report:
-        """Search once, from the beginning."""
+        """Search the state space once, from its initial states, and return the report.
+
+        `run` repeats this if a state-space reduction turns out to have made a wrong assumption.
+        """
 
     @abstractmethod
     def count(self) -> int:
@@ -81,8 +84,11 @@ class Search(ABC):
                 del self.unseen[name]
 
     def look(self, waiting: int) -> bool:
-        """Report progress, and return whether a limit is reached; `self.cut` then names that
-        limit."""
+        """Report progress, and return whether the search has reached its limit of states, time or
+        memory.
+
+        If so, `self.cut` describes that limit.  `waiting` is the size of the frontier.
+        """
         limits, states = self.limits, self.count()
         seconds = time.monotonic() - self._began
         if self.on_progress is not None:
@@ -120,8 +126,11 @@ class Search(ABC):
         return has_infinite_run(self.space, budget)
 
     def _doubt_ends(self) -> None:
-        """Request another pass if an optimisation of the state space may have hidden a deadlock;
-        see `comitia.check.search.deadlocks`."""
+        """Ask the state space for a repeated search if one of its optimisations may have hidden a
+        deadlock.
+
+        `comitia.check.search.deadlocks` lists these optimisations.
+        """
         world: Any = self.space
         if self._all_end or not hasattr(world, "may_hide_an_end"):
             return
@@ -150,8 +159,9 @@ class Search(ABC):
     def deadlock(self, budget: int | None) -> Report | None:
         """Return a report if the search has found a deadlock, and None otherwise.
 
-        A state without successors that the model does not expect counts as a deadlock only if the
-        model also has an infinite run.  At most `budget` states are explored to find such a run.
+        An unexpected terminal state counts as a deadlock only if some other run is infinite;
+        otherwise the model simply terminates.  At most `budget` states are explored to find an
+        infinite run.
         """
         end = self.space.dead_end
         if end is None or self._all_end:
@@ -164,14 +174,17 @@ class Search(ABC):
         return self.broken(self.way(end), Violation(DEADLOCK, reason))
 
     def note_end(self, path: list[State]) -> None:
-        """Save `path` for a later deadlock report, if its last state is the first unexpected
-        terminal state that the search has found."""
+        """Save `path` for a deadlock report, if it leads to the search's first unexpected terminal
+        state.
+        """
         if self._way is None and self.space.dead_end is not None:
             self._way = list(path)
 
     def way(self, state: State) -> list[State]:
-        """Return the path from an initial state to `state`, which must be the unexpected terminal
-        state that the search has found (`space.dead_end`)."""
+        """Return the path from an initial state to `state`, for a deadlock report.
+
+        `state` must be the unexpected terminal state that the search has found (`space.dead_end`).
+        """
         assert self._way is not None and self._way[-1] == state
         return self._way
 

@@ -102,8 +102,11 @@ class BreadthFirst(Search):
         return fresh
 
     def made(self, successors: list[State]) -> int:
-        """Return how many of one state's `successors` count as generated states; by default,
-        all."""
+        """Return how many states count as generated when one state's expansion yields `successors`.
+
+        By default that is their number.  The TLA+ checker adds states that it has computed but
+        discarded.
+        """
         return len(successors)
 
     def surpassed(self, state: State) -> bool:

@@ -53,7 +53,11 @@ def _escape(
     parents: dict[State, State | None],
     level: list[State],
 ) -> tuple[list[State], list[State]] | None:
-    """Return (path, loop) of a fair run from a state in `level` that avoids `property`, if any."""
+    """Search from the states `level` for a fair run on which `property` never holds.
+
+    Return (path, loop), where `loop` repeats forever or is empty if the run ends.  Return None if
+    there is no such run.
+    """
     for state in level:  # grows while it is read: breadth first
         edges = space.edges(state)
         if all(action is None for action, _ in edges):  # only faults are enabled: the run may end

@@ -37,11 +37,12 @@ LEFT = -1
 
 
 class ForkPolicy:
-    """Decides whether forking pays, by measuring the speed with and without child processes.
+    """Decides whether to expand states in forked child processes, by timing the search with and
+    without them.
 
-    The speeds depend on the model, on the memory to fork, and on the load of the machine.
-    Measuring costs little: the slower mode gets one in `PROBE_RATIO` states, and the interval
-    between two measurements doubles.
+    Which is faster depends on the model, the process's memory and the machine's load, so the slower
+    mode is timed again now and then.  It gets only one in `PROBE_RATIO` states, and the interval
+    between these trials doubles.
     """
 
     def __init__(self) -> None:
@@ -141,9 +142,11 @@ class ParallelBreadthFirst(BreadthFirst):
             os._exit(0)  # a child never returns into the parent's code, whatever happens
 
     def _work(self, part: list[State]) -> Iterator[bytes]:
-        """Expand the states `part` in a child process, and yield three byte strings for the parent:
-        each state's number of successors, each state's number of new successors, and the new
-        states."""
+        """Expand the states `part` in a child process, and yield three byte strings for the parent.
+
+        The first has the number of successors of each state, and the second the number of those
+        that are unvisited.  The third has the unvisited successors themselves.
+        """
         expand, inspect, known = self.space.expand, self.space.inspect, self.parents
         generated, counts = array("q"), array("q")
         fresh: dict[State, None] = {}

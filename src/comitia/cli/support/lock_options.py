@@ -23,8 +23,10 @@ NOT_EXECUTABLE, NO_COMMAND = 126, 127
 
 
 class WrapperCommand(click.Command):
-    """A subcommand that runs another program; if any argument looks like an option, `--` must
-    precede that program.
+    """A click command that runs another program.
+
+    If the arguments contain any option, they must also contain `--`, which marks where the
+    program's command line begins.
     """
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:

@@ -78,7 +78,9 @@ def specification_settings(
 
 
 class LimitReached(click.ClickException):
-    """The specification may be right, but the checker cannot evaluate it."""
+    """The model checker cannot evaluate the TLA+ specification, which may well be correct (exit
+    code 3).
+    """
 
     exit_code = 3
 

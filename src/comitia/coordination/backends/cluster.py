@@ -81,7 +81,9 @@ class ClusterBackend(LockBackend):
     def __init__(
         self, make_clients: Callable[[float], Sequence[MemberClient]], ttl_s: float, title: str
     ):
-        """`make_clients(timeout_s)` returns a client with that timeout for each member."""
+        """`make_clients(timeout_s)` must return one client per cluster member, each with that
+        timeout.
+        """
         self._ttl_s, self._title = ttl_s, title
         timeout_s = max(0.25, min(ttl_s / 5, 3.0))
         self._members = make_clients(timeout_s)
@@ -207,7 +209,8 @@ class ClusterBackend(LockBackend):
     # -- waiting for grants and changes --
 
     async def _await_number(self, session: ClusterSession, request: int, above: int = 0) -> int:
-        """Wait until the cluster reports a result greater than `above` for `request`; return it.
+        """Wait until the cluster reports a numeric result greater than `above` for the request with
+        the ID `request`, and return that result.
 
         For a lock request, the result is the fencing token.
         """
@@ -257,9 +260,10 @@ class ClusterBackend(LockBackend):
     async def _claim(
         self, session: ClusterSession, word: str, request: int, *args: str | int
     ) -> Any:
-        """Send a HOLD, WATCH or MEET request, and return the cluster's reply.
+        """Send a request that the cluster keeps until it is dropped, and return the reply.
 
-        The caller must call `_drop` later, whatever the outcome.
+        `word` is HOLD (for a lock), WATCH (for a change of holders) or MEET (for a barrier).  The
+        caller must call `_drop` later, whatever the outcome.
         """
         number = refusal = None
         try:
@@ -301,10 +305,11 @@ class ClusterBackend(LockBackend):
         await self._drop(session, request)
 
     async def _drop(self, session: ClusterSession, request: int) -> None:
-        """Release or withdraw `request`.
+        """Release the lock that `request` holds, or cancel the request if it still waits.
 
-        If the request was resent, a delayed duplicate could create the claim again unnoticed.  DROP
-        is then repeated until the cluster finds nothing to drop, after which it rejects duplicates.
+        If the request was sent more than once, a delayed copy could take the lock again after the
+        DROP command.  So DROP is repeated until the cluster finds nothing to drop; from then on it
+        rejects such copies.
         """
         if request in session.refused:
             session.refused.remove(request)

@@ -74,7 +74,9 @@ class LockBackend:
     """Why the servers are unreachable at present; empty if they are reachable."""
 
     async def acquire(self, claim: Claim, no_wait: bool) -> bool:
-        """Wait until `claim` is granted; with `no_wait`, return False if others hold the place.
+        """Wait until the lock request `claim` is granted, and return True.
+
+        With `no_wait`, return False instead of waiting for other holders.
 
         Raises Lost if the session ends during the wait; the caller then retries in a new session.
         Raises Unreachable if the servers do not answer.  If the call raises or is cancelled, the

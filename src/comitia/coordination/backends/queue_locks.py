@@ -52,15 +52,16 @@ class QueueSession(Protocol):
         """Append an entry called `name` to the queue `place`, unless it is already there."""
 
     def poll(self, place: str, name: str, size: int, notify: Callable[..., object]) -> int:
-        """Return the token of the entry called `name` if it is among the first `size`, or else 0.
+        """Return the fencing token if the entry `name` holds the lock `place`, and otherwise 0.
 
-        After a result of 0, servers with watches call `notify`, from any thread, when the queue has
-        changed.  The number of requests does not depend on the number of waiters.  Raises Lost if
-        the entry is gone.
+        The first `size` entries of the lock's queue are its holders.  After a result of 0, a
+        backend that supports watches calls `notify`, from any thread, when the queue changes.  The
+        number of requests does not depend on the number of waiters.  Raises Lost if the entry is
+        gone.
         """
 
     def entries(self, place: str) -> Sequence[QueueEntry]:
-        """Return the entries of `place`, the oldest first."""
+        """Return the holders and waiters in the queue of the lock `place`, oldest first."""
 
     def remove(self, place: str, name: str) -> None:
         """Remove the entry called `name`, if there is one."""

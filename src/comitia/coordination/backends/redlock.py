@@ -178,7 +178,10 @@ class RedlockBackend(LockBackend):
         return True
 
     async def _attempt(self, claim: Claim) -> bool:
-        """Try once to acquire the lock and a token; after a failure, unlock all masters."""
+        """Try once to acquire the lock and a fencing token on a majority of the Redis masters.
+
+        Return whether that succeeded; if not, the lock is released on all masters.
+        """
         ttl_ms = round(self._ttl_s * 1000)
         lease = claim.lease = Lease(self._ttl_s * (1 - DRIFT) - DRIFT_S, elapsed_s())
         try:

@@ -322,8 +322,8 @@ class _CampaignRunner:
         return sum(map(len, self.results.done.gaps(self._span)))
 
     def _record(self, results: Results, line: ResultBatch) -> None:
-        """Store the cumulative `results`, and print the failures in `line`, the newest batch of
-        seeds.
+        """Store `results`, the totals so far, and print the failed seeds of the newest batch,
+        `line`.
         """
         self.results = results
         if self._new.failed < MAX_PRINTED_FAILURES:
