@@ -16,9 +16,9 @@ from msgspec.msgpack import Ext
 
 
 class Failure:
-    """An error reply: the command had no effect.  `text` begins with a code, as in Redis.
+    """An error reply: the command had no effect.  `text` begins with a code, such as ERR.
 
-    Bytes from a client inside `text` are decoded as UTF-8 with "surrogateescape".
+    If `text` quotes bytes from a client, they are decoded as UTF-8 with "surrogateescape".
     """
 
     __slots__ = ("text",)
@@ -43,7 +43,7 @@ class NullArray:
 
 
 class TypedReply:
-    """The base of the replies that have a type of their own in RESP3, but not in RESP2."""
+    """The base class of replies, such as sets, that RESP3 encodes differently from RESP2."""
 
     __slots__ = ("items",)
 

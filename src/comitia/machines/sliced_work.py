@@ -20,7 +20,11 @@ RUNS = 1 << 14, 1 << 17
 def sorted_in_runs(
     items: Iterable[T], key: Callable[[T], Any] | None = None, reverse: bool = False
 ) -> list[T]:
-    """Like `sorted`, but in several C calls, between which the heartbeat watchdog can run."""
+    """Return the same as `sorted`, but sort parts of a long list first.
+
+    One long sort in C would keep all Python code from running.  Between several shorter ones, the
+    watchdog that sends the member's heartbeats can run.
+    """
     found: list[Any] = list(items)
     for size in RUNS:
         for at in range(0, len(found) if len(found) > size else 0, size):

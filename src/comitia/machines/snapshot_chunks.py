@@ -8,9 +8,9 @@ _encode_into = msgspec.msgpack.Encoder().encode_into
 
 
 def as_chunk(chunk: object) -> bytes:
-    """Return `chunk` as MessagePack.  Raises MemoryError, which a member survives.
+    """Encode `chunk` as MessagePack; raise MemoryError if memory runs out.
 
-    msgspec's plain `encode` would end the process with SIGSEGV if it cannot enlarge its buffer.
+    Use this instead of msgspec's `encode`, which crashes the process with SIGSEGV in that case.
     """
     buffer = bytearray()
     _encode_into(chunk, buffer)

@@ -47,9 +47,9 @@ class StateMachine(Protocol):
     ) -> list[Reply]:
         """Execute `commands` in order and return a reply for each; a bad command gets an error.
 
-        The machine's time becomes the later of its own and `time_ms`.  `origin` is the member whose
-        clients sent the commands.  The callback `told`, if given, receives all replies before this
-        returns.
+        The state machine's clock first advances to `time_ms`, but never goes back.  `origin` is the
+        member whose clients sent the commands.  The callback `told`, if given, receives all replies
+        before this returns.
         """
 
     def read(
@@ -61,13 +61,17 @@ class StateMachine(Protocol):
         """
 
     def due(self, now_ms: Millis) -> bool:
-        """Return whether any data expire by `now_ms`; if so, apply a batch before you read."""
+        """Return whether any data expire by `now_ms`.
+
+        If so, the caller must call `apply` before it reads: only that advances the time and removes
+        expired data.
+        """
 
     def facts(self) -> Mapping[str, str]:
-        """Return the amount of stored data, as text for people."""
+        """Return human-readable statistics of the stored data by name, such as a key count."""
 
     def forget(self, origin: int) -> None:
-        """Release everything that the clients of member `origin` held open: it has restarted."""
+        """Release what the clients of the restarted member `origin` held, such as their WATCHes."""
 
     def digest(self) -> bytes:
         """Return a 32-byte digest that is the same for identical states, and for no others."""
@@ -97,7 +101,7 @@ class ChangeSource(Protocol):
 
 @runtime_checkable
 class MemoryReporter(Protocol):
-    """Optional interface for state machines with a quota: see `comitia.service.quota`."""
+    """Optional interface for state machines that report their memory use, to enforce a quota."""
 
     @property
     def footprint(self) -> int:
@@ -109,14 +113,18 @@ class MemoryReporter(Protocol):
 
 @runtime_checkable
 class Restorable(Protocol):
-    """Optional interface for state machines that issue numbers which clients remember."""
+    """Optional interface for state machines that need adjusting after a backup is restored.
+
+    They issue increasing numbers, such as fencing tokens or revisions, which must not repeat.
+    """
 
     def resume(self) -> None:
         """Prepare a state from a backup for a new cluster, so that no number is issued twice.
 
-        Clients may have seen numbers that are newer than the backup.  Only the time in the new
-        cluster's batches can tell how far numbers must jump: the same backup may have been restored
-        before, and the clock of the restoring computer may be wrong.
+        Clients may have seen fencing tokens or revisions that are newer than the backup, so these
+        counters must jump ahead.  The jump must be derived from the timestamps of the new cluster's
+        batches.  Nothing else is reliable: the same backup may have been restored before, and the
+        clock of the restoring computer may be wrong.
         """
 
 
@@ -131,9 +139,10 @@ class LeaseOwner(Protocol):
         """
 
     def expire(self, name: bytes, renewal: int) -> Command | None:
-        """Return the command that expires a lease unless it has a later renewal than `renewal`.
+        """Return the command that ends the lease `name`, whose time to live has run out.
 
-        Returns None if the lease already has a later renewal, or has ended.
+        `renewal` is the number of the renewal that timed out.  Returns None if the lease has been
+        renewed again since, or has ended.  The command has no effect if a renewal overtakes it.
         """
 
 

@@ -50,7 +50,7 @@ Settings = tuple[str, tuple[object, ...], tuple[int, str], int]
 
 
 class SnapshotHeader(msgspec.Struct, array_like=True):
-    """The first chunk of a snapshot."""
+    """The first chunk of a Redis snapshot: format, time, WATCH state, users and settings."""
 
     format: str
     time_ms: int
@@ -147,7 +147,11 @@ class Databases:
         lazy_free.free()
 
     def prepare_reads(self, now_ms: int) -> None:
-        """Prepare for reads: compute TTLs against `now_ms`, and use the local random generator."""
+        """Prepare the databases for read-only commands, which must not change replicated state.
+
+        These commands compute TTLs from `now_ms`, and draw from a random generator that is local to
+        this member.
+        """
         self.rng = self._read_rng
         for db in self._used.values():
             db.now_ms = max(now_ms, self.cluster.time_ms)
@@ -165,7 +169,10 @@ class Databases:
             self.scripts.libraries.unload()
 
     def _wake(self, sessions: Sequence[bytes]) -> None:
-        """Wake the clients that wait on these lock sessions: report a change of `session_key`."""
+        """Wake the clients that are blocked waiting for locks in these `sessions`.
+
+        Each of them blocks on a dummy key, its `session_key`; this reports that key as changed.
+        """
         for listener in self.listeners:
             for name in sessions:
                 listener.on_touch((0, session_key(name)))
@@ -220,14 +227,17 @@ class Databases:
         return self.events, users, self.limit, self.most_elements
 
     def snapshot(self) -> Iterator[bytes]:
-        """Return a snapshot of the current state as chunks; only one may be read at a time."""
+        """Return a snapshot of the current state, as an iterator of chunks.
+
+        Only one snapshot may be in progress at a time.
+        """
         rest = [self.scripts.snapshot(COUNT), self._coordination()]
         return _chained(self._head(), [*(db.snapshot() for db in self._used.values()), *rest])
 
     def _coordination(self) -> Iterator[bytes]:
-        """Return the snapshot chunks of the lock service; no chunks if it was never used.
+        """Return the snapshot chunks of the lock service, or no chunks if it was never used.
 
-        They are stored like the chunks of a database, under a reserved database number.
+        They have the format of a database's chunks, with a reserved database number.
         """
         if not self.coordination.used:
             return iter(())

@@ -73,6 +73,6 @@ def with_element_limit(command: Command) -> Function:
 
 
 def quota(db: Keyspace, args: Args) -> Reply:
-    """QUOTA elements: limit the elements of each value from now on; 0 means no limit."""
+    """QUOTA n: an internal command that limits each value to n elements; 0 means no limit."""
     db.databases.most_elements = integer(args[1])
     return OK

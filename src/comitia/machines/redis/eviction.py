@@ -31,7 +31,10 @@ GROUPS: Final = 256
 
 
 def limit(db: Keyspace, args: Args) -> Reply:
-    """LIMIT bytes policy: limit the stored data; 0 means no limit."""
+    """LIMIT bytes policy: an internal command that sets maxmemory and the eviction policy.
+
+    0 bytes means no limit.
+    """
     policy = text_of(args[2])
     if policy not in POLICIES:
         return Failure(f"ERR no policy: {policy}")
@@ -49,8 +52,10 @@ def used(db: Keyspace, args: Args) -> Reply:
 
 
 def weigh(db: Keyspace, args: Args) -> Reply:
-    """WEIGH group: measure one group of shards.  Returns the limit, the policy, the total number of
-    keys, and the bytes and the number of keys in the group.
+    """WEIGH group: an internal command that measures the memory of a part of the keyspace.
+
+    The keyspace's shards are divided into `GROUPS` groups, and `group` selects one.  The reply is
+    [maxmemory, eviction policy, number of all keys, bytes in the group, keys in the group].
     """
     first, databases = integer(args[1]) % GROUPS * SHARDS // GROUPS, db.databases
     group = range(first, first + SHARDS // GROUPS)
@@ -63,9 +68,11 @@ def weigh(db: Keyspace, args: Args) -> Reply:
 
 
 def victims(db: Keyspace, args: Args) -> Reply:
-    """VICTIMS count shard: return the commands that evict about `count` keys, by the policy.
+    """VICTIMS count shard: an internal command that picks about `count` keys to evict.
 
-    If the policy allows only keys with a deadline, the commands check that again when they run.
+    It follows the maxmemory policy, and samples from shard number `shard` on.  It changes nothing,
+    but returns the commands that would remove the keys.  Under a `volatile-*` policy, those
+    commands remove a key only if it still has an expiry time.
     """
     count, first, policy = max(integer(args[1]), 0), integer(args[2]), db.databases.limit[1]
     commands: list[list[bytes]] = []

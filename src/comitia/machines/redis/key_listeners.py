@@ -16,9 +16,9 @@ DatabaseKey = tuple[int, bytes]
 
 
 def session_key(session: bytes) -> bytes:
-    """Return the made-up key, in database 0, on which the client of a lock session blocks.
+    """Return the dummy key on which a client blocks while its `session` waits for a lock.
 
-    Reporting a change of this key to the listeners wakes the client.
+    The key is never stored.  Reporting it as changed, in database 0, wakes the client.
     """
     return b"comitia:session:" + session
 
@@ -27,7 +27,10 @@ class KeyListener(Protocol):
     """The interface of an object that is notified of every change to a key."""
 
     def on_touch(self, place: DatabaseKey) -> None:
-        """Called when the key at `place` is written, removed or given another deadline."""
+        """Called when a key is written, removed or given another expiry time.
+
+        `place` is the pair (database number, key).
+        """
 
     def on_replace(self, number: int, there: Callable[[bytes], bool]) -> None:
         """Called when database `number` is flushed or swapped.
@@ -50,7 +53,10 @@ class Publication(NamedTuple):
 
 
 class BatchEvents:
-    """A `KeyListener` that collects the keys which one batch changed, for blocked clients."""
+    """A `KeyListener` that collects the keys changed by a batch of commands.
+
+    They determine which blocked clients (as in BLPOP) to wake after the batch.
+    """
 
     __slots__ = ("filled", "missed", "replaced", "touched")
 
@@ -68,7 +74,7 @@ class BatchEvents:
         return bool(self.touched or self.replaced or self.missed)
 
     def on_touch(self, place: DatabaseKey) -> None:
-        """Record that the key `place` has changed."""
+        """Record a change of `place`, a (database number, key) pair."""
         self.touched[place] = None
 
     def on_replace(self, number: int, there: Callable[[bytes], bool]) -> None:
@@ -93,7 +99,7 @@ class ChangedKeys:
         return self.everything or bool(self.keys)
 
     def on_touch(self, place: DatabaseKey) -> None:
-        """Record that the current command has changed the key `place`."""
+        """Record that the current command has changed `place`, a (database number, key) pair."""
         changed = self.keys.setdefault(place[1], [])
         if self.by not in changed[-1:]:
             changed.append(self.by)

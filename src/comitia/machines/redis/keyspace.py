@@ -160,7 +160,10 @@ class Keyspace:
     # -- writing --
 
     def put(self, key: bytes, value: Value) -> None:
-        """Set `key` to `value` and clear its deadline; a container must not be shared elsewhere."""
+        """Set `key` to `value`, and clear its expiry time.
+
+        A mutable `value`, such as a list, is not copied, so the caller must not share it.
+        """
         index = crc32(key) & _MASK
         shard = self._shards[index]
         if self._frozen and self._frozen.get(index) is shard:
@@ -172,7 +175,7 @@ class Keyspace:
             self._touch(key)
 
     def put_all(self, entries: Iterable[Sequence[bytes]]) -> None:
-        """Like `put` for each of `entries`, which are commands of the form `SET key value`."""
+        """Execute a batch of `SET key value` commands; faster than calling `put` for each."""
         if self._listeners:
             for _, key, value in entries:
                 self.put(key, value)
@@ -197,7 +200,8 @@ class Keyspace:
 
         The extension calls `otherwise` for the commands that it cannot execute itself.
 
-        `extension/keys.h` reimplements the simple cases of `value`, `put` and `remove`.
+        It accesses the shards directly: `extension/keys.h` duplicates the simple cases of this
+        class's methods `value`, `put` and `remove`.
         """
         shards, deadlines, frozen = self._shards, self._deadlines, self._frozen
         return commands.execute(
@@ -226,7 +230,11 @@ class Keyspace:
         return value
 
     def wrote(self, key: bytes, value: Container) -> None:
-        """Finish changing a container from `writable`: store it, or remove the key if empty."""
+        """Store the container `value` at `key` after a change, and notify the key listeners.
+
+        If it is empty now, remove the key instead.  Call this after changing a result of
+        `writable`.
+        """
         if not value:
             self.remove(key)
             return
@@ -351,7 +359,10 @@ class Keyspace:
     # -- snapshots and digests
 
     def snapshot(self) -> Iterator[bytes]:
-        """Return a copy-on-write snapshot, about one chunk per shard; read only one at a time."""
+        """Return a copy-on-write snapshot of this database, in about one chunk per shard.
+
+        Only one snapshot may be in progress at a time.
+        """
         frozen = self._frozen = dict(enumerate(self._shards))
         return self._chunks(frozen, self._deadlines.copy())
 
@@ -368,7 +379,10 @@ class Keyspace:
             frozen.clear()  # an abandoned snapshot keeps no memory alive
 
     def restore(self, part: KeyChunk) -> None:
-        """Add the keys of one snapshot chunk; raises the errors of `snapshot_chunks.load_entry`."""
+        """Add the keys of one snapshot chunk, with their values and expiry times.
+
+        Raises LookupError for an unknown type of value; a damaged value may raise other errors.
+        """
         for key, held in part.values.items():
             snapshot_chunks.load_entry(self._shards[crc32(key) & _MASK], key, held)
         for key, deadline_ms in part.deadlines.items():
@@ -397,7 +411,10 @@ class Keyspace:
         return digest.digest()
 
     def _first_digest(self) -> bytes:
-        """Return the digest in the first release's format, to match its members and backups."""
+        """Return a hash of the keyspace, computed as Comitia's first release did.
+
+        So it can be compared with the digests of members and backups of that release.
+        """
         digest = blake2b(as_chunk(self.time_ms), digest_size=32)
         for index, shard in enumerate(self._shards):
             deadlines = self._deadlines.get(index, _NONE)

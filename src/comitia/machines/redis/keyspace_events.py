@@ -67,13 +67,13 @@ def flags_of(text: bytes) -> str:
 
 
 class EventSource(Protocol):
-    """The part of `Databases` that a notifier uses."""
+    """The interface through which a `KeyspaceNotifier` looks up keys and publishes messages."""
 
     def exists(self, place: DatabaseKey) -> bool:
-        """Return whether the key at `place` exists."""
+        """Return whether `place`, a (database number, key) pair, exists."""
 
     def has_deadline(self, place: DatabaseKey) -> bool:
-        """Return whether the key at `place` will expire."""
+        """Return whether `place`, a (database number, key) pair, has an expiry time."""
 
     def publish(self, channel: bytes, message: bytes) -> None:
         """Send a message to the subscribers on this member."""
@@ -89,18 +89,24 @@ class KeyspaceNotifier:
         self._noted: list[Event] = []
 
     def on_touch(self, place: DatabaseKey) -> None:
-        """Record that the current command has changed the key `place`."""
+        """Record that the current command has changed `place`, a (database number, key) pair."""
         self._touched.append(place)
 
     def on_replace(self, number: int, there: Callable[[bytes], bool]) -> None:
         """Do nothing: an emptied or swapped database causes no event."""
 
     def note(self, event: str, place: DatabaseKey) -> None:
-        """Queue an additional event of a stream, to be published after the command's own events."""
+        """Queue an extra keyspace event for a stream key, such as `xgroup-createconsumer`.
+
+        It is published after the regular events of the current command.
+        """
         self._noted.append(("t", event, place))
 
     def expired(self) -> None:
-        """Publish `expired` for all keys touched so far; call it after removing expired keys."""
+        """Publish the event `expired` for each key that changed since the last published events.
+
+        Call this right after removing expired keys.
+        """
         touched, self._touched = self._touched, []
         for place in touched:
             self._publish("x", "expired", place)
@@ -163,7 +169,10 @@ class KeyspaceNotifier:
                         yield from self._with_end(kind, event, place)
 
     def _with_end(self, kind: str, event: str, place: DatabaseKey) -> Iterator[Event]:
-        """Yield the event of a key, and `del` if the command has removed the key."""
+        """Yield the keyspace event `event` for a key, then `del` if the key no longer exists.
+
+        If a STORE, string or generic command has removed the key, yield only `del`.
+        """
         there = self._databases.exists(place)
         if there or not (event.endswith("store") or kind in "$g"):
             yield kind, event, place

@@ -1,8 +1,8 @@
-"""Builds a large value step by step, with commands that are each short enough for the log.
+"""Stores a value that is too large for one log entry, by building it in several steps.
 
-The value grows under a temporary key, which expires if no more steps follow, and is renamed to its
-final key when it is complete.  So no client sees a partial value.  A client that does not know
-whether a step was executed begins again under a new temporary key, and so adds no element twice.
+The value grows under a temporary key, and is renamed to its final key when it is complete, so no
+client sees a partial value.  An abandoned temporary key expires.  If the outcome of a step is
+unknown, the client starts over with a new temporary key: a retry could add elements twice.
 """
 
 from __future__ import annotations
@@ -27,7 +27,10 @@ Command = Sequence[bytes]
 
 
 def steps(name: bytes, value: Container) -> Iterator[list[Command]]:
-    """Yield the steps that build `value` under `name`, each to be executed as a transaction."""
+    """Yield lists of commands that build the large `value` at the temporary key `name`.
+
+    The caller executes each list as one transaction.
+    """
     for commands in _portions(_commands(name, value)):
         yield [*commands, [b"PEXPIRE", name, b"%d" % ABANDONED_MS]]
 
@@ -35,8 +38,8 @@ def steps(name: bytes, value: Container) -> Iterator[list[Command]]:
 def count_command(name: bytes, value: Container) -> Command:
     """Return the command, such as LLEN, that counts the elements at the temporary key `name`.
 
-    Send it before the last step, to check that the value is complete: with `maxmemory`, the
-    temporary key may have been evicted.
+    Send it before the key gets its final name, to check that all of `value` has arrived:
+    `maxmemory` may have evicted the temporary key halfway.
     """
     return [_COUNTS[value.kind], name]
 
@@ -47,10 +50,10 @@ _COUNTS = {"list": b"LLEN", "set": b"SCARD", "hash": b"HLEN", "zset": b"ZCARD", 
 def last_step(
     name: bytes, key: bytes, ends_ms: int | None, replace: bool, after: bool = False
 ) -> list[Command]:
-    """Return the final step, which renames the value built under `name` to `key`.
+    """Return the commands that rename a fully built value from the temporary key `name` to `key`.
 
-    The key expires at `ends_ms`, or that many ms from now if `after`.  Without `replace`, an
-    existing key is kept, and the step's second reply is 0.
+    The key expires at the time `ends_ms`; with `after`, `ends_ms` is a time to live instead.
+    Without `replace`, an existing `key` is kept, and the second command (RENAMENX) replies 0.
     """
     lives = [b"PERSIST", name]
     if ends_ms is not None:
@@ -89,7 +92,10 @@ def _commands(name: bytes, value: Container) -> Iterator[Command]:
 
 
 def _added(head: Command, elements: Iterable[Command]) -> Iterator[Command]:
-    """Yield commands that begin with `head` and add `elements`, about `STEP` / 2 bytes in each."""
+    """Split the insertion of `elements` into several commands, and yield them.
+
+    Each command is `head`, such as `RPUSH key`, followed by about `STEP` / 2 bytes of elements.
+    """
     command, size = [*head], 0
     for element in elements:
         length = sum(map(len, element)) + 5 * len(element)

@@ -22,7 +22,10 @@ def free_later(parts: list[Any]) -> None:
 
 
 class LazilyFreed:
-    """A base class for containers that free their chunks (`_rows`) gradually once deleted."""
+    """A base class for containers whose memory is freed gradually after their deletion.
+
+    Its finalizer puts the container's chunks of elements (`_rows`) into the lazy-free queue.
+    """
 
     __slots__ = ()
     _rows: list[Any]

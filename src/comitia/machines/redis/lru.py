@@ -5,8 +5,8 @@ from time to time it appends a USED command with the keys read to the log.  So t
 the keys that clients no longer use.  Evictions go through the log, too, so the trackers need not be
 equal on all members, nor be part of snapshots.
 
-The tracker keeps two sets of key hashes, a young and an old one; once the young set is full, it
-replaces the old set.
+The tracker keeps two generations of key hashes.  A used key enters the young one; when that is
+full, it becomes the old one, and the previous old one is dropped.
 """
 
 from __future__ import annotations
@@ -37,13 +37,13 @@ class LruTracker:
         """The size at which the younger set replaces the older."""
 
     def on_touch(self, place: DatabaseKey) -> None:
-        """Mark the key `place` as recently used."""
+        """Mark `place`, a (database number, key) pair, as recently used."""
         self._young.add(hash(place))
         if len(self._young) > self.most:
             self._old, self._young = self._young, set()
 
     def on_replace(self, number: int, there: Callable[[bytes], bool]) -> None:
-        """Do nothing: the new keys are tracked as soon as they are used."""
+        """Ignore a flush or swap of a database: its new keys are tracked once they are used."""
 
     def read(self, places: Iterable[DatabaseKey]) -> None:
         """Note that a client of this member has read these keys."""
@@ -68,6 +68,9 @@ class LruTracker:
         return found
 
     def age(self, place: DatabaseKey) -> int:
-        """Return a key's age: 0 if it is in the young set, 1 in the old set, 2 in neither."""
+        """Return how recently a key was used: 0 (most recently), 1 (earlier) or 2 (long ago).
+
+        0 and 1 mean that the key is in the tracker's young or old generation; 2 means neither.
+        """
         fingerprint = hash(place)
         return 0 if fingerprint in self._young else 1 if fingerprint in self._old else 2

@@ -37,12 +37,20 @@ _name = itemgetter(0)
 
 
 def flush_interval(count: int) -> int:
-    """Return how many commands to execute between two flushes of replies, in a batch of `count`."""
+    """Return the number of commands after which their replies are passed on to the clients.
+
+    A batch of `count` commands sends its replies in several portions, so that the first clients
+    need not wait for the whole batch.
+    """
     return max(PIECE, count // PIECE)
 
 
 def _bounds(level: int) -> dict[bytes, tuple[Function, int, int]]:
-    """Return the commands of a feature level by name, as (function, min words, max words)."""
+    """Return the dispatch table of the commands that are available at feature `level`.
+
+    It maps each name to (function, minimum length, maximum length), where a command's length is the
+    number of its arguments plus one for its name.
+    """
     bounds = {}
     for name, command in DATA.quick().items():
         if command.level <= level:
@@ -68,9 +76,10 @@ class Redis:
     """The newest feature level of this version: see `comitia.machines.cluster_state`."""
 
     def __init__(self, level: int = 0, timed: bool = True) -> None:
-        """`level` is the initial feature level, which all members must support.
+        """Create an empty state at the feature `level`, which all members must support.
 
-        `timed` says whether a timer ends the expired sessions of `comitia.machines.locks`.
+        `timed` says whether the caller runs a timer that ends expired lock sessions.  If it is
+        false, such sessions cannot be opened.
         """
         self._timed = timed
         self._databases = Databases(level)
@@ -95,7 +104,10 @@ class Redis:
         return self._databases.cluster.level
 
     def store_cluster_state(self, state: ClusterState) -> None:
-        """Use the multiplexer's time and level: see `ClusterStateStore`."""
+        """Keep the time and the feature level in `state` from now on.
+
+        Their current values are copied into `state`, which other state machines share.
+        """
         state.restore(self._databases.cluster)
         self._databases.cluster = state
 
@@ -135,7 +147,7 @@ class Redis:
     def read(
         self, commands: Sequence[Sequence[bytes]], now_ms: int = 0, told: OnReplies | None = None
     ) -> list[Reply]:
-        """Execute `commands`, which only read."""
+        """Execute the read-only `commands`, and return their replies."""
         self._databases.prepare_reads(now_ms)
         self._databases.calls = self.calls if told is not None else None
         if self._databases.lru is not None:
@@ -143,7 +155,7 @@ class Redis:
         return self._run(commands, told)
 
     def _read_by(self, commands: Iterable[Sequence[bytes]]) -> Iterator[DatabaseKey]:
-        """Yield the keys that `commands` name without writing them."""
+        """Yield (database number, key) for the keys of those `commands` that are not writes."""
         for args in commands:
             db, rest = split_database(self._db, without_restrictions(args))
             if rest[0] == b"EXEC":
@@ -155,9 +167,10 @@ class Redis:
                     yield db.number, key
 
     def untold(self) -> list[Sequence[bytes]]:
-        """Return USED commands to append to the log, with the keys recently read on this member.
+        """Return commands that tell the other members which keys were recently read on this one.
 
-        They let LRU eviction on the other members take these reads into account.
+        Reads bypass the log, so the caller appends these `USED key ...` commands to it.  Then LRU
+        eviction on every member takes the reads into account.
         """
         lru = self._databases.lru
         found: dict[int, list[bytes]] = {}
@@ -192,14 +205,20 @@ class Redis:
         return replies
 
     def _choose_executor(self, commands: Sequence[Sequence[bytes]]) -> Execute:
-        """Choose how to execute `commands`: a run of plain SETs or GETs has a faster function."""
+        """Return the function with which to execute the batch `commands`.
+
+        That is a specialized, faster one if all are plain SETs, or all are GETs.
+        """
         words, function = BATCHED.get(commands[0][0], (0, None)) if commands else (0, None)
         if function is None or set(map(len, commands)) != {words}:
             return self._execute
         return self._execute if len(set(map(_name, commands))) > 1 else partial(function, self._db)
 
     def _run_singly(self, commands: Sequence[Sequence[bytes]]) -> list[Reply]:
-        """Execute commands one by one, so that listeners learn the changes of each."""
+        """Execute `commands` one at a time, so that each key change is attributed to its command.
+
+        Keyspace notifications and client-side cache invalidation need that.
+        """
         changes, notifier = self._databases.changes, self._databases.notifier
         replies: list[Reply] = []
         for number, args in enumerate(commands):
@@ -227,7 +246,10 @@ class Redis:
         return replies
 
     def _execute_other(self, args: Sequence[bytes]) -> Reply:
-        """Execute a command that the fast lookup missed, such as one with a database prefix."""
+        """Execute a command whose first word is not in the dispatch table.
+
+        An example is a command that is prefixed with a database number.
+        """
         db, rest = split_database(self._db, args)
         found = _BOUNDS[self._databases.cluster.level].get(rest[0])
         if found is not None and found[1] <= len(rest) <= found[2]:
@@ -245,7 +267,7 @@ class Redis:
 
     @property
     def scripts(self) -> int:
-        """The number of scripts that clients may call by their hashes."""
+        """The number of cached Lua scripts, which EVALSHA can run."""
         return len(self._databases.scripts)
 
     def facts(self) -> Mapping[str, str]:
@@ -264,15 +286,22 @@ class Redis:
         return self._databases.coordination
 
     def renewed(self) -> Sequence[tuple[bytes, int, int]]:
-        """Return each session that began or was renewed since the last call."""
+        """Return the lock sessions that were opened or renewed since the last call.
+
+        Each is a tuple (name, renewal number, time to live in ms).
+        """
         return self._databases.coordination.renewed()
 
     def renews(self, command: Sequence[bytes]) -> bool:
-        """Return whether `command` only keeps a session alive: see `RenewalClassifier`."""
+        """Return whether `command` only renews a lock session; such commands get priority."""
         return tuple(command[:2]) == (b"COORDINATION.DO", b"RENEW")
 
     def expire(self, name: bytes, renewal: int) -> Sequence[bytes] | None:
-        """Return the command that ends a lock session, unless it was renewed after `renewal`."""
+        """Return the command that ends the lock session `name`, whose time to live has run out.
+
+        `renewal` is the number of the renewal that timed out.  Returns None if the session has been
+        renewed again since, or has ended.
+        """
         words = self._databases.coordination.expire(name, renewal)
         return words and [b"COORDINATION.DO", *words]
 
@@ -298,9 +327,9 @@ class Redis:
         self._databases.update_notifier()
 
     def track(self, warn: Callable[[ChangedKeys], None] | None) -> None:
-        """Register a callback for each batch's changed keys, called before the batch's replies.
+        """Register the callback `warn` for client-side cache invalidation; None removes it.
 
-        None removes it.
+        It receives the keys that each batch has changed, before the batch's replies are delivered.
         """
         databases, self._on_invalidation = self._databases, warn
         if databases.changes is not None:
@@ -314,7 +343,7 @@ class Redis:
     def is_heard(self) -> bool:
         """Whether a callback is registered for key changes, published messages or invalidations.
 
-        If so, each batch must be applied without delay.
+        If so, clients may be waiting for these, and the member must not postpone applying a batch.
         """
         return any(
             each is not None for each in (self._on_events, self._on_publish, self._on_invalidation)
@@ -367,7 +396,10 @@ class Redis:
     # -- snapshots and digests
 
     def resume(self) -> None:
-        """Prepare a state restored from a backup: see `Restorable`.  Keys stay as they are."""
+        """Prepare a state from a backup for a new cluster, so that no fencing token is reused.
+
+        Only the lock service is affected; the keys stay as they are.
+        """
         self._databases.coordination.resume()
 
     def digest(self) -> bytes:
@@ -375,7 +407,10 @@ class Redis:
         return self._databases.digest()
 
     def snapshot(self) -> Iterator[bytes]:
-        """Return a snapshot as chunks, between which `apply` may run; only one at a time."""
+        """Return a snapshot of the current state, as an iterator of chunks.
+
+        `apply` may run while it is being read.  Only one snapshot may be in progress at a time.
+        """
         return self._databases.snapshot()
 
     def restore(self, chunks: Iterable[bytes]) -> None:

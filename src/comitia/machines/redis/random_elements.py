@@ -18,7 +18,10 @@ _OUT_OF_RANGE = Failure(
 
 
 def parse_count(args: Sequence[bytes], extra: bytes = b"") -> tuple[int, bool]:
-    """Parse `count [extra]`; return the count, and whether the option `extra` is present."""
+    """Parse a count and an optional keyword `extra`, as in `count [WITHVALUES]`.
+
+    Return the count, and whether the keyword is present.
+    """
     count = integer(args[0])
     if count < -INT64_MAX:
         raise CommandError(_OUT_OF_RANGE)

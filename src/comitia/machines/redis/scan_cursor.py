@@ -28,8 +28,10 @@ def cursor_of(data: bytes, level: int = 1) -> int:
 
 
 def options(args: Sequence[bytes], *, keys: bool = False) -> tuple[Matches | None, int, str | None]:
-    """Parse the options; return the MATCH predicate (None for all), COUNT, and TYPE, which is
-    accepted only if `keys` is set.
+    """Parse the options of a SCAN command; return (MATCH predicate, COUNT, TYPE).
+
+    The predicate is None if everything matches.  TYPE is accepted only with `keys`, that is, for
+    SCAN itself and not for HSCAN, SSCAN or ZSCAN.
     """
     matches, count, kind = None, 10, None
     for option, value in zip(args[::2], (*args[1::2], None), strict=False):

@@ -36,7 +36,10 @@ decode = msgspec.msgpack.Decoder(KeyChunk).decode
 
 
 def encode_shard(values: Values, deadlines: Deadlines, number: int) -> Iterator[bytes]:
-    """Yield the encoded chunks of a shard: usually one, and none if it is empty."""
+    """Encode one shard of the database `number` as snapshot chunks, and yield them.
+
+    A shard usually fits into one chunk; an empty shard gives none.
+    """
     if not values:
         return
     if set(map(type, values.values())) == {bytes} and sum(map(len, values.values())) <= CHUNK:
@@ -70,10 +73,10 @@ def _encoded(part: dict[bytes, Any], deadlines: Deadlines, number: int) -> bytes
 
 
 def load_entry(values: Values, key: bytes, held: bytes | tuple[str, Any]) -> None:
-    """Add one entry of a chunk to a shard.
+    """Add one key from a snapshot chunk to `values`, the dict of its shard.
 
-    Raises LookupError for a kind that this version does not know, and the errors of
-    `Container.add`.
+    `held` is a string value, or a pair (type name, some elements) that extends a container such as
+    a hash.  Raises LookupError for an unknown type name, and the errors of `Container.add`.
     """
     if isinstance(held, bytes):
         values[key] = held

@@ -1,4 +1,4 @@
-"""The replicated part of MULTI, EXEC and WATCH, and the other internal commands of members.
+"""The replicated part of MULTI, EXEC and WATCH, and other commands that members send internally.
 
 A transaction is one command in the log, `EXEC client n arg ... n arg ...`, which the front end
 builds from a client's queued commands.  WATCH is a command in the log, too, `WATCH client key ...`,
@@ -82,7 +82,7 @@ def delete_users(db: Keyspace, args: Args) -> Reply:
 
 
 def as_user(db: Keyspace, args: Args) -> Reply:
-    """AS name command ...: run a script with the rights of this user."""
+    """AS name command ...: an internal prefix that runs a script under the ACL of user `name`."""
     databases = db.databases
     databases.caller = databases.users.get(args[1]) or AclUser(args[1])
     try:
@@ -92,7 +92,10 @@ def as_user(db: Keyspace, args: Args) -> Reply:
 
 
 def run_without_memory(db: Keyspace, args: Args) -> Reply:
-    """TIGHT command ...: run a script while maxmemory is reached, so that it cannot add data."""
+    """TIGHT command ...: an internal prefix for a script that runs while maxmemory is reached.
+
+    The script may not begin its writes with a command that could use more memory.
+    """
     db.databases.memory_full = True
     try:
         return _run_restricted(db, args[1:])
@@ -101,22 +104,29 @@ def run_without_memory(db: Keyspace, args: Args) -> Reply:
 
 
 def _run_restricted(db: Keyspace, args: Args) -> Reply:
-    """Execute a command, which may be a script with the prefix TIGHT or AS."""
+    """Execute a command, obeying the internal prefixes that may restrict a script.
+
+    These are `TIGHT` (maxmemory is reached) and `AS name` (apply this user's ACL).
+    """
     if args[0] == b"TIGHT":
         return run_without_memory(db, args)
     return as_user(db, args) if args[0] == b"AS" else run(db, args)
 
 
 def without_restrictions(command: Args) -> Args:
-    """Return `command` without the prefixes TIGHT and `AS name` that may precede a script."""
+    """Return `command` without the internal prefixes that restrict a script.
+
+    These are `TIGHT` (maxmemory is reached) and `AS name` (apply this user's ACL).
+    """
     if command[0] == b"TIGHT" and len(command) > 1:
         command = command[1:]
     return command[2:] if command[0] == b"AS" and len(command) > 2 else command
 
 
 def level(db: Keyspace, args: Args) -> Reply:
-    """LEVEL n: every member has reported that it knows the features up to n, so
-    they may be used.
+    """LEVEL n: an internal command that raises the cluster's feature level to n.
+
+    It is logged once every member has reported that it supports that level.
     """
     db.databases.raise_to(integer(args[1]))
     return OK
@@ -130,10 +140,11 @@ def notify(db: Keyspace, args: Args) -> Reply:
 
 
 def await_(db: Keyspace, args: Args) -> Reply:
-    """AWAIT blocked command ...: check whether a blocking command could be served now.
+    """AWAIT blocked command ...: an internal query whether a blocking command could succeed now.
 
-    `blocked` is 1 if the client is already waiting.  Returns how many clients with this command
-    could be served, followed by the command with which to retry.
+    `command` is one such as BLPOP, and `blocked` is 1 if its client is already waiting.  The reply
+    is a list: first the number of such clients that could be served, then the words of the command
+    to retry, with arguments such as XREAD's `$` resolved.
     """
     command = DATA.find(args[2:])
     if isinstance(command, Failure) or command.waits is None:
@@ -184,7 +195,10 @@ def encode_exec(client: bytes, queued: Iterable[Args]) -> list[bytes]:
 
 
 def decode_exec(args: Args) -> list[Args] | None:
-    """Decode the queued commands from an EXEC command; None if it is malformed."""
+    """Split the log command `EXEC client count arg ...` into the transaction's commands.
+
+    Returns None if it is malformed.
+    """
     queued: list[Args] = []
     position = 2
     while position < len(args):

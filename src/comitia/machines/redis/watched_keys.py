@@ -24,7 +24,7 @@ class WatchedKeys:
         self._touched: set[Watcher] = set()
 
     def watch(self, watcher: Watcher, places: Iterable[DatabaseKey]) -> None:
-        """Add `places` to the keys that `watcher` watches."""
+        """Let the client `watcher` also watch `places`, which are (database number, key) pairs."""
         mine = self._places.setdefault(watcher, [])
         for place in places:
             if place not in mine:
@@ -34,17 +34,21 @@ class WatchedKeys:
             self._listeners.append(self)
 
     def on_touch(self, place: DatabaseKey) -> None:
-        """Mark the clients that watch `place`, so that their next EXEC fails."""
+        """Make the next EXEC fail for clients that watch `place`, a (database number, key) pair."""
         self._touched.update(self._watchers.get(place, ()))
 
     def on_replace(self, number: int, there: Callable[[bytes], bool]) -> None:
-        """Mark the watchers of keys that a flush or swap of database `number` has affected."""
+        """Make the next EXEC fail for clients that watch a key of a flushed or swapped database.
+
+        This affects only keys of database `number` for which `there(key)` is true: those that exist
+        before or after the change.
+        """
         for place in self._watchers:
             if place[0] == number and there(place[1]):
                 self.on_touch(place)
 
     def places_of(self, watcher: Watcher) -> list[DatabaseKey]:
-        """Return the keys that `watcher` watches."""
+        """Return the (database number, key) pairs that the client `watcher` watches."""
         return self._places.get(watcher, [])
 
     def unwatch(self, watcher: Watcher) -> bool:
@@ -60,7 +64,7 @@ class WatchedKeys:
         return clean
 
     def forget(self, origin: int) -> None:
-        """Drop the watches of all clients of `origin`, whose process has ended."""
+        """Drop the watches of all clients of the member `origin`, whose process has ended."""
         for watcher in [watcher for watcher in self._places if watcher[0] == origin]:
             self.unwatch(watcher)
 
@@ -76,7 +80,7 @@ class WatchedKeys:
         ]
 
     def restore(self, rows: Iterable[WatchRecord]) -> None:
-        """Add the watches that `rows` returned."""
+        """Add the watches from a snapshot, in the format of the method `rows`."""
         for origin, client, touched, keys in rows:
             places = [(0, key) if isinstance(key, bytes) else key for key in keys]
             self.watch((origin, client), places)

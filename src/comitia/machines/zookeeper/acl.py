@@ -66,7 +66,10 @@ def _read_grants(data: bytes, at: int) -> tuple[list[Grant], int]:
 
 
 def read_acl(data: bytes, at: int) -> tuple[bytes, int]:
-    """Return the encoded ACL at offset `at` (`OPEN` for the open one), and the next offset."""
+    """Read the ACL at offset `at`; return it, still encoded, and the offset after it.
+
+    The ACL that allows everybody everything is abbreviated to the constant `OPEN`.
+    """
     if data.startswith(_OPEN, at):
         return OPEN, at + len(_OPEN)
     end = _read_grants(data, at)[1]
@@ -111,15 +114,19 @@ def _creators(client: bytes) -> list[Identity]:
 
 
 def _has_default(scheme: bytes, name: bytes) -> bool:
-    """Return whether an ACL entry is a `digest` identity of the cluster's user `default`.
+    """Return whether an ACL entry names the user `default` in the scheme `digest`.
 
-    Feature level 2 stored such entries in ACLs.
+    Such entries exist in old ACLs: at feature level 2, expanding `auth` added them.
     """
     return scheme == b"digest" and name.startswith(DEFAULT + b":")
 
 
 def resolve(acl: bytes, client: bytes, upgraded: bool) -> bytes:
-    """Validate `acl` and expand its `auth` entries for `client`.  Raises KeeperError."""
+    """Validate the encoded `acl` of a request, and return the ACL to store.
+
+    Entries of the scheme `auth` are replaced by the identities of `client`.  `sasl` entries are
+    valid only if the cluster is `upgraded` to feature level 3.  Raises KeeperError.
+    """
     if len(acl) > MAX_ACL:
         raise KeeperError(INVALID_ACL)
     return _resolve(acl, client, upgraded) if acl else OPEN

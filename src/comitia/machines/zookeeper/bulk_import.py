@@ -90,9 +90,10 @@ _decode: Final = msgspec.msgpack.Decoder(Annotated[list[Znode], msgspec.Meta(max
 
 
 def counter_of(cversion: int, children: int) -> int:
-    """Return the low 31 bits of a node's counter for sequential children, derived from its Stat.
+    """Return how many children a node has ever had, which numbers its sequential children.
 
-    The counter counts only the creations of children, while `cversion` also counts deletions.
+    `cversion` counts creations plus deletions, and `children` is creations minus deletions, so the
+    result is half their sum.  Only its low 31 bits can be derived.
     """
     return (cversion + children & 0xFFFF_FFFF) >> 1
 
@@ -162,9 +163,10 @@ def _store(tree: DataTree, node: Znode) -> None:
 
 
 def _adopt(tree: DataTree, path: bytes) -> None:
-    """Update the Stat of the parent of `path` for an imported child.  Raises KeeperError.
+    """Count the newly imported node `path` as a child in its parent's Stat.
 
-    The parent's imported sequence counter and pzxid already reflect this child.
+    Unlike a normal create, this leaves the parent's pzxid alone, and normally its sequence counter
+    too: their imported values already include the child.  Raises KeeperError.
     """
     above, slash, name = path.rpartition(b"/")
     if not slash or above == b"/" or not is_name(name):

@@ -1,9 +1,9 @@
 """The reply cache of feature level 2, kept to replay old logs and to run beside old members.
 
-At that level a session kept its latest writes.  A member could mark a write after a reconnection as
-a possible retry, and the state machine then returned the stored reply and executed nothing.  That
-loses a write if the client really meant to send the same request twice, so members no longer mark
-writes.  The state machine must still execute marked writes as before, until the command UPGRADE
+At that level each session cached the replies to its latest writes.  After a reconnection, a member
+could flag a write as a possible retry; if it matched a cached one, the state machine returned that
+reply and executed nothing.  That loses a write if the client meant to send the same request twice,
+so members no longer set the flag.  The state machine must still honor it, until the command UPGRADE
 removes the cache.
 """
 
@@ -44,7 +44,7 @@ class StoredReply(msgspec.Struct, array_like=True, frozen=True, gc=False):
     changes: Sequence[Change]
 
     def is_current(self, tree: DataTree) -> bool:
-        """Return whether the nodes are still as this write left them."""
+        """Return whether the znodes that this cached write changed are still as it left them."""
         last = {each[2]: each for each in self.changes if each[1] != CHILDREN_CHANGED}
         for _, kind, path, acl in last.values():
             if (node := tree.get(path)) is None:
@@ -69,9 +69,10 @@ def _fingerprint(request: bytes) -> bytes:
 
 
 def reopen(session: SessionRecord, seen: int) -> None:
-    """On a reconnection, let the writes after the zxid `seen` be answered from the reply cache.
+    """Set which cached replies a session may reuse after its client has reconnected.
 
-    If `seen` is 0, no write is answered from the cache.
+    `seen` is the last zxid that the client saw.  The replies to later writes may have been lost, so
+    retries of those writes are answered from the cache.  If `seen` is 0, none are.
     """
     writes = session.writes
     session.seen = seen if writes and 0 < seen < _decode(writes[-1]).zxid else 0
@@ -85,7 +86,7 @@ def remember(
     reply: bytes,
     changes: list[Change],
 ) -> None:
-    """Add a write to the session's cache, and evict the oldest ones beyond `KEPT` bytes."""
+    """Cache a write and its reply in `session`; evict the oldest beyond `KEPT` bytes in total."""
     write = _encode((zxid, word, _fingerprint(request), reply, changes))
     if len(write) <= KEPT:
         session.writes.append(write)

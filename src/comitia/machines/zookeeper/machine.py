@@ -149,7 +149,10 @@ class ZooKeeper:
         return replies
 
     def _execute(self, command: Command) -> tuple[bytes, bool]:
-        """Execute `command`; return its reply, and whether that must be delivered at once."""
+        """Execute `command`; return (its encoded reply, prompt).
+
+        If prompt is true, the reply must be delivered before the next command is executed.
+        """
         tree, prompt = self.tree, True
         try:
             if command[0] not in WRITES:
@@ -185,7 +188,10 @@ class ZooKeeper:
             self.tree.remove(path)
 
     def _remove_orphans(self) -> None:
-        """Delete up to `REMOVALS` ephemeral nodes that one ended session has left behind."""
+        """Delete the next portion of the ephemeral nodes of a session that has ended.
+
+        At most `REMOVALS` nodes are deleted per call, and all belong to the same session.
+        """
         owned = self.tree.ephemerals
         self.ending = {name: paths for name, paths in self.ending.items() if name in owned}
         if not self.ending:
@@ -198,16 +204,16 @@ class ZooKeeper:
             self.tree.remove(path)
 
     def has_orphans(self, name: bytes) -> bool:
-        """Return whether a session has ended, but still has ephemeral nodes."""
+        """Return whether the session `name` has ended, but still has ephemeral nodes to delete."""
         return name in self.ending and name in self.tree.ephemerals
 
     # -- writes --
 
     def _session(self, name: bytes, attachment: int, serial: int) -> SessionRecord:
-        """Return the session `name` for a write, and count that write.
+        """Return the session `name` for a write request, and advance its expected serial number.
 
-        Raises KeeperError if the session has expired, has moved to another connection than
-        `attachment`, or expects another `serial` number.
+        Raises KeeperError if the session has expired, if it has moved away from the connection that
+        `attachment` identifies, or if the write's `serial` number is out of order.
         """
         session = self.sessions.get(name)
         if session is None:
@@ -309,8 +315,8 @@ class ZooKeeper:
     def _end(self, name: bytes) -> None:
         """End a session, and delete its ephemeral nodes.
 
-        They are all deleted at one zxid; if there are too many for that, later batches delete them
-        gradually.
+        Normally they are deleted atomically, with one zxid.  From feature level 3 on, more than
+        `MAX_ATOMIC_DELETES` nodes are instead deleted gradually, by later batches.
         """
         del self.sessions[name]
         self.tree.changes.append((self._next_zxid(), DETACHED, name, b""))
@@ -322,7 +328,10 @@ class ZooKeeper:
             self.tree.remove(path)
 
     def renewed(self) -> list[tuple[bytes, int, Millis]]:
-        """Return the sessions that began or were renewed since the last call."""
+        """Return the sessions that were opened or renewed since the last call.
+
+        Each is a tuple (name, renewal number, timeout in ms).
+        """
         names: Iterable[bytes] = self.sessions if self._renewed is None else self._renewed
         self._renewed = {}
         found = ((name, self.sessions.get(name)) for name in names)
@@ -333,7 +342,11 @@ class ZooKeeper:
         return command[0] in (b"ALIVE", b"ATTACH", b"OPEN")
 
     def expire(self, name: bytes, renewal: int) -> Command | None:
-        """Return the command that ends a session, unless it was renewed again or has ended."""
+        """Return the EXPIRE command for the session `name`, which has timed out.
+
+        `renewal` is the number of the renewal that timed out.  Returns None if the session has been
+        renewed again since, or has ended.
+        """
         session = self.sessions.get(name)
         if session is None or session.renewal != renewal:
             return None
@@ -344,7 +357,10 @@ class ZooKeeper:
     def read(
         self, commands: Sequence[Command], now_ms: Millis = 0, told: OnReplies | None = None
     ) -> list[Reply]:
-        """Answer commands `READ operation path identities` with a zxid, an error and the reply."""
+        """Execute read commands, each of the form `READ operation path identities`.
+
+        Each reply consists of the current zxid, an error code, and the body of ZooKeeper's reply.
+        """
         replies: list[Reply] = []
         for _, operation, path, client in commands:
             try:
@@ -358,7 +374,10 @@ class ZooKeeper:
         return replies
 
     def follow(self, tell: Callable[[Sequence[Any] | None], None] | None) -> None:
-        """Call `tell` with each command's changes (`tree.Change`), before its reply."""
+        """Register the callback `tell` for the changes that commands make to the tree.
+
+        It receives each command's changes before that command's reply is delivered.
+        """
         self._on_changes = tell
 
     def due(self, now_ms: Millis) -> bool:
@@ -390,7 +409,10 @@ class ZooKeeper:
         return digest.digest()
 
     def snapshot(self) -> Iterator[bytes]:
-        """Return a snapshot as chunks, between which `apply` may run; read only one at a time."""
+        """Return a snapshot of the current state, as an iterator of chunks.
+
+        `apply` may run while it is being read.  Only one snapshot may be in progress at a time.
+        """
         return chain(self._chunks_of_sessions(), self.tree.snapshot())
 
     def _chunks_of_sessions(self) -> Iterator[bytes]:

@@ -1,7 +1,7 @@
 """The read requests: each returns its encoded reply, or raises KeeperError.
 
-A long read returns an unstarted generator instead.  Its first step copies what it needs of the
-tree, so the reply shows that moment however long the other steps take.
+A read with a large result returns a generator instead, which the caller runs in short time slices.
+The generator first copies what it needs of the tree, so later writes do not affect the reply.
 """
 
 from __future__ import annotations
@@ -78,7 +78,10 @@ def _many_children(
 
 
 def encoded(names: list[bytes]) -> SlicedWork[list[bytes]]:
-    """Encode `names` as a vector of strings, pausing after each page; return the bytes to join."""
+    """Encode `names` as a ZooKeeper vector of strings; return a list of parts to concatenate.
+
+    This generator yields after every `PAGE` names, so that other work can run.
+    """
     pages = [INT.pack(len(names))]
     for at in range(0, len(names), PAGE):
         pages.append(strings(names[at : at + PAGE])[INT.size :])
@@ -100,10 +103,10 @@ def _descendants(tree: DataTree, path: bytes, client: bytes) -> Answer:
 
 
 def _many_descendants(tree: DataTree, path: bytes) -> SlicedWork[bytes]:
-    """Count the descendants of `path`, pausing after each page; return the encoded count.
+    """Count the descendants of `path`, and return the count in its wire encoding.
 
-    As in ZooKeeper, the tree may change during the count: copying it first would take as long as
-    counting.
+    This generator yields after every `PAGE` nodes, so that other work can run.  The tree may change
+    during the count, as in ZooKeeper: copying it first would take as long as counting.
     """
     count, paths = 0, tree.below(path, changing=True)
     while more := len([*islice(paths, PAGE)]):

@@ -1,11 +1,11 @@
 """The nodes of the tree, and the rules for creating, changing and deleting them.
 
-Most nodes are stored as nothing but the reply to getData: the length of the data, the data, and the
-Stat.  A read copies these bytes, and the garbage collector has no object to examine.  A node that
-never changed is stored in a *short form*, because its whole Stat follows from its zxid.  Each node
-is stored under its name in its parent's *directory*, a dict, so it needs no path of its own and no
-entry in a list of children.  The index of ephemeral nodes and the expiry times of containers are
-derived from the nodes, so snapshots leave them out.
+Most nodes are stored as one `bytes` object, the ready-made reply to getData: the length of the
+data, the data, and the Stat.  That makes reads cheap, and gives the garbage collector nothing to
+examine.  A node that never changed has a *short form*, only its zxid and data, because its whole
+Stat follows from that zxid.  Each node is stored under its name in its parent's *directory*, a
+dict, so it needs no path of its own and no entry in a list of children.  The index of ephemeral
+nodes and the expiry times of containers are derived from the nodes, so snapshots leave them out.
 
 Each operation makes its checks in ZooKeeper's order, so that a request with two faults gets the
 same error.
@@ -93,10 +93,10 @@ _NAME: Final = re.compile("[^/\0-\x1f\x7f-\x9f\ud800-\uf8ff\ufff0-\U0010ffff]+")
 
 
 class ExtendedNode(msgspec.Struct, array_like=True, frozen=True, gc=False):
-    """A znode that is stored as an object, because plain bytes do not suffice.
+    """A znode that is stored as an object; simple znodes are stored as just their bytes.
 
-    That is a node with an ACL, a container or TTL node, or one with a wrapped sequence counter or
-    long data.
+    This form is for nodes with a restrictive ACL, container and TTL nodes, nodes with long data,
+    and nodes whose sequence counter has overflowed.
     """
 
     data: bytes
@@ -124,7 +124,10 @@ _decode = msgspec.msgpack.Decoder(list[tuple[bytes, Directory]]).decode
 def node_of(
     data: bytes, stat: bytes, acl: bytes = OPEN, life: int = 0, negative: bool = False
 ) -> Node:
-    """Build a node: plain bytes if possible, otherwise an `ExtendedNode`."""
+    """Return a znode in its stored form: the bytes `data + stat`, or an `ExtendedNode`.
+
+    The latter is used if `data` is long, or any of the other fields differs from its default.
+    """
     if acl or life or negative or len(data) > MAX_INLINE_DATA:
         return ExtendedNode(data, stat, acl, life, negative)
     return data + stat
@@ -164,7 +167,10 @@ def is_path(path: bytes) -> bool:
 
 
 def _expand(short: bytes, time_bits: int) -> bytes:
-    """Expand a node in the short form into its data and full Stat."""
+    """Convert a node from its short form (zxid and data) to its data followed by a full Stat.
+
+    Only nodes that never changed have the short form: their whole Stat follows from the zxid.
+    """
     zxid, size = short[1:9], len(short) - 9
     time_ms = LONG.unpack(zxid)[0] >> time_bits
     return (
@@ -178,7 +184,11 @@ def _check_version(wanted: int, version: int) -> None:
 
 
 class DataTree:
-    """All znodes.  The state machine sets `zxid`, `time_ms` and `client` before each write."""
+    """The tree of all znodes.
+
+    Before each write, the state machine sets the attributes `zxid`, `time_ms` and `client` to that
+    write's transaction ID, its time, and the identities of its client.
+    """
 
     def __init__(self) -> None:
         self.zxid = self.time_ms = 0
@@ -404,7 +414,10 @@ class DataTree:
     # -- atomic multi
 
     def begin(self) -> int:
-        """Start an undo log; return the current length of `changes`, which `roll_back` takes."""
+        """Begin a transaction: record all following changes in an undo log.
+
+        Return the marker to pass to `roll_back`, which is the current length of `changes`.
+        """
         self._undo = []
         return len(self.changes)
 
@@ -413,7 +426,7 @@ class DataTree:
         self._undo = None
 
     def roll_back(self, mark: int) -> None:
-        """Undo the changes since `begin`."""
+        """Undo the changes since the call of `begin` that returned `mark`."""
         undo, self._undo = self._undo or [], None
         for above, name, node in reversed(undo):
             self._put(b"%b/%b" % (above, name), node)
@@ -422,9 +435,10 @@ class DataTree:
     # -- storage, and the indexes derived from the nodes
 
     def _writable(self, above: bytes, name: bytes) -> Directory:
-        """Return the dict of the children of the path `above`, ready for a change of child `name`.
+        """Return the dict of the children of the node at `above`, so that child `name` can be set.
 
-        The dict is copied if a snapshot shares it, and the old child is saved in the undo log.
+        If a snapshot shares the dict, it is copied first (copy-on-write).  During a transaction,
+        the child's old value is saved in the undo log.
         """
         directory = self._directories.get(above)
         if directory is None:
@@ -436,7 +450,7 @@ class DataTree:
         return directory
 
     def _put(self, path: bytes, node: Node | None) -> None:
-        """Store `node`, which may be in the short form; None deletes the entry."""
+        """Store `node` at `path`, or delete that node if it is None; update sizes and indexes."""
         above, _, name = path.rpartition(b"/")
         directory = self._writable(above, name)
         old = directory.get(name)
@@ -455,10 +469,10 @@ class DataTree:
             self._account(path, old, -1, node is None)
 
     def _account(self, path: bytes, node: Node, more: int, permanent: bool) -> None:
-        """Add a node to the tree's size and node count (`more` is 1), or subtract it (-1).
+        """Update the tree's size and node count for an added (`more` is 1) or removed (-1) node.
 
-        `permanent` is true for a creation or deletion, which also updates `ephemerals`, and false
-        for a replacement.
+        With `permanent`, the node is being created or deleted, and the index of ephemeral nodes is
+        updated too.  Without it, one version of the node is only being replaced by another.
         """
         if not isinstance(node, bytes):
             size, owner = len(node.data) - 4, node.stat[44:52]
@@ -502,11 +516,14 @@ class DataTree:
     # -- snapshots --
 
     def chunks(self) -> Iterator[bytes]:
-        """Yield the nodes in chunks; the tree must not change meanwhile."""
+        """Yield all nodes, encoded as snapshot chunks; the tree must not change meanwhile."""
         return _chunks(self._directories.items())
 
     def snapshot(self) -> Iterator[bytes]:
-        """Return a copy-on-write snapshot of the nodes as chunks; read only one at a time."""
+        """Return a copy-on-write snapshot of all nodes, as an iterator of chunks.
+
+        Only one snapshot may be in progress at a time.
+        """
         self._frozen = self._directories.copy()
         return _chunks(_draining(self._frozen))
 

@@ -92,7 +92,10 @@ FAULTS: Final = (KeeperError, struct.error)
 
 
 def code_of(fault: Exception) -> int:
-    """Return ZooKeeper's error code for one of the exceptions in `FAULTS`."""
+    """Return the ZooKeeper error code for `fault`, an exception that a request has raised.
+
+    A KeeperError carries its own code; anything else means that the request was malformed.
+    """
     return fault.code if isinstance(fault, KeeperError) else MALFORMED
 
 
@@ -111,9 +114,10 @@ def read_string(data: bytes, at: int) -> tuple[bytes, int]:
 def read_path_and_data(data: bytes, at: int) -> tuple[bytes, bytes, int]:
     """Read a path and a data buffer at offset `at`; return both, and the next offset.
 
-    Another field must follow, because this does not check that the buffer is complete.
-
     The buffer keeps its length prefix, which distinguishes a null buffer from an empty one.
+
+    A truncated buffer is not detected here.  The caller must read another field at the returned
+    offset, which fails if that offset lies beyond the end of `data`.
     """
     size: int = _unpack(data, at)[0]
     at += 4

@@ -139,7 +139,10 @@ def _multi(tree: DataTree, session: bytes, fields: Fields) -> bytes:
 
 
 def failed_multi(steps: int, place: int, code: int) -> bytes:
-    """Return the reply to a multi of `steps` steps, of which that at index `place` has failed."""
+    """Return the encoded reply to a multi in which one operation has failed.
+
+    The multi has `steps` operations, and the one at index `place` failed with the error `code`.
+    """
     after = failed_step(NOT_RUN) * (steps - place - 1)
     return failed_step(0) * place + failed_step(code) + after + NO_MORE_STEPS
 

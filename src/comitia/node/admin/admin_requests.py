@@ -57,11 +57,11 @@ class AdminOperations:
         learners: frozenset[NodeId],
         newcomers: Mapping[NodeId, Address | None],
     ) -> None:
-        """Connect to all `newcomers`, check that a quorum would remain, and then change the
-        members.
+        """Change the membership to `voters` and `learners`, after safety checks.
 
-        Raises OperationRefused, in which case nothing was changed.  If cancelled, the outcome is
-        unknown.
+        This first connects to `newcomers`, the nodes to be added, and checks that a quorum of the
+        new voters is reachable.  Raises OperationRefused, in which case nothing was changed.  If
+        cancelled, the outcome is unknown.
         """
         book = self._host.links.book
         if self._host.links.keyring is not None:
@@ -102,10 +102,10 @@ class AdminOperations:
     async def _reach(
         self, newcomers: Mapping[NodeId, Address | None], before: Mapping[NodeId, AddressEntry]
     ) -> None:
-        """Connect to the future members `newcomers`, at their new addresses if these are given.
+        """Wait until this node is connected to all `newcomers`, the nodes about to be added.
 
-        Raises OperationRefused if one cannot be reached: it would count as failed as soon as it
-        joined.
+        A newcomer whose address is None is sought at its address in `before`.  Raises
+        OperationRefused if one is unreachable: adding it would add a failed member.
         """
         links, book = self._host.links, self._host.links.book
         for id, address in newcomers.items():
@@ -135,10 +135,10 @@ class AdminOperations:
             await asyncio.sleep(POLL_S)
 
     async def _check_quorum(self, voters: Collection[NodeId]) -> None:
-        """Check that the running nodes among `voters` can decide without the others.
+        """Raise OperationRefused unless a quorum of the proposed `voters` is reachable.
 
-        Otherwise the cluster would stop with this change, and could not undo it.  Raises
-        OperationRefused.
+        Without such a quorum, the membership change would halt the cluster, which then could not
+        even undo the change.
         """
         links, lies = self._host.links, self._host.protocol.lies
         needed = len(voters) // 2 + 1

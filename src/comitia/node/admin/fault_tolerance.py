@@ -31,7 +31,7 @@ class MemberHealth(Record):
 
 
 def health(host: Host) -> MemberHealth:
-    """Return the health of all members, as far as `host` knows it."""
+    """Return which members are unhealthy, and how many more may fail, as `host` sees it."""
     voters, learners = host.view.voters, host.view.learners
     found = {id: trouble(host, id) for id in sorted({*voters, *learners})}
     troubles = {id: reason for id, reason in found.items() if reason is not None}
@@ -65,7 +65,7 @@ def trouble(host: Host, id: NodeId) -> str | None:
 
 
 def troubles_of(host: Host) -> Iterator[str]:
-    """Yield the reasons why the node of `host` itself is unhealthy."""
+    """Yield the local problems that make this node unhealthy, such as a full disk."""
     if host.failure.done():
         yield "the node has stopped"
     if (reason := outside(host)) is not None:
@@ -77,8 +77,9 @@ def troubles_of(host: Host) -> Iterator[str]:
 
 
 def full_disk(host: Host) -> NodeId | None:
-    """Return the id of this member or of its leader if a full disk there blocks writes;
-    else None.
+    """Return the id of the node whose full disk blocks writes, or None.
+
+    Only this member and its leader are considered.
     """
     if host.no_writes is not None:
         return host.id
@@ -132,7 +133,10 @@ def _troubles_of_peer(host: Host, id: NodeId) -> Iterator[str]:
 
 
 def cut(host: Host, one: NodeId, other: NodeId) -> bool:
-    """Return whether either of the two members is known to have no connection to the other."""
+    """Return whether the link between the members `one` and `other` is known to be down.
+
+    It is enough that one of the two reports no connection to the other.
+    """
     for id, peer in ((one, other), (other, one)):
         if id == host.id:
             linked: Collection[NodeId] | None = host.links.connected

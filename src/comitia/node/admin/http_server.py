@@ -62,7 +62,7 @@ class MembersChange(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
 
 
 class LeaderChange(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
-    """The body of `POST /leader`."""
+    """The body of `POST /leader`: the id of the member that is to become the leader."""
 
     to: int
 
@@ -74,19 +74,19 @@ class NodeIdChange(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
 
 
 class LogChange(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
-    """The body of `POST /log`."""
+    """The body of `POST /log`: the new log level."""
 
     level: Literal["debug", "info", "warning", "error"]
 
 
 class ProfileRequest(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
-    """The body of `POST /profile`."""
+    """The body of `POST /profile`: for how many seconds to sample the node's stacks."""
 
     seconds: Annotated[float, msgspec.Meta(gt=0, le=60)] = 5
 
 
 class ExcerptRequest(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
-    """The body of `POST /excerpts`."""
+    """The body of `POST /excerpts`: the prefix of the keys and locks to show."""
 
     prefix: str = ""
 
@@ -100,9 +100,10 @@ class AdminApi:
         doors: dict[str, str],
         admits: Callable[[str, str, str], bool] = lambda user, password, source: True,
     ) -> None:
-        """`admits(user, password, address)` decides who may make changes or read the data.
+        """Create the admin API of the node `host`.
 
-        `doors` has the addresses of the node's front ends, by name.
+        `doors` maps the name of each front end to its address.  The callback
+        `admits(user, password, address)` decides who may make changes or read the data.
         """
         self._admits = admits
         self._host, self._doors = host, doors
@@ -194,7 +195,7 @@ class AdminApi:
             self._profiling = False
 
     async def excerpts(self, request: Request) -> Response:
-        """Return some keys and locks of each service, from this member's copy."""
+        """Return a sample of each service's keys and locks, read from this member's local state."""
         if (refusal := self._refusal(request)) is not None:
             return refusal
         body = await read_body(request, BODY_BYTES)
@@ -211,10 +212,10 @@ class AdminApi:
         )
 
     async def digest(self, request: Request) -> Response:
-        """Return a digest of the state, which is equal on replicas that have applied the same
-        slots.
+        """Return a hash of this replica's state, for comparison with other replicas.
 
-        Concurrent requests share one computation, because it takes a processor and memory.
+        Replicas that have applied the same log entries have the same hash.  Computing it is
+        expensive, so concurrent requests share one computation.
         """
         if (refusal := self._stranger(request)) is not None:
             return refusal
@@ -256,8 +257,9 @@ class AdminApi:
         return await self._operation(request, act)
 
     async def number(self, request: Request) -> Response:
-        """Assign a new node id to this node, which its peers refuse because it has lost
-        its disk.
+        """Handle `POST /number`: give this node a new id.
+
+        A node that has lost its disk needs one, because its peers refuse it under its old id.
         """
 
         async def act(body: bytes) -> None:
@@ -292,7 +294,7 @@ class AdminApi:
         return self._stranger(request) or reject_cross_site(request)
 
     def _stranger(self, request: Request) -> Response | None:
-        """Return an error response unless the request's user may operate the cluster."""
+        """Authenticate `request`: return None if its user is an administrator, else an error."""
         user, password = _credentials(request.headers.get("authorization", ""))
         try:
             admitted = self._admits(user, password, request.client.host if request.client else "")
@@ -350,8 +352,10 @@ def _credentials(header: str) -> tuple[str, str]:
 
 
 class _HttpConnection(H11Protocol):
-    """An HTTP connection that closes an idle one if the connection limit is reached, so that
-    operators can always connect.
+    """An HTTP connection to the admin server.
+
+    If the connection limit is reached when it opens, it closes another, idle connection.  So idle
+    clients cannot lock operators out.
     """
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
@@ -420,7 +424,10 @@ class HttpServer:
         tls: ssl.SSLContext | None = None,
         optional: bool = False,
     ) -> None:
-        """With `tls` the server speaks HTTPS; with `optional`, HTTP as well."""
+        """Start serving `api` on the socket `listen`.
+
+        With `tls`, the server speaks HTTPS.  If `optional` is also set, it accepts plain HTTP too.
+        """
         host = listen.getsockname()[0]
         loopback = host in ("127.0.0.1", "::1")
         trusted = ["127.0.0.1", "localhost", "[::1]"] if loopback else ["*"]

@@ -26,8 +26,8 @@ class ServiceSummary(msgspec.Struct, kw_only=True):
 def services(found: Mapping[int, NodeStatus], lookout: NodeStatus) -> list[ServiceSummary]:
     """Return a cluster-wide summary of each service that has a listener or an alarm.
 
-    `found` has the status of each node.  The statistics of the replicated data are taken from a
-    single status, `lookout`.
+    `found` maps each node's id to its status.  Client statistics are summed over the members.
+    Statistics of the replicated data, such as key counts, come from the status `lookout` alone.
     """
     members = [status for _, status in sorted(found.items()) if status.outside is None]
     result = []

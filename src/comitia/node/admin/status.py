@@ -111,7 +111,7 @@ class NodeStatus(msgspec.Struct, kw_only=True):
 
 
 def status(host: Host, doors: dict[str, str]) -> NodeStatus:
-    """Return the present status of `host`."""
+    """Return the current status of the node `host`; `doors` has its front ends' addresses."""
     view, links, storage = host.view, host.links, host.storage
     connected = set(links.connected)
     members = health(host)
@@ -177,7 +177,7 @@ def status(host: Host, doors: dict[str, str]) -> NodeStatus:
 
 
 def _passwords(host: Host, peer: int) -> str | None:
-    """Return the problem if clients of `host` would be refused at `peer`, or vice versa."""
+    """Return a warning if this node and `peer` accept no client password in common; else None."""
     said = host.links.reports.get(peer)
     if said is None or said.passwords is None:
         return None

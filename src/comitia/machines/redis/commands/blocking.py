@@ -1,4 +1,7 @@
-"""BLPOP and the other blocking list and sorted set commands; see `machines.redis.blocking`."""
+"""BLPOP and the other blocking commands for lists and sorted sets.
+
+`machines.redis.blocking` describes how clients wait for them.
+"""
 
 from __future__ import annotations
 

@@ -151,11 +151,14 @@ class GeoSearch:
         self._any = self._distances = False
 
     def around(self, args: Args) -> None:
-        """Search around a longitude and latitude."""
+        """Set the center of the search to the longitude and latitude in `args`."""
         self._center = _place(args)
 
     def around_member(self, member: bytes) -> None:
-        """Search around a member; if the key is missing, the search finds nothing."""
+        """Set the center of the search to the location of `member` of the sorted set.
+
+        Does nothing if the sorted set does not exist; the search then finds nothing.
+        """
         if self._members is not None:
             score = self._members.get(member)
             if score is None:
@@ -163,7 +166,7 @@ class GeoSearch:
             self._center = decode_score(score)
 
     def within(self, args: Args) -> None:
-        """Search in a circle: a radius and its unit."""
+        """Set the search area to a circle, parsed from `args`: radius and unit."""
         radius = double(args[0], _NO_RADIUS)
         if radius < 0:
             raise CommandError(_NEGATIVE)
@@ -171,7 +174,7 @@ class GeoSearch:
         self._shape = lambda center: SearchShape(center, radius * unit)
 
     def within_box(self, args: Args) -> None:
-        """Search in a box: width, height and their unit."""
+        """Set the search area to a rectangle, parsed from `args`: width, height and unit."""
         width, height = double(args[0], _NO_WIDTH), double(args[1], _NO_HEIGHT)
         if width < 0 or height < 0:
             raise CommandError(_NEGATIVE_SIDE)
@@ -180,7 +183,10 @@ class GeoSearch:
         self._shape = lambda center: SearchShape(center, corner, (width * unit, height * unit))
 
     def _option(self, rest: Args) -> int:
-        """Parse an option that all searches share; return how many arguments it used, or 0."""
+        """Parse the first option in `rest`, if it is common to GEOSEARCH and GEORADIUS.
+
+        Return the number of arguments consumed, which is 0 for any other option.
+        """
         match rest[0].upper():
             case (b"WITHDIST" | b"WITHHASH" | b"WITHCOORD") as option:
                 self._shown.add(option)
@@ -198,7 +204,7 @@ class GeoSearch:
         return 1
 
     def radius_options(self, args: Args, *, stores: bool) -> None:
-        """Read the options of GEORADIUS."""
+        """Parse the options of GEORADIUS; STORE and STOREDIST are accepted only with `stores`."""
         rest = args
         while rest:
             used = self._option(rest)

@@ -23,7 +23,10 @@ Args = Sequence[bytes]
     summary="Opens, renews and ends sessions, and what they hold, for `comitia.connect`",
 )  # fmt: skip
 def do(db: Keyspace, args: Args) -> Reply:
-    """COORDINATION.DO word [argument ...]"""
+    """COORDINATION.DO command [argument ...]
+
+    Pass a write command to the state machine of sessions and locks.
+    """
     return db.databases.coordination.apply([args[1:]], db.databases.cluster.time_ms)[0]
 
 
@@ -32,7 +35,10 @@ def do(db: Keyspace, args: Args) -> Reply:
     summary="Tells who holds what, and who waits",
 )  # fmt: skip
 def ask(db: Keyspace, args: Args) -> Reply:
-    """COORDINATION.ASK word [argument ...]"""
+    """COORDINATION.ASK command [argument ...]
+
+    Pass a read-only command to the state machine of sessions and locks.
+    """
     return db.databases.coordination.read([args[1:]])[0]
 
 
@@ -51,7 +57,11 @@ def _served(db: Keyspace, args: Args) -> int:
     ),
 )  # fmt: skip
 def await_(db: Keyspace, args: Args) -> Reply:
-    """COORDINATION.AWAIT session number timeout"""
+    """COORDINATION.AWAIT session number timeout
+
+    Block until the lock session has ended or holds a fencing token above `number`.  Then return the
+    session's claims, such as the locks that it holds.
+    """
     parse_timeout_ms(args[3])
     if not _served(db, args):
         return NULL_ARRAY

@@ -55,14 +55,17 @@ def _evaluate(db: Keyspace, args: Args, name: bytes, text: bytes) -> Reply:
 
 
 def _evaluate_read_only(db: Keyspace, args: Args, name: bytes, text: bytes) -> Reply:
-    """Run a read-only script, on this member alone."""
+    """Run a script for EVAL_RO or EVALSHA_RO, on this member only; it may not write."""
     engine, count = engine_of(db), count_of_keys(args)
     script = engine.script(name, text)
     return WRITES if script.reads is False else engine.run(db, script, count, args[3:], True)
 
 
 def _unknown(args: Args) -> Reply:
-    """Return the error NOSCRIPT; but, like Redis, raise CommandError if `numkeys` is invalid."""
+    """Return the NOSCRIPT error for an EVALSHA whose script is not cached.
+
+    As in Redis, an invalid `numkeys` takes precedence, and raises CommandError.
+    """
     if len(args[1]) == 40:
         count_of_keys(args)
     return NO_SCRIPT

@@ -75,7 +75,10 @@ class SortOptions:
             rest = rest[used:]
 
     def found(self, db: Keyspace, key: bytes) -> list[bytes | None]:
-        """Return the sorted elements at `key`, or the values of the GET patterns for each."""
+        """Sort the elements at `key`, apply LIMIT, and return them.
+
+        With GET options, return the values that those patterns select for each element instead.
+        """
         value = db.value(key)
         if isinstance(value, SortedSet):
             elements = [member for _, member in value.order.part(0, len(value))]

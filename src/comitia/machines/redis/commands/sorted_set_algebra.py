@@ -115,7 +115,7 @@ class CombineOptions:
                 raise CommandError(SYNTAX_ERROR)
 
     def common(self) -> Iterator[bytes]:
-        """Return the members that all sources have."""
+        """Iterate over the members that are in every input set."""
         first, *others = sorted(self.sources, key=len)
         return (member for member in first.members() if all(member in other for other in others))
 

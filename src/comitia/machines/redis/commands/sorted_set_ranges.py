@@ -169,7 +169,8 @@ def store_sorted_set(
 ) -> int:
     """Store `entries` as a sorted set at `key`, and return their number.
 
-    Without entries, remove the key.  `grown` is passed to `SortedSet.of`.
+    Without entries, remove the key.  With `grown`, the set gets the encoding that adding the
+    entries one by one would give it.
     """
     if entries:
         db.put(key, SortedSet.of(entries, grown))

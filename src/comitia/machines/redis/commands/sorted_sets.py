@@ -263,7 +263,10 @@ def zrandmember(db: Keyspace, args: Args) -> Reply:
 
 
 def _written(score: float, *, small: bool) -> bytes:
-    """Format a score for ZSCAN; in small sets, whole numbers have no fraction or exponent."""
+    """Format a score for a ZSCAN reply, as Redis does.
+
+    If the set has the compact encoding (`small`), whole numbers are formatted as integers.
+    """
     if small and abs(score) <= INT64_MAX // 2 and score.is_integer():
         return b"%d" % int(score)
     return b"%.17g" % score

@@ -78,7 +78,7 @@ def _options(args: Args, creates: bool) -> tuple[bool, int]:
 
 
 def _existing(db: Keyspace, args: Args) -> Stream:
-    """Return the stream, for reading only; refuse if there is none."""
+    """Return the stream at the key `args[2]`, for reading only; raise CommandError if missing."""
     stream = db.look(args[2], Stream)
     if stream is None:
         raise CommandError(_NO_STREAM)
@@ -260,7 +260,10 @@ class _Claim:
         self.claimed.append(format_id(id) if self._just_ids else [format_id(id), fields])
 
     def is_gone(self, id: int) -> bool:
-        """Return whether the entry was deleted; if so, also remove it from the pending entries."""
+        """Return whether the entry `id` was deleted from the stream.
+
+        If so, also remove it from the consumer group's pending entries.
+        """
         if id in self._stream:
             return False
         self.group.release(id)
@@ -436,7 +439,10 @@ def xinfo_stream(db: Keyspace, args: Args) -> Reply:
 
 
 def _full(stream: Stream, name: bytes, group: ConsumerGroup, most: int | None) -> Reply:
-    """Describe a group for XINFO STREAM FULL, with at most `most` pending entries per list."""
+    """Return the part of an XINFO STREAM FULL reply that describes one consumer group.
+
+    It lists at most `most` pending entries for the group, and as many for each consumer.
+    """
     consumers: list[Reply] = []
     for each, consumer in group.consumers():
         ids = [id for id, _ in islice(consumer.pending.between(0), most)]

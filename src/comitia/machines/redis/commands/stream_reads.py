@@ -175,7 +175,8 @@ def xread(db: Keyspace, args: Args) -> Reply:
 def _servable(db: Keyspace, args: Args) -> int:
     """Return how many clients that are blocked on this XREADGROUP could be served now.
 
-    A read of pending entries (any ID but `>`) never blocks, so it gives `MANY`.
+    With an ID other than `>`, the command rereads pending entries and never blocks.  The result is
+    then `MANY`, the most clients that are served at a time.
     """
     reading = _parse_options(args)
     assert reading.group is not None

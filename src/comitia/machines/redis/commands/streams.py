@@ -45,7 +45,7 @@ def entries(found: Iterable[tuple[int, Fields]]) -> list[Reply]:
 
 
 class TrimOptions(NamedTuple):
-    """The arguments of `Stream.trim`."""
+    """The parsed MAXLEN, MINID and LIMIT options of XADD or XTRIM, for `Stream.trim`."""
 
     most: int | None = None
     lowest: int = 0
@@ -100,7 +100,10 @@ def _trimming(name: bytes, data: bytes, exact: bool) -> TrimOptions:
 
 
 def _next(time_ms: int, last: int, data: bytes) -> int:
-    """Resolve XADD's ID argument (`*`, `ms-*` or a complete ID) for a stream ending at `last`."""
+    """Return the ID of the entry that XADD adds to a stream whose last ID is `last`.
+
+    `data` is the command's ID argument: `*`, `ms-*` or a complete ID.
+    """
     if data == b"*":
         return max(time_ms << 64, last + 1)
     ms, _, sequence = data.partition(b"-")

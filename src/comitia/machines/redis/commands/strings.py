@@ -95,13 +95,13 @@ def get(db: Keyspace, args: Args) -> Reply:
 
 
 def set_all(db: Keyspace, several: Sequence[Args]) -> Sequence[Reply]:
-    """Execute several `SET key value`."""
+    """Execute a batch of plain `SET key value` commands, and return their replies."""
     db.put_all(several)
     return [OK] * len(several)
 
 
 def get_all(db: Keyspace, several: Sequence[Args]) -> Sequence[Reply]:
-    """Execute several `GET key`."""
+    """Execute a batch of `GET key` commands, and return their replies."""
     found = db.values(several)
     if _STRINGS.issuperset(map(type, found)):
         return cast(list[Reply], found)

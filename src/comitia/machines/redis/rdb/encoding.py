@@ -34,10 +34,10 @@ holds if all exponents are doubled, any number of times.
 
 
 def _folded(data: bytes, before: int) -> bytes:
-    """Return a short byte string whose CRC equals that of `data` continued from the CRC `before`.
+    """Shorten `data` to a byte string that has the same CRC-64, but is faster to checksum.
 
-    The leading bits of `data` are the highest powers of a polynomial; the identity documented at
-    `_OTHERS` folds them into later bits.
+    `before` is the CRC of the preceding bytes, and is mixed into the result.  This is CRC folding:
+    it XORs leading bits into later ones, using the polynomial identity documented at `_OTHERS`.
     """
     value, size = int.from_bytes(data, "little") ^ before, 8 * len(data)
     while size > 2 * _SQUARES:
@@ -111,7 +111,10 @@ class RdbDecoder:
     """Reads RDB lengths and strings from a buffer; raises ValueError if the data are damaged."""
 
     def __init__(self, content: ByteSource, at: int = 0, most: int = MAX_STRING) -> None:
-        """Start at offset `at`; decompress strings to at most `most` bytes in total."""
+        """Prepare to read `content` from offset `at`.
+
+        `most` limits the total bytes to which its compressed strings may expand.
+        """
         self._content, self.at = content, at
         self._most = most
         self.unpacked = 0

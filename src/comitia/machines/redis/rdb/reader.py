@@ -159,8 +159,8 @@ class RdbFile:
     def _unknown(self, kind: int) -> CorruptRdb:
         """Return the error for the unknown type byte `kind`.
 
-        That is UnsupportedRdb if the file's checksum is valid or disabled, and otherwise
-        CorruptRdb.
+        If the file's checksum is valid or disabled, the format is taken to be newer than this
+        reader, and the error is UnsupportedRdb.  Otherwise it is CorruptRdb.
         """
         content, checked = self._content, bytes(8)
         end = len(content) - 8

@@ -308,7 +308,10 @@ def _entries(first: int, node: bytes) -> Iterator[tuple[int, list[bytes]]]:
 
 
 def _checked_counter(number: int) -> int:
-    """Return a count or time; raise ValueError if it is large enough to overflow later."""
+    """Return `number`, a count or timestamp from an RDB stream, after a range check.
+
+    Raises ValueError from 2**62 on, because later additions could overflow 64 bits.
+    """
     if number >= 1 << 62:
         raise ValueError(f"{number} is no count and no time")
     return number
@@ -356,7 +359,7 @@ def _read_stream(reader: RdbDecoder, version: int) -> Stream:
 
 
 def _read_pending(reader: RdbDecoder, group: ConsumerGroup, version: int) -> None:
-    """Read consumers and their unacknowledged entries."""
+    """Read the consumers of a stream's consumer group, and their pending entries, into `group`."""
 
     def id() -> int:
         return int.from_bytes(reader.take(16), "big")

@@ -43,12 +43,15 @@ class ScriptCallStats:
             self._runs = deque()
 
     def next_run(self) -> list[Call]:
-        """Remove and return the commands of the oldest recorded script."""
+        """Dequeue the commands that one script run has executed, oldest run first, for MONITOR."""
         return self._runs.popleft() if self._runs else []
 
 
 def with_call_stats(command: Command) -> Function:
-    """Return the function of `command`; if it runs a script, it calls `ScriptCallStats.begin`."""
+    """Return the handler of `command`, wrapped for MONITOR if the command runs a script.
+
+    The wrapper first starts a new record of the commands that the script will call.
+    """
     function = command.function
     if command.group != "scripting" or command.find is None:
         return function

@@ -34,7 +34,7 @@ class ReplyConverter:
     """Converts Redis replies to Lua values, by the rules of RESP2 or RESP3."""
 
     def __init__(self, table: Callable[[Any], Any]) -> None:
-        """`table` converts a list or a dictionary into a Lua table."""
+        """Keep `table`, the function that builds a Lua table from a Python list or dict."""
         self._table = table
 
     def to_lua(self, reply: Reply, version: int) -> LuaValue:
@@ -92,9 +92,10 @@ def whole(number: float) -> int:
 
 
 def result(first: Any, rest: Iterator[Any]) -> Reply:
-    """Convert a script's result to a reply.
+    """Convert the return value of a Lua script to a Redis reply.
 
-    Lua passes the result as a flat sequence of type tags and values: `first`, then `rest`.
+    The Lua side has flattened the value into a sequence of type tags and contents.  `first` is the
+    first item of that sequence, and `rest` yields the others.
     """
     if first is not True:
         return _plain(first)

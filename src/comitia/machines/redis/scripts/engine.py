@@ -101,7 +101,10 @@ class LuaEngine:
     def __init__(
         self, commands: CommandTable, run: Callable[[Keyspace, Sequence[bytes]], Reply]
     ) -> None:
-        """Scripts may call `commands`, which `run` executes."""
+        """Create the Lua interpreter.
+
+        `commands` are the Redis commands that scripts may call, and `run` executes any of them.
+        """
         # Imported for the first script: most processes that import this module never run one.
         from lupa.lua51 import LuaRuntime
 
@@ -175,11 +178,12 @@ class LuaEngine:
         """Defines the global `server`, Valkey's alias of `redis`."""
 
     def _kilobytes(self, _: bytes) -> float:
-        """Return the memory of the interpreter, as `collectgarbage("count")` would.
+        """Return the Lua interpreter's memory in KiB, like `collectgarbage("count")`.
 
-        The instruction hook calls this regularly, so that Python runs, and with it the member's
-        watchdog.  It must be called exactly like `collectgarbage`: the hook's own instructions
-        count towards a script's limit, which must be the same in every version.
+        Lua's instruction hook calls this regularly.  That gives control to Python during a long
+        script, so that the member's watchdog can run.  The unused parameter keeps the call
+        identical to one of `collectgarbage`: the hook's instructions count towards a script's
+        instruction limit, and that count must be the same in every version of Comitia.
         """
         return int(self._lua.get_memory_used(total=True)) / 1024
 
@@ -229,9 +233,10 @@ class LuaEngine:
     def run(
         self, db: Keyspace, script: CompiledScript, keys: int, args: Sequence[bytes], reads: bool
     ) -> Reply:
-        """Return the result of `script` for `args`, of which the first `keys` are keys.
+        """Run `script` and return its reply.
 
-        If `reads`, the script may not call commands that write.
+        The first `keys` items of `args` become KEYS, and the rest ARGV.  If `reads` is set, the
+        script is read-only: it may not call commands that write.
         """
         self._begin(db, reads, script.allow_oom)
         if len(args) <= FEW:
@@ -253,7 +258,7 @@ class LuaEngine:
         self._memory_full = db is not None and db.databases.memory_full and not allow_oom
 
     def _finish(self, returned: Any) -> Reply:
-        """Return the reply for the value that a script has `returned`."""
+        """Clean up after a script, and convert the Lua value that it `returned` to a reply."""
         self._db = self._random = None
         if self._host_error is not None:
             broken, self._host_error = self._host_error, None
@@ -299,9 +304,10 @@ class LuaEngine:
     # -- the functions that scripts call --
 
     def _invoke(self, *args: Any) -> Any:
-        """Implement `redis.call`: return the reply as a Lua value, or a text and a code.
+        """Implement `redis.call`: execute the command `args`, and return its reply to Lua.
 
-        The code tells the Lua side what the text means, for example that the script must stop.
+        Data are returned as a Lua value.  A status or an error is returned as a pair (text, code),
+        where the code tells the Lua wrapper which it is, or that the script must be aborted.
         """
         try:
             for arg in args:
@@ -352,7 +358,11 @@ class LuaEngine:
         return self._invoke(*args.values())
 
     def _convert_reply(self, reply: Reply) -> Any:
-        """Convert a reply for Lua; abort the script if that exceeds its budget or its memory."""
+        """Convert a command's reply to a Lua value for the script that called it.
+
+        If the reply would exceed the script's work limit or memory limit, return an error text and
+        the code `STOPPED` instead, which aborts the script.
+        """
         elements, size = _measure(reply)
         self._budget -= elements >> 3
         if self._budget < 0:
@@ -406,7 +416,10 @@ class LuaEngine:
         return self._memory_full
 
     def _run_frontend_command(self, db: Keyspace, name: bytes, args: tuple[bytes, ...]) -> Reply:
-        """Answer a script's call of a command that belongs to the front end, such as TIME."""
+        """Execute a script's call of a connection-level command, such as TIME, SELECT or PING.
+
+        Outside scripts, the front end handles these commands, not the state machine.
+        """
         if name in _NOT_FOR_SCRIPTS:
             return _NOT_ALLOWED
         if name not in _ARITIES:
@@ -427,7 +440,10 @@ class LuaEngine:
         return self._commands.get(name) is not None or name in _ARITIES or name in _NOT_FOR_SCRIPTS
 
     def _allows(self, *args: Any) -> bool:
-        """Implement `redis.acl_check_cmd` for a known command, whose arguments may be invalid."""
+        """Implement `redis.acl_check_cmd`: return whether the script's user may run `args`.
+
+        The command's name must be known, but its arguments may be invalid.
+        """
         words = [arg if type(arg) is bytes else _written(arg) for arg in args]
         name, caller = words[0].upper(), self._caller
         if caller is None:
@@ -445,15 +461,21 @@ class LuaEngine:
         return any(rules.runs(command) and rules.keys == (b"*",) for rules in caller.each)
 
     def _set_version(self, version: int) -> None:
-        """Implement `redis.setresp`: choose the RESP version of the replies that follow."""
+        """Implement `redis.setresp`: set the RESP version of the replies of `redis.call`."""
         self._version = version
 
     def _emit(self, *values: Any) -> None:
-        """Collect a part of a result that is too large for one return from Lua."""
+        """Buffer `values`, a portion of a script's result.
+
+        The Lua side calls this when the result has too many values to be returned at once.
+        """
         self._emitted += values
 
     def _draw(self) -> int:
-        """Return the next number for `math.random`; after `randomseed`, the same as in Redis."""
+        """Return the next random number for Lua's `math.random`.
+
+        After `math.randomseed`, the sequence is the same as in Redis.
+        """
         if self._random is None:
             self._random = self._db.databases.rng.below(1 << 48)
         self._random = (self._random * 0x5DEECE66D + 0xB) & 0xFFFFFFFFFFFF

@@ -80,7 +80,7 @@ class LibraryRegistry:
         self._owners = None
 
     def unload(self) -> None:
-        """Drop the compiled code but keep the source, for a new engine to load again."""
+        """Drop the compiled libraries; their source code stays, and is recompiled on demand."""
         self._loaded.clear()
         self._owners = None
 
@@ -94,7 +94,10 @@ class LibraryRegistry:
     def owners(
         self, read: Callable[[bytes], Library]
     ) -> Mapping[bytes, tuple[Library, LibraryFunction]]:
-        """Return every function by its name in lower case, with its library."""
+        """Return a map from each function's lower-case name to (its library, the function).
+
+        The callback `read` compiles the libraries that are not compiled yet.
+        """
         if self._owners is None:
             self._owners = {
                 name.lower(): (library, function)
@@ -104,7 +107,11 @@ class LibraryRegistry:
         return self._owners
 
     def merge(self, texts: list[bytes], policy: bytes, read: Callable[[bytes], Library]) -> None:
-        """Add the libraries of a dump, all or none; `policy` is FLUSH, APPEND or REPLACE."""
+        """Add the libraries with the source code `texts` atomically, for FUNCTION RESTORE.
+
+        `policy` is that command's FLUSH, APPEND or REPLACE.  The callback `read` compiles a
+        library.
+        """
         merged = LibraryRegistry()
         if policy != b"FLUSH":
             merged.texts, merged._loaded = dict(self.texts), dict(self.all(read))

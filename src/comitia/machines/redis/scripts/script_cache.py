@@ -29,7 +29,7 @@ class ScriptCache:
         return len(self._loaded) + len(self._evaluated)
 
     def find(self, name: bytes) -> bytes | None:
-        """Return the text of this SHA-1, if it is known."""
+        """Return the source code of the script whose SHA-1 is `name`; None if it is not cached."""
         text = self._loaded.get(name)
         return self._evaluated.get(name) if text is None else text
 
@@ -46,7 +46,10 @@ class ScriptCache:
             self._evaluated[name] = text
 
     def use(self, name: bytes) -> bytes | None:
-        """Return the text of this SHA-1, if it is known, and mark it as just used."""
+        """Return the source code of the script whose SHA-1 is `name`; None if it is not cached.
+
+        The script becomes the most recently used one, which delays its eviction.
+        """
         text = self._evaluated.pop(name, None)
         if text is None:
             return self._loaded.get(name)
@@ -63,8 +66,9 @@ class ScriptCache:
     def snapshot(self, number: int) -> Iterator[bytes]:
         """Return snapshot chunks with the source code of all scripts and libraries.
 
-        They are stored like three databases, numbered from `number` on: the scripts from SCRIPT
-        LOAD, those from EVAL, and the libraries.
+        The chunks have the format of a database's chunks, with three pseudo database numbers:
+        `number` for scripts from SCRIPT LOAD, the next for those from EVAL, and the third for
+        libraries.
         """
         shelves = [self._loaded.copy(), self._evaluated.copy(), self.libraries.texts.copy()]
         return (
@@ -74,7 +78,11 @@ class ScriptCache:
         )
 
     def restore(self, place: int, values: Mapping[bytes, Any]) -> None:
-        """Load one snapshot chunk; `place` is 0 for SCRIPT LOAD, 1 for EVAL, 2 for libraries."""
+        """Load `values`, the source code in one snapshot chunk, into the cache.
+
+        `place` says what they are: 0 for scripts from SCRIPT LOAD, 1 for scripts from EVAL, and 2
+        for function libraries.
+        """
         if place < 2:
             (self._loaded, self._evaluated)[place].update(values)
         else:

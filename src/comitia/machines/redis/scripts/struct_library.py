@@ -20,11 +20,14 @@ _SIZES = {"b": 1, "h": 2, "l": 8, "t": 8, "f": 4, "d": 8, "x": 1}
 
 
 class BadArgument(Exception):
-    """A library function rejects its arguments; the text is the error message for Lua."""
+    """A function of Lua's `struct` or `bit` got a bad argument; the script sees this message."""
 
 
 def returning_errors(function: Callable[..., Any]) -> Callable[..., Any]:
-    """Wrap `function` so that BadArgument is returned as (None, message), which Lua raises."""
+    """Wrap `function` so that it returns (None, message) instead of raising BadArgument.
+
+    The Lua caller turns that pair into a Lua error.
+    """
 
     def call(*args: Any) -> Any:
         try:
@@ -50,7 +53,7 @@ _encode = msgspec.msgpack.Encoder().encode
 
 
 def numbers(*values: float) -> bytes:
-    """Encode up to 65,535 numbers in MessagePack, without an array header."""
+    """Return the concatenated MessagePack encodings of at most 65,535 numbers."""
     items: Sequence[object] = values
     if float in set(map(type, values)):  # msgspec would give them all 8 bytes
         items = [
@@ -70,7 +73,7 @@ class FormatParser:
     """Reads a format of `struct.pack` letter by letter."""
 
     def __init__(self, text: Any, name: str) -> None:
-        """`name` is the name of the function that uses the format."""
+        """Start parsing the format string `text`; error messages name the Lua function `name`."""
         if not isinstance(text, bytes):
             raise _expected(1, name, "string", text)
         self._text, self._name = text.partition(b"\0")[0].decode("latin-1"), name
@@ -90,7 +93,10 @@ class FormatParser:
         return number
 
     def next(self) -> tuple[str, int] | None:
-        """Return the next letter that represents a value, with its size; None at the end."""
+        """Return the next type letter of the format string and its size; None at the end.
+
+        Options on the way, such as the byte order, are applied and skipped.
+        """
         while self._at < len(self._text):
             letter = self._text[self._at]
             self._at += 1
@@ -136,7 +142,8 @@ def _expected(position: int, name: str, want: str, value: Any) -> BadArgument:
 def _numeric(values: Sequence[Any], place: int, name: str, first: int = 2) -> float:
     """Convert the argument `values[place]` of the Lua function `name` to a number.
 
-    Raises BadArgument, whose message gives the argument's position as `place + first`.
+    Raises BadArgument if it is missing or not numeric.  `first` is the position of `values[0]` in
+    the Lua call, for the error message.
     """
     if place >= len(values):
         missing = "nil" if name == "pack" else "no value"
@@ -262,7 +269,10 @@ def size_of(form: Any) -> Any:
 
 
 def _bits(values: Sequence[Any], place: int, name: str) -> int:
-    """Return the lowest 32 bits of a number, rounded to an integer."""
+    """Convert the argument `values[place]` of the Lua function `name` to 32 bits.
+
+    As in Lua's `bit` library, the number is rounded to an integer and taken modulo 2**32.
+    """
     number = _numeric(values, place, name, 1) + 6755399441055744.0  # 2**52 + 2**51
     return int.from_bytes(struct.pack("<d", number)[:4], "little")
 

@@ -1,8 +1,8 @@
 """Rewrites bytecode so that `return f()` is an ordinary call.
 
-For a tail call of a Lua function, Lua 5.1 drops the caller's frame, and with it the line number for
-error messages.  In redis-server `redis.call` is a C function, for which Lua keeps the frame; here
-it is a Lua function.
+This keeps the line number in the error message of `return redis.call(...)`.  Lua 5.1 drops the
+caller's frame, and with it that number, when it makes a tail call of a Lua function.  Here
+`redis.call` is a Lua function; in redis-server it is a C function, for which Lua keeps the frame.
 """
 
 from __future__ import annotations
@@ -34,7 +34,11 @@ def _string(data: bytearray, at: int) -> int:
 
 
 def _function(data: bytearray, at: int) -> int:
-    """Rewrite the function at `at` and those nested in it; return the position after it."""
+    """Replace the tail calls of one Lua function in the bytecode `data` by ordinary calls.
+
+    The function starts at offset `at`, and includes its nested functions.  Return the offset after
+    its end.
+    """
     at = _string(data, at) + 12  # its name, lines, and numbers of arguments, upvalues and registers
     code, at = at + 4, at + 4 + 4 * _count(data, at)
     for place in range(code, at, 4):

@@ -1,12 +1,11 @@
-"""A dict split into copy-on-write chunks (rows): the basis of hashes, sets and sorted sets.
+"""A dict split into copy-on-write chunks: the basis of hashes, sets and sorted sets.
 
-A row is a dictionary of at most `ROW` elements, whose names have their CRC-32 in one range; a row
-that grows beyond that is split.  So operations on a whole container, however large, work row by
-row.  A copy shares each row until one of the two changes it.  A snapshot has one piece per row.  A
-scan continues at the beginning of the next range, which stays valid even if rows are split
-meanwhile.  And a random pick looks into one row.
+Each chunk (a "row" in the code) is a plain dict of the keys whose CRC-32 lies in one range.  A
+chunk is split when it exceeds `ROW` elements.  So even a huge container is handled chunk by chunk:
+a copy shares the chunks, a snapshot encodes them one at a time, and a random pick looks into only
+one.  A scan's cursor is the start of the next range, which stays valid if chunks are split.
 
-While there is only one row, elements have the order in which they were added, as in Redis.
+While there is only one chunk, elements keep their insertion order, as in Redis.
 """
 
 from __future__ import annotations
@@ -30,7 +29,7 @@ V = TypeVar("V")
 
 
 class ChunkedDict(LazilyFreed, Container, Generic[V]):
-    """A mapping from names to values, stored in copy-on-write rows of bounded size."""
+    """A mapping with `bytes` keys, stored in copy-on-write chunks of bounded size."""
 
     __slots__ = ("_count", "_rows", "_shared", "_starts", "small")
 
@@ -57,7 +56,7 @@ class ChunkedDict(LazilyFreed, Container, Generic[V]):
         return self._row(name).get(name)
 
     def names(self) -> Iterator[bytes]:
-        """Yield all names, in order."""
+        """Iterate over the dict's keys, in the same order as `items`."""
         return chain.from_iterable(self._each_row())
 
     def values(self) -> Iterator[V]:
@@ -69,9 +68,10 @@ class ChunkedDict(LazilyFreed, Container, Generic[V]):
         return chain.from_iterable(map(dict.items, self._each_row()))
 
     def _each_row(self) -> Iterable[dict[bytes, V]]:
-        """Return the rows (chunks) for iteration.
+        """Return an iterable of the chunks in which the elements are stored.
 
-        Several rows come from a generator, so that a signal handler can run between two of them.
+        For more than one chunk it is a Python generator.  Otherwise the whole iteration could run
+        in C, and would delay signal handlers until its end.
         """
         return self._rows if len(self._rows) == 1 else (row for row in self._rows)
 
@@ -138,7 +138,10 @@ class ChunkedDict(LazilyFreed, Container, Generic[V]):
         return True
 
     def _own(self, name: bytes) -> tuple[int, dict[bytes, V]]:
-        """Return the index of the row of `name`, and that row, copied first if it is shared."""
+        """Return (index, chunk) for the chunk in which `name` belongs, ready to be changed.
+
+        A chunk that is shared with a copy of this dict is copied first (copy-on-write).
+        """
         index = bisect_right(self._starts, crc32(name)) - 1 if len(self._rows) > 1 else 0
         if self._shared is not None and self._shared[index]:
             self._shared[index] = False
@@ -163,7 +166,7 @@ class ChunkedDict(LazilyFreed, Container, Generic[V]):
     # -- copies and snapshots
 
     def copy(self) -> Self:
-        """Return an equal copy, which shares the rows until one of the two changes them."""
+        """Return a copy-on-write copy: the two dicts share each chunk until one changes it."""
         made = type(self)()
         made.small, made._count = self.small, self._count
         made._rows, made._starts = self._rows.copy(), self._starts
@@ -172,9 +175,9 @@ class ChunkedDict(LazilyFreed, Container, Generic[V]):
         return made
 
     def pieces(self) -> Iterator[Any]:
-        """Yield the contents for a snapshot, one tuple per row (chunk); a large row gives several.
+        """Yield the contents for a snapshot, as one tuple per chunk, or several for a large chunk.
 
-        Each tuple is (`small`, the start of the row's hash range, elements).
+        Each tuple is (whether the encoding is compact, start of the chunk's hash range, elements).
         """
         for start, row in zip(self._starts, self._rows, strict=True):
             parts = -(-self._bytes(row) // PIECE)
@@ -193,7 +196,7 @@ class ChunkedDict(LazilyFreed, Container, Generic[V]):
                 yield self.small, start, part
 
     def add(self, piece: Sequence[Any]) -> None:
-        """Add the elements of a snapshot piece that `pieces` produced."""
+        """Restore a part of the contents from a snapshot; `piece` is one item from `pieces()`."""
         self.small, start, elements = piece
         if start != self._starts[-1]:
             self._starts = (*self._starts, start)

@@ -1,8 +1,8 @@
-"""A list split into copy-on-write chunks (rows), so that changes and copies stay cheap.
+"""A list split into copy-on-write chunks, so that changes and copies stay cheap.
 
-Items are stored in rows of at most `ROW`.  A copy shares all rows with the original, and either
-of the two copies a row before it changes it for the first time: so a million items are copied
-in microseconds.
+Each chunk (a "row" in the code) holds at most `ROW` items.  A copy of the list shares all chunks
+with the original, and a chunk is only duplicated when either list changes it.  So a list of a
+million items is copied in microseconds.
 """
 
 from __future__ import annotations
@@ -22,7 +22,10 @@ _owners = count()
 
 
 class _Row(list[Any]):
-    """A non-empty chunk of items; only the list whose ID is `owner` may change it in place."""
+    """A non-empty chunk of a `ChunkedList`, which copies of the list may share.
+
+    Only the list whose ID is `owner` may change it in place; the others must copy it first.
+    """
 
     __slots__ = ("owner",)
 
@@ -30,7 +33,7 @@ class _Row(list[Any]):
 
 
 class ChunkedList(LazilyFreed, Generic[T]):
-    """A sequence that is stored in copy-on-write rows of bounded size."""
+    """A sequence that is stored in copy-on-write chunks of bounded size."""
 
     __slots__ = ("_count", "_owner", "_rows")
 
@@ -64,7 +67,7 @@ class ChunkedList(LazilyFreed, Generic[T]):
         return found
 
     def copy(self) -> Self:
-        """Return a copy, which shares the rows until one of the two lists changes them."""
+        """Return a copy-on-write copy: the two lists share each chunk until one changes it."""
         copied = type(self)()
         copied._rows, copied._count = self._rows.copy(), self._count
         self._owner = next(_owners)  # the rows have no owner from now on
@@ -133,7 +136,10 @@ class ChunkedList(LazilyFreed, Generic[T]):
     # -- rows --
 
     def _find(self, index: int) -> tuple[int, int]:
-        """Return the row number and offset of `index`; past the end, the number of rows and 0."""
+        """Return (chunk number, offset in that chunk) of the item at `index`.
+
+        For an index past the end, return (number of chunks, 0).
+        """
         rows = self._rows
         if index >= self._count:
             return len(rows), 0
@@ -152,7 +158,7 @@ class ChunkedList(LazilyFreed, Generic[T]):
         return row
 
     def _writable(self, position: int) -> _Row:
-        """Return the row at `position`, copied first if it is shared."""
+        """Return the chunk at `position` for writing; copy it first if shared (copy-on-write)."""
         row = self._rows[position]
         if row.owner != self._owner:
             row = self._rows[position] = self._row(row)

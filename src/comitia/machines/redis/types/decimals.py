@@ -48,7 +48,10 @@ def decimal(
 
 
 def parse_operands(one: bytes, other: bytes) -> tuple[Fraction, Fraction]:
-    """Parse two numbers; as in Redis, an invalid one is reported before an infinite one."""
+    """Parse the two operands of INCRBYFLOAT; raise CommandError if one is invalid or infinite.
+
+    If one is invalid and the other infinite, the error is about the invalid one, as in Redis.
+    """
     for data in (one, other):
         if not _INFINITE.fullmatch(data):
             decimal(data)
@@ -56,7 +59,7 @@ def parse_operands(one: bytes, other: bytes) -> tuple[Fraction, Fraction]:
 
 
 def add_decimals(one: Fraction, other: Fraction) -> bytes:
-    """Return the sum as text; refuse one that is too large."""
+    """Return the sum as decimal text; raise CommandError if it is too large."""
     total = _rounded(one + other)
     if abs(total) >= 10**_DIGITS:
         raise CommandError(NOT_FINITE)

@@ -166,7 +166,10 @@ class SearchShape:
         return CellBounds(longitude - right, longitude + right, latitude - up, latitude + up)
 
     def _step(self) -> int:
-        """Return the precision of the finest grid whose cells are about as large as the shape."""
+        """Return the geohash precision, in bits per axis, at which to search this shape.
+
+        It is the finest one whose grid cells are still about as large as the shape.
+        """
         if self.radius == 0:
             return FINEST
         step, size = -1, self.radius
@@ -182,7 +185,10 @@ _SIDES = ((), (0,), (1,), (2,), (3,), (0, 2), (0, 3), (1, 2), (1, 3))
 
 
 def _cells(bits: int, step: int) -> list[int]:
-    """Return a cell and its neighbours in the order of `_SIDES`; the grid wraps at its edges."""
+    """Return the geohashes of the cell `bits` and its 8 neighbours, in the order of `_SIDES`.
+
+    The grid has 2**step by 2**step cells, and wraps around at its edges.
+    """
     size = 1 << step
     up, right = _gathered(bits), _gathered(bits >> 1)
     ups = up, (up + 1) % size, (up - 1) % size

@@ -138,7 +138,10 @@ class SparseRegisters:
         self._ends[start:stop] = [*accumulate(map(_COUNTS.__getitem__, new), initial=before)][1:]
 
     def _join(self, index: int) -> None:
-        """Merge adjacent runs of equal value, in five steps from run `index` on, as Redis does."""
+        """Merge adjacent runs of registers that have the same non-zero value.
+
+        Like Redis, this examines at most five pairs of runs, starting at run number `index`.
+        """
         for _ in range(5):
             pair = self._runs[index : index + 2]
             if len(pair) < 2:
@@ -159,7 +162,10 @@ class SparseRegisters:
 
 
 class _RunLengths(dict[bytes, int]):
-    """A cache that maps each encoded run to the number of registers in it."""
+    """Maps an opcode of the sparse HyperLogLog encoding to the number of registers it covers.
+
+    Entries are computed on first use.
+    """
 
     def __missing__(self, run: bytes) -> int:
         first = run[0]
@@ -185,7 +191,10 @@ _SHORT = {
 
 
 def _run(value: int, count: int) -> bytes:
-    """Encode a run: of zeros, or of at most four registers with a value up to 32."""
+    """Encode `count` consecutive registers that equal `value` as one sparse opcode.
+
+    Unless `value` is 0, `count` must be at most 4, and `value` at most 32.
+    """
     if value:
         return bytes([0x80 | value - 1 << 2 | count - 1])
     return bytes([count - 1]) if count <= 64 else (0x4000 | count - 1).to_bytes(2)

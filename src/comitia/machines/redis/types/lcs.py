@@ -1,9 +1,9 @@
 """Finds the longest common subsequence of two strings, with the same result as LCS of Redis.
 
-Row `i` shows by how much the best length for the first `i` bytes of `a` grows with each byte of
-`b`.  That is 0 or 1, so a row is one number with a bit for each byte of `b`, and a few operations
-on such numbers produce it from the previous row (Hyyro, Bit-parallel LCS-length computation
-revisited, 2004).
+This is the bit-parallel form of the usual dynamic programming table.  Adjacent cells of a row
+differ by 0 or 1, so each row is stored as one integer, with a bit for each byte of the second
+string.  A few integer operations compute a row from the previous one (Hyyro, Bit-parallel
+LCS-length computation revisited, 2004).
 """
 
 from __future__ import annotations
@@ -43,7 +43,10 @@ def length(a: bytes, b: bytes) -> int:
 
 
 def matches(a: bytes, b: bytes) -> list[Match]:
-    """Return the substrings of the longest common subsequence, last first, as Redis picks them."""
+    """Return the contiguous matches that make up the longest common subsequence, last first.
+
+    If there are several such subsequences, this picks the same one as Redis.
+    """
     rows = list(_rows(a, b))
     found: list[Match] = []
     i, j = len(a), len(b)

@@ -70,7 +70,7 @@ class List(ChunkedList[bytes], Container):
             yield piece
 
     def add(self, piece: Any) -> None:
-        """Add the elements of `piece` at the end."""
+        """Append `piece`, a list of elements from a snapshot, while this list is being restored."""
         self.append(piece)
 
     def encoding(self) -> bytes:

@@ -1,6 +1,6 @@
 """The index that keeps the members of a sorted set in the order of their scores.
 
-Entries are stored in rows of at most `ROW`, which copies share until one of them changes a row.
+Entries are stored in copy-on-write chunks ("rows" in the code) of at most `ROW` entries each.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ class ScoreIndex(LazilyFreed):
         return made
 
     def copy(self) -> ScoreIndex:
-        """Return an equal copy, which shares the rows until one of the two changes them."""
+        """Return a copy-on-write copy: the two indexes share each chunk until one changes it."""
         made = ScoreIndex()
         made.count = self.count
         made._rows, made._lasts = self._rows.copy(), self._lasts.copy()
@@ -62,7 +62,7 @@ class ScoreIndex(LazilyFreed):
         return self._before(index, bisect_left(self._rows[index], name, key=_name))
 
     def _before(self, index: int, here: int) -> int:
-        """Return the rank of the entry at offset `here` in row `index`."""
+        """Return the rank of the entry at offset `here` in chunk number `index`."""
         rows = self._rows
         if 2 * index < len(rows):
             return sum(map(len, rows[:index])) + here
@@ -81,7 +81,7 @@ class ScoreIndex(LazilyFreed):
         return found
 
     def _find(self, position: int) -> tuple[int, int]:
-        """Return the row number and offset of the entry with the rank `position`."""
+        """Return (chunk number, offset in that chunk) of the entry with the rank `position`."""
         rows = self._rows
         if 2 * position < self.count:
             index = 0
@@ -112,7 +112,10 @@ class ScoreIndex(LazilyFreed):
             self._lasts[index] = row[-1]
 
     def remove(self, entry: Entry) -> bytes:
-        """Remove an existing entry; return the stored name object, so that callers can share it."""
+        """Remove `entry`, a (score, name) pair that must exist, and return its name.
+
+        The result is the stored `bytes` object, which the caller can reuse to save memory.
+        """
         self.count -= 1
         index = bisect_left(self._lasts, entry)
         row = self._own(index)
@@ -147,7 +150,7 @@ class ScoreIndex(LazilyFreed):
             del self._shared[index]
 
     def _own(self, index: int) -> list[Entry]:
-        """Return the row at `index`, copied first if it is shared."""
+        """Return chunk number `index` for writing; copy it first if shared (copy-on-write)."""
         if self._shared is not None and self._shared[index]:
             self._shared[index] = False
             self._rows[index] = self._rows[index].copy()

@@ -24,7 +24,10 @@ def by_rank(low: bytes, high: bytes) -> Range:
 
 
 def backwards(range_: Range) -> Range:
-    """Mirror a range of ranks, so that it counts from the highest entry."""
+    """Return the range that selects the same ranks as `range_`, but counted from the top.
+
+    Rank 0 is then the entry with the highest score, as in ZREVRANGE.
+    """
 
     def found(order: ScoreIndex) -> tuple[int, int]:
         start, stop = range_(order)

@@ -13,7 +13,7 @@ SHORT = 64
 
 
 class SortedSet(ChunkedDict[float]):
-    """A Redis sorted set: a dict from member to score, and a `ScoreIndex` in `order`."""
+    """A Redis sorted set: a dict from member to score, plus an index by score (`order`)."""
 
     __slots__ = ("order",)
 
@@ -28,8 +28,9 @@ class SortedSet(ChunkedDict[float]):
     def of(cls, entries: Sequence[Entry], grown: bool = False) -> Self:
         """Build a sorted set from (score, member) `entries`.
 
-        Its encoding is chosen in advance from the entries; with `grown`, it starts small and
-        changes as they are added one by one.
+        By default, the encoding (listpack or skiplist) is chosen up front from the number and
+        lengths of the entries.  With `grown`, the set starts as a listpack and converts when it
+        outgrows that, as with ZADD.
         """
         made = cls()
         if not grown:
@@ -70,7 +71,7 @@ class SortedSet(ChunkedDict[float]):
         return found
 
     def copy(self) -> Self:
-        """Return an equal copy, which shares the rows until one of the two changes them."""
+        """Return a copy-on-write copy: the two sets share their storage until one changes it."""
         made = super().copy()
         made.order = self.order.copy()
         return made

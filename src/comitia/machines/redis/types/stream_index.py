@@ -1,7 +1,7 @@
 """Stream IDs, and the ordered map by ID that holds a stream's entries and pending entries.
 
-An ID is one number, milliseconds << 64 | sequence.  Values are stored in rows, so operations on a
-whole index, however long, work row by row: a copy shares each row until one of the two changes it.
+An ID is one number, milliseconds << 64 | sequence.  The map is stored in copy-on-write chunks
+("rows" in the code), so that even a huge one is cheap to copy, and can be processed chunk by chunk.
 """
 
 from __future__ import annotations
@@ -70,7 +70,7 @@ def bound(data: bytes, sequence: int = 0) -> int:
 
 
 class StreamIndex(LazilyFreed, Generic[V]):
-    """An ordered map from stream IDs to values, stored in copy-on-write rows."""
+    """An ordered map from stream IDs to values, stored in copy-on-write chunks."""
 
     __slots__ = ("_count", "_rows", "_shared", "_starts")
 
@@ -123,7 +123,7 @@ class StreamIndex(LazilyFreed, Generic[V]):
     # -- writing
 
     def put(self, id: int, value: V) -> None:
-        """Give an ID this value."""
+        """Insert `id` with `value`, or replace its value if it exists."""
         index = bisect_right(self._starts, id) - 1
         if index < 0 and self._rows:
             index, self._starts[0] = 0, id
@@ -157,7 +157,7 @@ class StreamIndex(LazilyFreed, Generic[V]):
         return True
 
     def copy(self) -> Self:
-        """Return an equal copy, which shares the rows until one of the two changes them."""
+        """Return a copy-on-write copy: the two indexes share each chunk until one changes it."""
         made = type(self)()
         made._count = self._count
         made._rows, made._starts = self._rows.copy(), self._starts.copy()
@@ -168,7 +168,7 @@ class StreamIndex(LazilyFreed, Generic[V]):
     # -- rows --
 
     def _own(self, index: int) -> dict[int, V]:
-        """Return the row at `index`, copied first if it is shared."""
+        """Return chunk number `index` for writing; copy it first if shared (copy-on-write)."""
         if self._shared is not None and self._shared[index]:
             self._shared[index] = False
             self._rows[index] = self._rows[index].copy()
@@ -181,7 +181,7 @@ class StreamIndex(LazilyFreed, Generic[V]):
             self._shared.insert(index, False)
 
     def _remove(self, start: int, stop: int | None = None) -> None:
-        """Remove the row `start`, or the rows from `start` to just before `stop`."""
+        """Remove chunk number `start`, or all chunks in [`start`, `stop`), with their entries."""
         part = slice(start, start + 1 if stop is None else stop)
         gone = self._rows[part]
         self._count -= sum(map(len, gone))

@@ -28,8 +28,8 @@ _owners = count()
 class Consumer:
     """A consumer in a stream's consumer group, with its pending entries.
 
-    Copies of a group share their consumers; only the copy whose ID is `owner` may change this one
-    in place.
+    Consumers are copy-on-write: copies of a group share them, and only the group whose ID is
+    `owner` may change this object in place.
     """
 
     __slots__ = ("owner", "pending", "seen_ms")
@@ -45,7 +45,7 @@ class PendingEntries(StreamIndex[Pending]):
     __slots__ = ()
 
     def remove_consumer(self, consumer: bytes) -> None:
-        """Remove all entries of one consumer, row by row."""
+        """Remove all pending entries that were delivered to `consumer`."""
         for index in reversed(range(len(self._rows))):
             row = self._rows[index]
             left = {id: pending for id, pending in row.items() if pending[0] != consumer}
@@ -73,14 +73,14 @@ class ConsumerGroup:
         self._owner = next(_owners)
 
     def copy(self) -> ConsumerGroup:
-        """Return an equal copy, which shares consumers until one of the two changes them."""
+        """Return a copy-on-write copy: the two groups share each consumer until one changes it."""
         made = ConsumerGroup(self.last, self.read)
         made.pending, made._consumers = self.pending.copy(), self._consumers.copy()
         self._owner = next(_owners)
         return made
 
     def consumers(self) -> list[tuple[bytes, Consumer]]:
-        """Return all consumers by name, for reading only."""
+        """Return (name, consumer) pairs, sorted by name; the caller must not change a consumer."""
         return sorted(self._consumers.items(), key=lambda item: item[0])
 
     def consumer(self, name: bytes) -> Consumer | None:
@@ -232,7 +232,10 @@ class Stream(StreamIndex[Fields], Container):
         return len(self) > 0 and self.lowest <= self.deleted and after <= self.deleted
 
     def position(self, id: int) -> int:
-        """Return how many entries were ever added up to this ID, or `UNKNOWN`."""
+        """Return how many entries were ever added up to and including `id`, even if since removed.
+
+        Returns `UNKNOWN` if that cannot be derived from the stream's counters.
+        """
         if not self.added or (not len(self) and id <= self.last) or id == self.last:
             return self.added
         if id < self.last and self.deleted < self.lowest and id <= self.lowest:
@@ -242,7 +245,7 @@ class Stream(StreamIndex[Fields], Container):
     # -- copies and snapshots
 
     def copy(self) -> Self:
-        """Return an equal copy, which shares the rows until one of the two changes them."""
+        """Return a copy-on-write copy: the two streams share their storage until one changes it."""
         made = super().copy()
         made.last, made.added, made.deleted = self.last, self.added, self.deleted
         made.groups = {name: group.copy() for name, group in self.groups.items()}
@@ -250,7 +253,7 @@ class Stream(StreamIndex[Fields], Container):
         return made
 
     def pieces(self) -> Iterator[Any]:
-        """Yield the stream for a snapshot, as lists of the records of `_records`."""
+        """Yield the stream for a snapshot, as lists of records of about `PIECE` bytes per list."""
         piece: list[Any] = []
         size = 0
         for weight, record in self._records():
@@ -265,7 +268,8 @@ class Stream(StreamIndex[Fields], Container):
     def _records(self) -> Iterator[tuple[int, Any]]:
         """Yield the stream's snapshot records, each as (approximate size in bytes, record).
 
-        There is one for the header, and one for each row, group, consumer and pending entry.
+        There is one for the header, and one for each chunk of entries, consumer group, consumer and
+        pending entry.
         """
         yield 50, ("stream", _packed(self.last), self.added, _packed(self.deleted), self._room)
         for start, row in zip(self._starts, self._rows, strict=True):
@@ -280,7 +284,7 @@ class Stream(StreamIndex[Fields], Container):
                 yield 40, ("pending", _packed(id), pending)
 
     def add(self, piece: Any) -> None:
-        """Load a snapshot piece that `pieces` produced."""
+        """Restore a part of the stream from a snapshot; `piece` is one item from `pieces()`."""
         for kind, *record in piece:
             match kind, record:
                 case "stream", [last, added, deleted, room]:
@@ -318,9 +322,10 @@ class Stream(StreamIndex[Fields], Container):
 
 
 def _sharing(fields: Fields, like: Fields) -> tuple[Fields, Fields]:
-    """Save memory by letting the entry `fields` share the field names of `like`, if they are equal.
+    """Deduplicate the field names of a stream entry, to save memory.
 
-    Return the entry to store, and those of its strings that are not shared.
+    If the entry `fields` has the same field names as the entry `like`, it reuses those objects.
+    Return (the entry to store, its strings that are not shared with `like`).
     """
     names = like[::2]
     if fields[::2] != names:

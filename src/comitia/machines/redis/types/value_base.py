@@ -18,7 +18,10 @@ KINDS: dict[str, type[Container]] = {}
 
 
 class Container(ABC):
-    """The base class of lists, hashes, sets, sorted sets and streams; a falsy one is dropped."""
+    """The base class of lists, hashes, sets, sorted sets and streams.
+
+    A key is removed when its container becomes falsy, which usually means empty.
+    """
 
     __slots__ = ()
 
@@ -47,16 +50,20 @@ class Container(ABC):
     def pieces(self) -> Iterator[Any]:
         """Yield the contents for a snapshot, in pieces of about `PIECE` bytes of MessagePack.
 
-        Equal containers give equal pieces, whatever their history.  Containers that any command can
-        distinguish give different ones, so the order of elements counts if clients can see it.
+        The pieces must be the same for equal containers, however these were built.  They must
+        differ if any command can tell two containers apart, even if only by the order of their
+        elements.
         """
 
     @abstractmethod
     def add(self, piece: Any) -> None:
-        """Load the next piece that `pieces` produced; after the last, the containers are equal."""
+        """Restore a part of the contents from a snapshot; `piece` is one item from `pieces()`.
+
+        Adding all items in order to an empty container reproduces the original.
+        """
 
     def settle(self) -> None:
-        """Finish loading from a snapshot: rebuild the indexes that no piece contains."""
+        """Rebuild derived indexes, once all contents have been restored from a snapshot."""
         return
 
     @abstractmethod
