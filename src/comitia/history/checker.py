@@ -1,16 +1,16 @@
-"""Decides whether a history is linearizable, and picks the engine for each independent object.
+"""Decides whether a history is linearizable, with the fastest algorithm for each object in it.
 
-| object                                   | engine                                               |
-|------------------------------------------|------------------------------------------------------|
-| register, written values all different   | zones, O(n log n)                                    |
-| register, any values; member of a set    | sweep: just-in-time configurations                   |
-| set from which nothing is removed        | growing, near-linear                                 |
-| log, store with append                   | as a register when items are all different           |
-| queue, stack, priority queue, items all different | items: decrease and conquer |
-| counter that only counts up, or down     | sums: from each sum that was seen to the next        |
-| queue into which an item goes twice      | pairs of what went in and came out                   |
-| log into which an item goes twice        | lists: lengths of the longest that was read          |
-| any other model                          | search                                               |
+| kind of object                                   | module with the algorithm      |
+|--------------------------------------------------|--------------------------------|
+| register whose written values are all different  | `registers.zones`, O(n log n)  |
+| any other register; one element of a set         | `registers.sweep`              |
+| log or store whose appended items all differ     | `registers.append_to_register` |
+| log to which an item is appended twice           | `registers.repeated_appends`   |
+| set from which nothing is removed                | `counting.grow_only_sets`      |
+| counter that only counts up, or only down        | `counting.counters`            |
+| queue, stack or priority queue of distinct items | `containers.unique_items`      |
+| queue in which an item is enqueued twice         | `containers.repeated_items`    |
+| any other model                                  | `search`                       |
 """
 
 from __future__ import annotations
@@ -221,9 +221,9 @@ def _set(
 
 
 def merged(orders: Iterable[Order]) -> Order:
-    """Merge the linearizations of independent objects into one.
+    """Merge the linearizations of independent objects (such as keys) into a single order.
 
-    Every operation takes effect as early as its own call and the operations before it allow.
+    The result keeps each object's order, and respects real time between objects.
     """
     moments: list[tuple[int, int, int, Operation]] = []
     for n, order in enumerate(orders):

@@ -119,11 +119,11 @@ _KEEPS = (Register, Store, AppendLog, Set, SetFull, Queue, UnorderedQueue, Stack
 def normalize_history(
     operations: Iterable[Operation], model: Model, *, whole: bool = True
 ) -> tuple[Operation, ...]:
-    """Return the operations with their outputs in the form that `model` compares.
+    """Return the operations with their recorded outputs converted to the form `model` expects.
 
-    Raises HistoryError for a function that the model lacks, and for an output that its function
-    cannot have.  A user-defined model gets all outputs as recorded.  If `whole` is false, the
-    operations are only part of a history, so their values always get strict equality.
+    Raises HistoryError for a function that the model lacks, or an invalid output.  A user-defined
+    model gets all outputs as recorded.  Pass `whole=False` for a part of a history: values are then
+    always compared strictly (True differs from 1), since the rest may mix such types.
     """
     history = tuple(operations)
     table = _OUTPUT_PARSERS.get(type(model))
@@ -144,10 +144,10 @@ def normalize_history(
 def _parse_outputs(
     history: tuple[Operation, ...], telling: Mapping[str, OutputParser]
 ) -> tuple[Operation, ...]:
-    """Parse each output with the parser that `telling` has for its function.
+    """Return `history` with each output parsed; `telling` maps function names to parsers.
 
-    Before that, outputs that only repeat their argument (echoes) are removed, and each `drain` is
-    replaced with single dequeues.
+    First, outputs that are mere copies of the argument are removed, and each `drain` is replaced
+    with single dequeues.
     """
     for f in echoing_functions(history) & telling.keys():
         if any(_is_invalid(telling[f], o.output) for o in history if o.f == f and _has_output(o)):
@@ -158,7 +158,7 @@ def _parse_outputs(
 
 
 def _values(operations: Iterable[Operation]) -> Iterator[Any]:
-    """Yield every operation's argument, and those outputs that show what the object stores."""
+    """Yield the data values in a history: all arguments, and the outputs of reads and removals."""
     for o in operations:
         yield o.value
         if o.f in _SHOWN:
@@ -166,7 +166,7 @@ def _values(operations: Iterable[Operation]) -> Iterator[Any]:
 
 
 def _exact(o: Operation) -> Operation:
-    """Return the operation with strict values: True differs from 1, and a map from a list."""
+    """Return `o` with its values wrapped so that True != 1, and a map != a list of pairs."""
     output = to_strict(o.output) if o.f in _SHOWN else o.output
     return replace(o, value=to_strict(o.value), output=output)
 
@@ -193,10 +193,10 @@ def without_echoes(
 
 
 def resolve_jepsen_echoes(operations: Iterable[Operation]) -> list[Operation]:
-    """Interpret a history in Jepsen's convention, where every `ok` repeats its call.
+    """Return the operations without the outputs that Jepsen merely copied from the arguments.
 
-    An `ok` that only repeats the argument has no output.  If a write's call has no value, its `ok`
-    supplies it: the client may have chosen the value at random.
+    Jepsen repeats a call's argument in its `ok` event.  If a write was called without a value, the
+    value in its `ok` becomes the argument: the client may have chosen it at random.
     """
     named = [
         replace(o, value=o.output) if o.f in _PUT_IN and o.value is None and _has_output(o) else o
@@ -243,10 +243,10 @@ def resolve_echoes(
 
 
 def kind_of(operation: Operation, model: Model) -> tuple[object, ...]:
-    """Return the features of `operation` that affect how the outputs in its history are parsed.
+    """Return a key that groups the operations whose outputs are parsed alike.
 
-    Operations with equal features are of one kind.  A sample with two operations of each kind is
-    normalized in the same way as the whole history.
+    It consists of the function and facts such as whether the output equals the argument.  A sample
+    with two operations per key is normalized in the same way as the whole history.
     """
     f, value, output = operation.f, operation.value, operation.output
     if not _has_output(operation):
@@ -265,7 +265,7 @@ def _same(one: Any, two: Any) -> bool:
 
 
 def _is_invalid(heard: OutputParser, output: Any) -> bool:
-    """Does the parser reject `output`?"""
+    """Return whether the parser `heard` raises ValueError for `output`."""
     try:
         heard(output)
     except ValueError:

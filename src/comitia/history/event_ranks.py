@@ -14,7 +14,10 @@ NEVER = 1 << 62
 
 
 def ranks(operations: Sequence[Operation]) -> tuple[list[int], list[int]]:
-    """Return the ranks of the calls and of the returns; NEVER for a missing return."""
+    """Number all calls and returns in time order; return (call numbers, return numbers).
+
+    Both lists are parallel to `operations`.  An operation that never returned gets NEVER.
+    """
     moments: list[tuple[int, int, int]] = []
     for index, operation in enumerate(operations):
         moments.append((operation.call, 0, index))

@@ -52,7 +52,10 @@ class Graph:
         return None
 
     def cycle(self, component: list[int], keep: Callable[[Any], bool]) -> list[Edge]:
-        """Return a short cycle through a strong component."""
+        """Return a short cycle within the strongly connected `component`, as a list of edges.
+
+        Only edges whose label satisfies `keep` are used.
+        """
         best: list[Edge] | None = None
         for node in component[:50]:
             found = self.path(node, node, component, keep)

@@ -158,7 +158,10 @@ def _drawing(
 def _layout(
     operations: Sequence[Operation],
 ) -> tuple[dict[Operation, int], dict[Operation, int], int]:
-    """Return the left and right x of each bar, wide enough for its text, and the total width."""
+    """Lay out the operations as bars on a timeline; return (left x, right x, total width).
+
+    The first two map each operation to a coordinate.  Each bar is wide enough for its label.
+    """
     moments: list[tuple[int, int, int]] = []
     for n, o in enumerate(operations):
         moments.append((o.call, 0, n))

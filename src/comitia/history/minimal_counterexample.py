@@ -57,7 +57,11 @@ def minimal(items: Sequence[T], broken: Callable[[Sequence[T]], bool]) -> list[T
 
 
 def minimal_near_end(items: Sequence[T], broken: Callable[[Sequence[T]], bool]) -> list[T]:
-    """Like `minimal`, but search growing suffixes of `items` first."""
+    """Return a minimal subset of `items` for which `broken` is true, preferring the last items.
+
+    It finds a short suffix for which `broken` is true, and minimizes only that.  If `broken` is not
+    even true for all items, all are returned.
+    """
     width = _FIRST_WINDOW
     while width < len(items) and not broken(items[-width:]):
         width *= 4
@@ -108,23 +112,29 @@ def minimize_contradiction(
 def contradicts(
     moves: RegisterHistory, stuck: DeadEnd, events: int, expired: Expired = never
 ) -> bool:
-    """Do the last `events` calls and returns before the point `stuck` contradict each other?"""
+    """Return whether the operations just before a failed search's end are not linearizable.
+
+    `stuck` is where the search failed.  Only the last `events` calls and returns before it count.
+    """
     window = Window(moves, stuck, events, expired)
     return window.broken(window.items)
 
 
 class Window:
-    """The operations on a register within a window of time, checked apart from the rest.
+    """A time window of a register's history, whose linearizability is checked in isolation.
 
-    The window may begin with any value.  Operations that began before the window or return after it
-    may or may not have happened, except for plain writes that return within it.  So if the
-    operations of a window have no linearization, neither has the whole history.
+    The register may have any value at the window's start.  Operations that cross its edges are
+    optional, except for unconditional writes that return inside it.  So if the window is not
+    linearizable, neither is the whole history.
     """
 
     def __init__(
         self, moves: RegisterHistory, stuck: DeadEnd, events: int, expired: Expired = never
     ) -> None:
-        """The window begins `events` calls and returns before `stuck`, where the search failed."""
+        """Cut out the window of `events` calls and returns that leads up to `stuck`.
+
+        `stuck` is the point at which the search for a linearization of `moves` failed.
+        """
         self.events, self._expired = events, expired
         self._moves = moves
         calls, ends = ranks(moves.operations)
@@ -169,7 +179,11 @@ class Window:
 
 
 def _broken(moves: RegisterHistory, expired: Expired, hard: Sequence[int]) -> bool:
-    """Like `Window.broken`: is it certain that `hard` cannot be linearized in the whole history?"""
+    """Return whether the operations at the indexes `hard` are provably not linearizable.
+
+    All other operations of `moves` are treated as if they had never returned.  If the search times
+    out, the result is False.
+    """
     if expired():
         return False
     less = moves.only(hard)
@@ -189,11 +203,11 @@ def _add_relaxed(less: RegisterHistory, moves: RegisterHistory, which: Iterable[
 
 
 def _that_matter(moves: RegisterHistory, hard: Sequence[int], others: Iterable[int]) -> list[int]:
-    """Return the writes and compare-and-sets in `others` that could help to explain `hard`.
+    """Return the writes and compare-and-sets in `others` that could help to linearize `hard`.
 
-    The `others` are treated as if they had never returned.  One of them can help only if it leads
-    to a value that an operation in `hard` must find.  Between two hard operations no change is
-    needed twice, so of equal changes only the oldest `len(hard)` are kept.
+    Both hold indexes into `moves`; the `others` are optional operations.  One of them can help only
+    if it leads to a value that an operation in `hard` must observe.  Of identical ones, only the
+    oldest `len(hard)` are kept, since each operation in `hard` needs at most one.
     """
     matters = {moves.old[i] for i in hard if moves.kind[i] != WRITE}
     anything = any(moves.kind[i] == OTHER for i in hard)
@@ -235,9 +249,9 @@ def of_search(
     expired: Expired,
     possible: LinearizabilityTest | None = None,
 ) -> Contradiction:
-    """Return a minimal contradiction in a history of any model that is not linearizable.
+    """Shrink a non-linearizable history to a minimal set of contradicting operations.
 
-    Operations that are too expensive to check again stay, so the set may not be minimal.
+    This works for any model.  If the repeated checks take too long, the set may not be minimal.
     """
     initial = model.initial(key)
 

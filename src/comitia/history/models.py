@@ -142,7 +142,7 @@ class _Container(Model):
         return ()
 
     def insert(self, state: tuple[Any, ...], value: Any) -> tuple[Any, ...]:
-        """Return the items with `value` added; the first one leaves first."""
+        """Return the container's items with `value` added, in the order in which they leave."""
         raise NotImplementedError
 
     def step(self, state: Any, input: tuple[str, Any], output: Any) -> Any:
@@ -288,9 +288,10 @@ class Lock(Model):
 
 
 class SetFull(Set):
-    """A set in which only lost elements are errors: add, and reads that may show an old state.
+    """The model of Jepsen's `set-full` check: a set whose reads may be stale.
 
-    An element is lost if it was present and the last read lacks it.  No read may show one twice.
+    It is an error if an element was present but is missing from the last read, or if a read shows
+    an element twice.
     """
 
     name = "set-full"

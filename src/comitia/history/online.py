@@ -54,7 +54,10 @@ class Online:
     """A checker that receives events as they happen."""
 
     def __init__(self, model: Model, expired: Expired = never) -> None:
-        """`expired` limits each search; once it returns True, an object counts as `unknown`."""
+        """Prepare to check against `model`; `expired` returns True once time has run out.
+
+        An object whose check runs out of time gets the verdict `unknown`.
+        """
         self._model, self._expired = model, expired
         self._objects: dict[Any, _ObjectState] = {}
         self._calls: dict[Any, tuple[int, Event]] = {}
@@ -137,7 +140,11 @@ class Online:
         return found.contradiction
 
     def _after(self, found: _ObjectState, busy: Sequence[Operation]) -> set[State]:
-        """Return the states in which the object `found` can be after the operations `busy`."""
+        """Return all states that one object can be in after its new operations `busy`.
+
+        `found` holds the object's possible states before them, and its operations of unknown
+        outcome.
+        """
         search = Search([*found.lost, *busy], self._model, self._expired)
         bits = {operation: 1 << n for n, operation in enumerate(search.pending)}
         starts = [(state, sum(bits[o] for o in used)) for state, used in found.states]

@@ -102,11 +102,11 @@ class Search:
         return None
 
     def ends(self, starts: Sequence[tuple[Any, int]]) -> set[tuple[Any, int]]:
-        """Return every state in which the history can end if it begins in one of `starts`.
+        """Return every model state in which the history can end if it begins in one of `starts`.
 
-        Each state is paired with a bit mask of the pending operations (those that never returned)
-        that have taken effect.  They take effect only if a returned operation needs them; the
-        caller may use the others later.
+        Each state is paired with a bit mask that says which of the operations that never returned
+        have taken effect.  The search applies one of these only if a completed operation needs it,
+        so the others remain available to the caller.
         """
         found: set[tuple[int, int]] = set()
         roots = [(0, 0, used, self._intern_state(state)) for state, used in starts]
@@ -172,7 +172,10 @@ class Search:
     def _settle(
         self, configuration: Configuration, steps: list[Operation]
     ) -> tuple[Configuration, list[Operation]]:
-        """Linearize at once every open operation that fits and never changes the state."""
+        """Greedily linearize the read-only operations in flight that agree with the current state.
+
+        Return the new search state, and `steps` with these operations appended.
+        """
         base, mask, used, state = configuration
         again = True
         while again:
@@ -190,8 +193,9 @@ class Search:
     def _choices(
         self, configuration: Configuration
     ) -> Iterator[tuple[Configuration, list[Operation]]]:
-        """Yield the operations that may be linearized next, the most urgent first, pending ones
-        last.
+        """Yield (new search state, [operation]) for each operation that may be linearized next.
+
+        Operations that return earlier come first, and those that never returned come last.
         """
         base, mask, used, state = configuration
         open_now, deadline = self._window(base, mask)

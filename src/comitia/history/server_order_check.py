@@ -24,11 +24,11 @@ def witnessed(
     *,
     expired: Expired = never,
 ) -> Verdict:
-    """Like `check`, but first try the order that `position` gives.
+    """Check linearizability, first trying the order in which the servers say they executed.
 
-    `position` returns the place of an operation in the order of all, or None for one without a
-    place: it never returned, and is not known to have taken effect.  A read at the same position as
-    a write goes after it.
+    If that order fails, fall back to the full search of `check`.  `position` returns an operation's
+    log position, or None if it never returned and is not known to have taken effect.  A read at the
+    same position as a write goes after it.
     """
     history = tuple(operations)
     parts = []

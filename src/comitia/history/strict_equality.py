@@ -41,7 +41,7 @@ class StrictBool:
 
 
 class StrictMap(Pairs):
-    """A map that equals no list of pairs."""
+    """A map stored as (key, value) pairs that, unlike `Pairs`, never equals a plain tuple."""
 
     __slots__ = ()
 

@@ -36,7 +36,7 @@ class TraceError(Error, ValueError):
 
 
 class Header(msgspec.Struct, omit_defaults=True, kw_only=True):
-    """The first line of a trace: which run it records, and how to repeat it."""
+    """The first line of a trace file: protocol, nodes, settings, and how to replay the run."""
 
     trace: int = VERSION
     """The version of the format; always written, and the first field of the line."""

@@ -51,7 +51,7 @@ class Contradiction:
 
     @property
     def reasons(self) -> list[str]:
-        """`why` split into its reasons; beyond a limit, the rest are only counted."""
+        """The explanation `why` as a list of shortened lines; excess lines become "and N more"."""
         told = self.why.split("; ")
         more = [f"and {len(told) - _MAX_REASONS} more"] if len(told) > _MAX_REASONS else []
         return [cut(reason, _MAX_REASON_WIDTH) for reason in told[:_MAX_REASONS]] + more
@@ -125,7 +125,7 @@ class Verdict:
         return self.ok is True
 
     def _repr_html_(self) -> str:
-        """Show the picture in a notebook."""
+        """Return the verdict's HTML timeline, which Jupyter shows in a notebook."""
         from html import escape
 
         from comitia.history.html_report import page
@@ -187,9 +187,9 @@ def _when(found: Contradiction) -> str:
 
 
 def _unnamed(found: Contradiction) -> str:
-    """List the operations of a contradiction that its explanation does not mention, one per line.
+    """Format the operations of a contradiction that its explanation does not name, one per line.
 
-    Only the first few are listed.  Transactions are left out: the explanation has all their steps.
+    Only the first few are listed.  Transactions are skipped, because the explanation shows them.
     """
     unnamed = [o for o in found.operations if o.f != "txn"]
     if len(unnamed) <= _MAX_REASONS:
@@ -200,7 +200,10 @@ def _unnamed(found: Contradiction) -> str:
 
 
 def _mistyped(found: Contradiction, history: Iterable[Operation]) -> str:
-    """Return a hint if a value read differs from one written only in type, as "3" from 3."""
+    """Return a hint if a value was read with another type than it was written, such as "3" for 3.
+
+    Return "" if there is no such value.
+    """
     read = {_spelled(value): value for o in found.operations for value in _read(o)}
     for value in (o.value for o in history if o.key == found.key and _single(o.value)):
         twin = read.get(_spelled(value), value)
@@ -213,7 +216,7 @@ def _mistyped(found: Contradiction, history: Iterable[Operation]) -> str:
 
 
 def _read(operation: Operation) -> list[Any]:
-    """Return the value that was read, or the first values of a long list."""
+    """Return the scalar values in an operation's output; of a collection, only the first few."""
     output = operation.output
     values = (
         islice(output, _MAX_COMPARED_ITEMS) if isinstance(output, tuple | frozenset) else (output,)

@@ -93,7 +93,7 @@ class _SequentialSearch:
         self._initial = tuple(model.initial(key) for key in keys)
 
     def explain(self) -> list[Operation] | None:
-        """Return an order, or None."""
+        """Return a sequentially consistent order of all operations, or None if there is none."""
         start = (0,) * len(self._programs), self._initial
         seen = {start}
         path: list[Operation] = []
@@ -201,7 +201,10 @@ def _guarantee(key: Any, operations: list[Operation], guarantee: str, first: Any
 
 
 def _together(key: Any, operations: list[Operation], first: Any) -> Iterator[Part]:
-    """Yield a failed `Part` if no order of the key's versions satisfies all guarantees at once."""
+    """Check all session guarantees together on one key; yield a failed result if they conflict.
+
+    Each guarantee may hold alone although no single order of the key's writes satisfies them all.
+    """
     graph, _ = _versions(key, operations, tuple(ASSUMED), first)
     found = _version_cycle(key, graph, "each guarantee alone, and not all of them at once")
     if found is not None:
@@ -209,7 +212,10 @@ def _together(key: Any, operations: list[Operation], first: Any) -> Iterator[Par
 
 
 def _version_cycle(key: Any, graph: Graph, what: str) -> Contradiction | None:
-    """Return a contradiction of the operations that force a cycle of versions, or None."""
+    """Return a contradiction if the required order of a key's writes has a cycle, or None.
+
+    `graph` holds the required order, and `what` names the guarantee for the report.
+    """
     cycles = graph.components(_any)
     if not cycles:
         return None
@@ -227,9 +233,10 @@ def _any(why: Any) -> bool:
 def _versions(
     key: Any, operations: list[Operation], guarantees: tuple[str, ...], first: Any
 ) -> tuple[Graph, Operation | None]:
-    """Return the graph of versions that `guarantees` require, and any read of an unwritten value.
+    """Build the graph of the order that the session `guarantees` impose on one key's writes.
 
-    `first` is the register's initial value.
+    Return the graph, and a read of a value that was never written (None if there is no such read).
+    `first` is the key's initial value.
     """
     writers: dict[Any, int] = {first: _INITIAL}
     graph = Graph()
@@ -258,7 +265,7 @@ def _writes(o: Operation) -> bool:
 
 
 class _SessionConstraints:
-    """Adds the requirements of one guarantee on each process to a graph of versions."""
+    """Turns session guarantees, such as monotonic reads, into ordering edges between writes."""
 
     def __init__(
         self, operations: list[Operation], writers: dict[Any, int], graph: Graph, fresh: int
@@ -267,7 +274,10 @@ class _SessionConstraints:
         self._fresh = fresh
 
     def follow(self, program: list[int], guarantee: str) -> Operation | None:
-        """Add the edges of one process; return a read of a value never written, if any."""
+        """Add the ordering edges that `guarantee` requires for `program`, one process's operations.
+
+        Stop at a read of a value that was never written, and return it; otherwise return None.
+        """
         last: tuple[int, Operation] | None = None
         wrote: list[tuple[int, int, Operation]] = []
         """For each version so far: (version, a node after it and all earlier ones, operation)."""
@@ -298,7 +308,11 @@ class _SessionConstraints:
     def _join(
         self, before: list[tuple[int, int, Operation]], version: int, o: Operation
     ) -> tuple[int, int, Operation]:
-        """Add an auxiliary graph node that follows `version` and the versions in `before`."""
+        """Add a helper node to the graph, ordered after the write `version` and all in `before`.
+
+        One edge from this node then stands for an edge from each of them.  Return (version, node,
+        o).
+        """
         node, self._fresh = self._fresh, self._fresh + 1
         self._graph.add(version, node, (o, None))
         if before:
@@ -306,7 +320,11 @@ class _SessionConstraints:
         return version, node, o
 
     def _own(self, wrote: list[tuple[int, int, Operation]], version: int, read: Operation) -> None:
-        """Require read your writes: `version`, which `read` saw, follows the writes in `wrote`."""
+        """Add the edges for read-your-writes: `read` must not see a value older than `wrote`.
+
+        `wrote` lists the earlier writes of the same process, and `version` is the write that it
+        saw.
+        """
         at = next((i for i in range(len(wrote) - 1, -1, -1) if wrote[i][0] == version), None)
         if at is None:
             if wrote:

@@ -103,16 +103,19 @@ class DiskIdentity(Record):
 
 
 def without_marks(identity: DiskIdentity) -> tuple[object, ...]:
-    """Return the part of `identity` that must be durable before this member sends anything more.
+    """Return the fields of `identity` whose changes must be on disk before any message is sent.
 
-    The lengths (`mark`) of the peers' logs are left out, because they change with every record.
+    The recorded lengths of the peers' logs are left out, because they change with every write.
     """
     known = tuple((id, disk.id) for id, disk in identity.known)
     return identity.disk, identity.cluster, identity.settled, identity.founders, known
 
 
 class Introduction(Record):
-    """A member's identity and its knowledge of other disks, as it sends them to its peers."""
+    """The handshake data that a member sends to its peers, so they can detect a lost disk.
+
+    It holds the ids of its own disk and cluster, and what it knows of the other members' disks.
+    """
 
     disk: Disk
     cluster: bytes = b""
@@ -175,10 +178,10 @@ class Admission:
         self._found()
 
     def start(self, mark: int, life: bytes) -> PeerRefusal | None:
-        """Record that a new process of this member has started, with the random id `life` and a log
-        that ends at the position `mark`.
+        """Record the start of this member's process; return a refusal if it must not start.
 
-        Return a refusal if another member has already reported this disk as an older copy.
+        `life` is a random id of the process, and `mark` the current length of its log.  It must not
+        start if a peer has reported earlier that this disk is an outdated copy.
         """
         refusal = _contradiction(self.id, self.introduction(), dict(self.identity.known))
         if refusal is not None:
@@ -235,11 +238,10 @@ class Admission:
     def refusal(
         self, peer: NodeId, intro: Introduction, dialled: bool = False
     ) -> PeerRefusal | None:
-        """Return why this member refuses `peer`, which has sent `intro`; None if it admits the
-        peer.
+        """Return the reason to refuse `peer`, judging by its handshake `intro`; None to admit it.
 
-        If `dialled`, this member reached `peer` at its configured address; otherwise the caller
-        only claims to be `peer`.
+        `dialled` means that this member opened the connection, to the configured address of `peer`.
+        Otherwise the other side connected, and only claims to be `peer`.
         """
         mine = self.identity
         if (
@@ -291,10 +293,10 @@ class Admission:
             self._settle()
 
     def outdated(self, intro: Introduction) -> None:
-        """Record that `intro` shows this member's disk to be an older copy.
+        """Remember that this member's disk is an outdated copy, as a peer's handshake has shown.
 
-        The member stores this fact, because after `MAX_INCARNATIONS` restarts its peers could no
-        longer detect it.
+        The fact is stored, because after `MAX_INCARNATIONS` restarts the peers could no longer
+        detect it.
         """
         newer = dict(intro.known)[self.id]
         known = {**dict(self.identity.known), self.id: newer}
@@ -315,7 +317,11 @@ class Admission:
         return tuple(sorted(disks.items())) if disks.keys() == self._founders else ()
 
     def _found(self) -> None:
-        """Advance the bootstrap as far as the other initial members' introductions allow."""
+        """Take the next step in bootstrapping the cluster, based on the peers' latest handshakes.
+
+        This member becomes ready once all initial members report the same set of disks.  It starts
+        once all are ready, or one of them has started.
+        """
         if not self._founders:
             return
         others = [self._heard.get(id) for id in sorted(self._founders - {self.id})]
@@ -342,7 +348,11 @@ class Admission:
         self.identity = replace(self.identity, cluster=self._cluster(), known=known)
 
     def _agree(self, intro: Introduction) -> None:
-        """Adopt the sender's cluster id if this member has none, or has only a provisional one."""
+        """Adopt the cluster id in a peer's handshake if it takes precedence over this member's.
+
+        Any id beats none, a final id beats a provisional one, and of two provisional ids the
+        smaller wins.
+        """
         mine = self.identity
         if not intro.cluster or intro.cluster == mine.cluster:
             return
@@ -381,7 +391,11 @@ def _number(item: tuple[NodeId, Disk]) -> NodeId:
 def _contradiction(
     id: NodeId, intro: Introduction, known: Mapping[NodeId, Disk]
 ) -> PeerRefusal | None:
-    """Return a refusal if the introduction of member `id` contradicts its entry in `known`."""
+    """Return a refusal if member `id` has lost data, otherwise None.
+
+    It has if its handshake `intro` shows another disk, or an older copy of the disk, than the one
+    recorded for it in `known`.
+    """
     old = known.get(id)
     if old is None or (old.id != intro.disk.id and (intro.asks or old.id in intro.after)):
         return None
@@ -407,7 +421,10 @@ def _contradiction(
 
 
 def _forgot(intro: Introduction, old: Disk) -> bool:
-    """Return whether the sender of `intro` has lost a part of the log that `old` records."""
+    """Return whether a peer's log has lost entries since `old`, the last record of its disk.
+
+    `intro` is the peer's new handshake.
+    """
     lives = intro.lives
     if not old.life:
         return intro.disk.mark < old.mark

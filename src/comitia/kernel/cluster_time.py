@@ -93,7 +93,10 @@ class ClusterClock(Record):
         return clock.reached(elapsed_ms, time_ms)
 
     def counted(self, elapsed_ms: int) -> int:
-        """Return cluster time, extrapolated from the saved time in `kept`; 0 if none was saved."""
+        """Return the cluster time saved before the last restart, plus the time elapsed since.
+
+        Return 0 if none was saved.
+        """
         time_ms, at_ms = self.kept
         return time_ms + elapsed_ms - at_ms if time_ms else 0
 
@@ -110,11 +113,11 @@ class ClusterClock(Record):
         silent: Collection[NodeId] = (),
         alone: bool = False,
     ) -> bool:
-        """Return whether this member should initialize cluster time, where no leader does so.
+        """Return whether this member should initialize cluster time, if no leader does that.
 
-        Once a majority of `voters` are in contact, the one with the lowest id does it.  With
-        `alone`, members do not trust each other's time, and each initializes its own.  The `silent`
-        members are connected, but run a version that does not report clocks.
+        Once a majority of `voters` are connected, the one with the lowest id does it.  With
+        `alone`, members do not trust each other's time, so each does it for itself.  The `silent`
+        members count towards the majority, but run a version that does not report its clocks.
         """
         told = {self.id, *self._fresh(elapsed_ms)}.intersection(voters)
         met = told.union(silent).intersection(voters)
@@ -127,12 +130,11 @@ class ClusterClock(Record):
         voters: Collection[NodeId],
         seen_ms: int = 0,
     ) -> ClusterClock:
-        """Return a copy of this clock with cluster time initialized; call it if no member knows the
-        time.
+        """Return a copy of this clock with cluster time initialized, for when no member knows it.
 
-        Only one member calls this, the leader if there is one, and all others adopt its time.  The
-        time continues from the one saved in `kept`, if there is one.  Otherwise it is the lower
-        median of the wall clocks that are not behind `seen_ms`, the latest time in the log.
+        Only one member calls this (the leader, if any), and the others adopt its time.  The time
+        continues from the value saved before a restart.  Without one, it is the lower median of the
+        voters' wall clocks, ignoring those behind `seen_ms`, the latest timestamp in the log.
         """
         if self.known:
             return self
@@ -175,8 +177,9 @@ class ClusterClock(Record):
 
 
 def agreement(values: Sequence[int], count: int) -> int | None:
-    """Return the median of the `count` values that are closest together; None if they differ by
-    more than `AGREE_MS`.
+    """Return the clock reading on which `count` of the `values` agree, or None if they do not.
+
+    It is the median of the `count` closest values, which must be within `AGREE_MS` of each other.
     """
     ordered = sorted(values)
     groups = [ordered[start : start + count] for start in range(len(ordered) - count + 1)]

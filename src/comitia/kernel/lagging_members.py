@@ -27,10 +27,10 @@ class LaggingMembers:
         """The highest slot that any peer has committed; below it, this member lags itself."""
 
     def heard(self, peer: NodeId, committed: Slot, here: Slot, now_s: float, cut: Slot = 0) -> None:
-        """Record that `peer` has committed the slots up to `committed`, and this member up to
-        `here`.
+        """Update whether `peer` lags behind, given its report of its commit index `committed`.
 
-        `cut` is the slot of the snapshot from which this member's log starts.
+        `here` is this member's own commit index, and `cut` the slot up to which its log is
+        compacted.
         """
         self.furthest = max(self.furthest, committed)
         if committed < cut:  # it lags, however well it kept up before it went away

@@ -39,7 +39,7 @@ A refused request had no effect and may be tried again at any time.
 
 
 class Fate(StrEnum):
-    """The failures that a scripted step can inflict on a node."""
+    """The kinds of failure that a model-checking scenario can inject into a node."""
 
     CRASH = "crash"
     """The node crashes, and restarts with only its stable attributes."""
@@ -89,7 +89,7 @@ class Symmetry:
 
 
 def anything(node: Any) -> bool:
-    """Return True: a condition for `Model.within` or `Model.ends` that allows everything."""
+    """Return True for every node: a predicate for models that need no restriction."""
     return True
 
 

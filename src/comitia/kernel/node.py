@@ -65,7 +65,7 @@ class Out:
         raise NotImplementedError
 
     def send(self, to: NodeId, message: Message) -> None:
-        """Send `message` once every stable attribute is on disk.
+        """Send `message` to node `to`, once this node's durable state is written to disk.
 
         This holds for messages to the node itself, too: a node that votes for itself sends itself
         the vote, so that the vote counts only when it is durable.  Messages may be lost, repeated
@@ -96,8 +96,9 @@ class Out:
         raise NotImplementedError
 
     def install(self, slot: Slot) -> None:
-        """Make the host replace the state machine's state by the snapshot of `slot`, which came
-        with the message that is being handled.
+        """Tell the host to restore the state machine from the received snapshot of `slot`.
+
+        That snapshot must have come with the message that the node is handling.
         """
         raise NotImplementedError
 

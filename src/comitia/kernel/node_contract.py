@@ -220,9 +220,7 @@ def _state(node: Node) -> list[tuple[str, Any]]:
 
 
 class DurabilityCheck:
-    """Detects a runtime that releases a turn's outputs before the turn's stable state
-    is durable.
-    """
+    """Checks that a runtime writes a node's stable state to disk before it sends its messages."""
 
     def __init__(self, codec: StableCodec) -> None:
         self._codec = codec

@@ -48,9 +48,10 @@ class Table(Generic[K, V]):
         return self._items
 
     def _until(self, target: Table[K, V] | None) -> tuple[dict[K, V], Table[K, V] | None]:
-        """Follow the newer versions up to `target`, or else up to the newest one.
+        """Walk from this version of the map to the newer version `target`, or else the newest.
 
-        Return this version's value of every key that changed on the way, and the version reached.
+        Return the old values (as of this version) of all keys that changed, and the version
+        reached.
         """
         undo: dict[K, V] = {}
         version = self
@@ -102,9 +103,7 @@ class Table(Generic[K, V]):
         return _ordered(gone), tuple((k, new[k]) for k in _ordered(new))
 
     def apply(self, gone: Iterable[K], new: Iterable[tuple[K, V]]) -> Table[K, V]:
-        """Return this table with the keys `gone` removed and the items `new` set;
-        see `difference`.
-        """
+        """Return a copy of this map, without the keys `gone` and with the items `new` set."""
         table = self
         for key in gone:
             table = table.delete(key)

@@ -48,7 +48,10 @@ def find_impure_call(kind: type) -> str:
 
 
 def _calls(code: CodeType, scope: dict[str, Any]) -> list[tuple[str, str]]:
-    """Return the globals that `code` uses: (the name as written, the name where it is defined)."""
+    """Return the global names that the bytecode `code` loads, such as `random.randint`.
+
+    Each is a pair: the name as written in the source, and its fully qualified name.
+    """
     found = []
     instructions = list(dis.get_instructions(code))
     for at, instruction in enumerate(instructions):

@@ -119,7 +119,10 @@ class Replica(Sections):
         self.questions = (*self.questions, (self.sequence, request))
 
     def take_questions(self, until: int | None = None) -> tuple[Read, ...]:
-        """Remove and return the queued reads up to sequence number `until`, or all of them."""
+        """Remove and return the read requests that wait for a read index from the leader.
+
+        If `until` is given, take only those with a sequence number up to it.
+        """
         taken = tuple(read for number, read in self.questions if until is None or number <= until)
         self.questions = self.questions[len(taken) :]
         return taken
@@ -166,7 +169,7 @@ class Replica(Sections):
 
     @property
     def decided_slot(self) -> Slot:
-        """The last slot that the stable attributes alone show to be decided."""
+        """The last log slot that this node can tell is decided from its durable state alone."""
         return self.snapshot_slot
 
 
@@ -174,8 +177,8 @@ class DeliveriesAgree(Invariant):
     """No two replicas deliver different values at the same slot, and each delivers the slots in
     order.
 
-    All replicated logs have this invariant, under various names. A subclass must `watch` the
-    attribute that `snapshot_slot` comes from.
+    All replicated logs have this invariant, under various names.  A subclass must list in `watch`
+    the node attribute behind `snapshot_slot`, so that the invariant notices installed snapshots.
     """
 
     def __init__(self) -> None:
@@ -228,8 +231,9 @@ class ConfigurationsAgree(Invariant):
                 raise Broken(f"n{node.id} has {mine} after {at}, n{other.id} has {theirs}")
 
     def shared(self, one: Any, other: Any) -> tuple[object, object, object]:
-        """Return the latest position that both nodes have decided, and each one's
-        membership there.
+        """Return (log position, membership of `one`, membership of `other`) for comparison.
+
+        The position is the latest one that both nodes have decided.
         """
         raise NotImplementedError
 

@@ -81,9 +81,9 @@ class Reconfigure(Request):
 
 
 class Clients(Request):
-    """Admit these clients, in protocols where each client signs its requests.
+    """Tells a node the public keys of the clients whose signed requests it should accept.
 
-    There is no answer.
+    Only protocols with signed client requests use it.  The node does not answer.
     """
 
     keys: tuple[tuple[int, bytes], ...]

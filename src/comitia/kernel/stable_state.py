@@ -115,8 +115,9 @@ def _decoder(hint: Any) -> Callable[[msgspec.Raw], Any]:
 
 
 def _splice(old: Log[Any] | UnsetType, new: Log[Any]) -> tuple[int, int, tuple[Any, ...]]:
-    """Return how to build the log `new` from `old`, as (first, keep, items): take the positions
-    `first` to `keep` of `old`, and append `items`.
+    """Return the difference between two versions of a log, as (first, keep, items).
+
+    `new` consists of the positions `first` to `keep` of `old`, followed by `items`.
     """
     if isinstance(old, UnsetType) or old.last < new.first - 1 or old.first > new.first:
         return new.first, new.first - 1, tuple(new)

@@ -7,7 +7,7 @@ from comitia.kernel.request import Request
 
 
 class View(Record):
-    """A node's state in terms common to all protocols; a protocol's `status_view.py` makes it."""
+    """A protocol-independent summary of a node's state (role, leader, log), for display."""
 
     role: str
     """The role in the paper's words: follower, candidate, leader; primary, backup; acceptor."""

@@ -64,8 +64,8 @@ class ClusterStateStore(Protocol):
     """Interface of a multiplexer's primary state machine, which also saves the `ClusterState`."""
 
     def store_cluster_state(self, state: ClusterState) -> None:
-        """Keep time and feature level in `state` from now on; save them in snapshots and digests.
+        """Make this state machine keep cluster time and the feature level in the shared `state`.
 
-        The machine copies its current values into `state`.  The command `LEVEL` raises the level
-        there.
+        The machine first copies its current values into `state`.  From then on it updates `state`,
+        for example on the command `LEVEL`, and includes it in its snapshots and digests.
         """

@@ -113,7 +113,10 @@ RESTORED = b"restored from a backup"
 
 
 class StateMissing(Exception):
-    """A member has received the log of a restored cluster, but not the backup's state."""
+    """This member lacks the backup data that the cluster's log builds on, so it cannot apply it.
+
+    That can happen only in a cluster that was restored from a backup.
+    """
 
 
 class BatchStatus(Enum):
@@ -129,7 +132,10 @@ class BatchStatus(Enum):
 
 
 class MemberSession:
-    """The replies to one member's recent batches, by which duplicates are recognised."""
+    """Tracks which command batches of one member were executed, so that none runs twice.
+
+    It keeps their replies until that member has confirmed them.
+    """
 
     __slots__ = ("first", "incarnation", "replies")
 
@@ -143,9 +149,9 @@ class MemberSession:
         """The replies to the executed batches from `first` on; the next batch comes after them."""
 
     def finish(self, first: int) -> None:
-        """Drop the replies to the batches numbered below `first`.
+        """Forget the replies to batches numbered below `first`, which the member no longer awaits.
 
-        Those of these batches that have not been executed yet never will be.
+        If such a batch has not been executed yet, it never will be.
         """
         if first > self.first:
             del self.replies[: first - self.first]
@@ -159,7 +165,10 @@ NOT_KEPT = Failure("UNKNOWN reply: the command was executed, but what it returne
 
 
 def _kept(replies: Sequence[Reply]) -> Sequence[Reply]:
-    """Return a batch's replies as a snapshot stores them: placeholders if they are too large."""
+    """Return the replies to store in a snapshot for one batch of commands.
+
+    If they exceed `MAX_KEPT` in total, each is replaced by the placeholder `NOT_KEPT`.
+    """
     return replies if _weight(replies) <= MAX_KEPT else [NOT_KEPT] * len(replies)
 
 
@@ -174,7 +183,10 @@ def _weight(reply: Reply) -> int:
 
 
 class _Head(msgspec.Struct, array_like=True):
-    """The first chunk of a snapshot: (origin, incarnation, first, replies) of every session."""
+    """The first chunk of a snapshot, with the deduplication state for each member.
+
+    Each entry is (member id, its restart number, first unconfirmed batch number, stored replies).
+    """
 
     sessions: list[tuple[int, int, int, msgspec.Raw]]
 
@@ -190,9 +202,9 @@ class SessionTable:
     def encode(self, batch: Batch) -> bytes:
         """Encode `batch`, which this member proposes, as a log entry.
 
-        If `judge` later gets the same bytes object, as on a leader, it reuses `batch` without
-        decoding or validating it.  So the batch must not contain an empty command: the other
-        members would ignore such a batch.
+        The batch is cached, so that this member need not decode or validate the entry when it is
+        committed.  The batch must not contain an empty command: the other members, which do
+        validate it, would ignore the batch.
         """
         assert type(batch.commands) is Packed or all(batch.commands), "an empty command"
         value = encode_batch(batch)
@@ -200,9 +212,9 @@ class SessionTable:
         return value
 
     def apply(self, value: bytes) -> tuple[Batch | None, BatchStatus, Sequence[Reply]]:
-        """Classify the log entry `value` like `judge`, and execute its batch if that is `NEXT`.
+        """Execute the batch in the log entry `value`, unless it is a duplicate or out of order.
 
-        Return the batch, its status and its replies.
+        Return the batch (None if the entry has none), its status and its replies.
         """
         batch, status, replies = self.judge(value)
         if batch is not None and status is BatchStatus.NEXT:
@@ -245,7 +257,11 @@ class SessionTable:
         return batch, BatchStatus.NEXT, ()
 
     def execute(self, batch: Batch, told: OnReplies | None = None) -> Sequence[Reply]:
-        """Execute a batch whose status is `NEXT`; `told` receives the replies as they are ready."""
+        """Execute `batch`, and store and return its replies.
+
+        `judge` must have found it to be its member's next batch.  The callback `told` receives the
+        replies as they become ready.
+        """
         replies = self.machine.apply(batch.commands, batch.time_ms, batch.origin, told)
         assert len(replies) == len(batch.commands), (len(replies), len(batch.commands))
         self._sessions[batch.origin].replies.append(replies)

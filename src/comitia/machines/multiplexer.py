@@ -91,7 +91,7 @@ class Multiplexer:
         return self.secondaries[name] if name else self.primary
 
     def _used_machines(self) -> list[tuple[bytes, StateMachine]]:
-        """Return the secondary machines that were used, sorted by name."""
+        """Return (name, machine) of each secondary state machine that was ever used, by name."""
         return [(name, self.secondaries[name]) for name in sorted(self.used)] if self.used else []
 
     def _all_for_primary(self, commands: Sequence[Command]) -> bool:
@@ -191,7 +191,7 @@ class Multiplexer:
         return [of, *command] if of and command else command
 
     def renews(self, command: Command) -> bool:
-        """Return whether `command` only keeps a lease alive: see `RenewalClassifier`."""
+        """Return whether `command` only renews a lease or a session."""
         machine = self.primary
         if command[0] in self._names:
             machine, command = self.secondaries[command[0]], command[1:]
@@ -202,7 +202,11 @@ class Multiplexer:
     # -- snapshots --
 
     def resume(self) -> None:
-        """Prepare a state from a backup for a new cluster: see `Restorable`."""
+        """After a restore from a backup, let each state machine prepare for the new cluster.
+
+        They skip ahead, so that no revision or fencing token that clients have seen is issued
+        again.
+        """
         for machine in (self.primary, *(machine for _, machine in self._used_machines())):
             if isinstance(machine, Restorable):
                 machine.resume()
@@ -254,7 +258,11 @@ class _SnapshotSections:
         """The name of the machine whose chunks come next; empty when there are no more."""
 
     def next(self) -> Iterator[bytes]:
-        """Yield the chunks of the current machine, and then set `name` to the next machine's."""
+        """Yield the snapshot chunks that belong to the current state machine.
+
+        Afterwards `name` is the name of the next state machine in the snapshot, or empty at its
+        end.
+        """
         self.name = b""
         for chunk in self._chunks:
             if not chunk.startswith(MARK):

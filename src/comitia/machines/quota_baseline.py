@@ -24,7 +24,7 @@ _MALFORMED: Final = Failure("ERR the machine knows no such command")
 
 
 class QuotaBaseline:
-    """The `StateMachine` that stores one baseline size per service."""
+    """A state machine that records how many bytes each service held when quotas were introduced."""
 
     supported_level = level = 0  # the multiplexer keeps the feature level
 
@@ -55,7 +55,7 @@ class QuotaBaseline:
     def read(
         self, commands: Sequence[Command], now_ms: Millis = 0, told: OnReplies | None = None
     ) -> list[Reply]:
-        """Answer every command with an error: members read the attribute `held` directly."""
+        """Return an error for each command, because this state machine has no read commands."""
         replies: list[Reply] = [_MALFORMED] * len(commands)
         if told is not None:
             told(replies)
@@ -66,7 +66,7 @@ class QuotaBaseline:
         return False
 
     def facts(self) -> Mapping[str, str]:
-        """Return nothing: this machine holds no data of clients."""
+        """Return no statistics, because this state machine stores no client data."""
         return {}
 
     def forget(self, origin: int) -> None:

@@ -116,7 +116,7 @@ class ServerState(Listener[ClientState]):
         return ReplicationView(self._cluster, here)
 
     def refuse_more(self, tight: bool) -> None:
-        """Begin (if `tight`) or stop refusing the commands that need memory."""
+        """Begin (if `tight`) or stop rejecting the commands that need memory with an OOM error."""
         if tight != self.out_of_memory:
             self.out_of_memory = tight
             self.plain = plain_commands(self.level, tight)

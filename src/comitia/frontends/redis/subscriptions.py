@@ -76,7 +76,7 @@ class SubscriptionOwner(Protocol):
 
     @property
     def db_events(self) -> DatabaseEvents | None:
-        """Return the source of messages, if there is one."""
+        """Return the source of the pub/sub messages that are published through the log, if any."""
 
     def nodes(self, here: Address) -> ReplicationView:
         """Return the members' Redis addresses, for a client that reached this one at `here`."""
@@ -163,7 +163,10 @@ class Subscriptions:
     # -- messages --
 
     def _deliver(self, published: Sequence[Publication] | None) -> None:
-        """Queue the messages that a batch `published`; None means that some may be missing."""
+        """Queue the pub/sub messages in `published` for this member's matching subscribers.
+
+        None means that messages may have been missed, so all subscribers are disconnected.
+        """
         if published is None:
             self.close()
             return

@@ -66,7 +66,10 @@ class Transaction:
         self.dirty = self.open
 
     def queue(self, command: Command, args: Sequence[bytes], in_parts: bool = False) -> Reply:
-        """Queue `args` for EXEC; `in_parts` allows a transaction longer than one log entry."""
+        """Queue a command for EXEC; return "QUEUED", or an error if the transaction gets too big.
+
+        A transaction must fit in one log entry, unless `in_parts` allows it to span several.
+        """
         size = sum(map(len, args)) + HEADER * len(args)
         self.queued_bytes += size
         if size > MAX_REQUEST or (
@@ -84,9 +87,9 @@ class Transaction:
         return "QUEUED"
 
     def watch(self, keys: Sequence[bytes]) -> None:
-        """Add `keys` to the size of this client's watched keys; raise an error above the limit.
+        """Count the bytes of the `keys` of a WATCH towards this client's limit for watched keys.
 
-        The size is limited because every member has to store the watched keys.
+        Raises CommandError above the limit, which exists because every member stores these keys.
         """
         if not self.watching:
             self._watched = 0
@@ -96,7 +99,7 @@ class Transaction:
         self.watching, self._watched = True, size
 
     def watched(self, reply: Reply) -> Reply:
-        """Record whether WATCH has failed, so that the next EXEC fails too; return `reply`."""
+        """Inspect and return the `reply` to a WATCH; if it is an error, the next EXEC will fail."""
         self.watch_failed = self.watch_failed or isinstance(reply, Failure)
         return reply
 

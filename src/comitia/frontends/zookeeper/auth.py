@@ -76,7 +76,11 @@ class ClientAuthenticator:
         client.credentials = acl.encode_identities(shown)
 
     def upgraded(self) -> None:
-        """Recompute all clients' ACL identities, now that every member supports user identities."""
+        """Recompute each client's ACL credentials after the cluster has been upgraded.
+
+        Until then they leave out the identities of logged-in users, which older members do not
+        know.
+        """
         self._old.clear()
         for client in self._clients.values():
             self.add_identities(client)

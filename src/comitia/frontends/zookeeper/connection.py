@@ -286,7 +286,10 @@ class ZooKeeperConnection(ClientSession):
             self._timer = asyncio.get_running_loop().call_later(LEADERLESS_S, self._check)
 
     def renewed(self, asked_s: float) -> None:
-        """Note that the renewal requested at `asked_s` is committed, and send held output."""
+        """Handle a committed renewal of this session, which was requested at time `asked_s`.
+
+        The session is now known to last longer, so output that was held back is sent.
+        """
         self._renewed_s, self._renew_s = asked_s, asked_s + renew_after_s(self.timeout_s)
         self._may_send_until_s = max(
             self._may_send_until_s, asked_s + may_send_for_s(self.timeout_s)
@@ -387,9 +390,9 @@ class ZooKeeperConnection(ClientSession):
             asyncio.get_running_loop().call_soon(self.proceed)  # let other clients run first
 
     def _answered(self, replies: Sequence[Reply] | FailedOutcomes) -> bool:
-        """Note that one backend call has completed; return whether the connection is still open.
+        """Count one backend call as completed; return whether the connection is still open.
 
-        If the call failed, close the connection: ZooKeeper has no other way to report that.
+        If the call failed, close the connection: ZooKeeper's protocol cannot report that otherwise.
         """
         self._awaited -= 1
         if type(replies) is FailedOutcomes:
@@ -425,11 +428,17 @@ class ZooKeeperConnection(ClientSession):
             self.proceed()
 
     def _may_wait_for_election(self) -> bool:
-        """Return whether a failed read may be retried, instead of closing the connection."""
+        """Return whether a failed read may wait for a new leader and then be retried.
+
+        It may until a fixed fraction of the session's timeout has passed since it arrived.
+        """
         return not self.closing and monotonic() < self._asked_s + self.timeout_s * TIMEOUT_FRACTION
 
     def _submit(self) -> None:
-        """Submit the next pipelined writes, each with its own callback, to keep them in order."""
+        """Send the client's queued writes to the log together, without waiting for replies.
+
+        Each write has its own callback, so the reads queued between them can be answered in order.
+        """
         reads = 0
         prompt = len(self._requests) > 1 or self in self.server.watches.held
         for _, operation, request in self._requests:
@@ -447,9 +456,10 @@ class ZooKeeperConnection(ClientSession):
                 return
 
     def _next_sender(self, prompt: bool) -> bytes:
-        """Return the `SENDER` header for the next write, and count that write as in flight.
+        """Return the header (session and serial number) for this client's next write to the log.
 
-        `prompt` asks the state machine to deliver the reply before it executes the following write.
+        The write counts as in flight from now on.  `prompt` asks the state machine to deliver its
+        reply before it executes the following write.
         """
         sender = SENDER.pack(self.session, self._attachment, self._serial, False, prompt)
         self._serial += 1
@@ -491,10 +501,10 @@ class ZooKeeperConnection(ClientSession):
             self._reply_and_continue(frame)
 
     def _answer(self, refusal: int = 0) -> bytes:
-        """Remove the first queued request, and return its reply from this member's current tree.
+        """Dequeue the oldest request, answer it from the local tree, and return the reply frame.
 
-        A non-zero `refusal` is an error code to reply with instead.  For a long read, start a task
-        instead and return no bytes.
+        If `refusal` is not 0, the reply is that error code.  A long read is answered later by a
+        task, and the result is then empty.
         """
         body: Answer
         xid, operation, request = self._requests.popleft()

@@ -44,7 +44,10 @@ class EnsembleConfig:
         self._timer.stop()
 
     def before_session(self) -> None:
-        """Upgrade the tree and correct the node if needed, before a client opens its session."""
+        """Bring `/zookeeper/config` up to date before a client opens its session.
+
+        Also propose the tree's upgrade to feature level 3, once all members support it.
+        """
         self._upgrade()
         if not self._compared:
             self._compare()
@@ -78,7 +81,7 @@ class EnsembleConfig:
     def _servers(self, old: list[str]) -> list[str]:
         """Return the `server.N=...` line of each member, for `/zookeeper/config`.
 
-        A member that is not connected keeps the client address that it has in the `old` lines.
+        If a member's client address is not known now, it is copied from `old`, the previous lines.
         """
         view, served = self._cluster.view, self._cluster.client_addresses("zookeeper")
         known = {line.partition(";")[0].rpartition(":")[0]: line.partition(";")[2] for line in old}

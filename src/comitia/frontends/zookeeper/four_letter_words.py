@@ -54,7 +54,7 @@ class LatencyStats:
 
 
 class ServerInfo:
-    """The statistics of one member, and the other sources from which the words are answered."""
+    """The statistics and components that four-letter commands such as `mntr` report on."""
 
     def __init__(
         self,

@@ -84,9 +84,9 @@ class ZooKeeperListener(Listener["ZooKeeperConnection"]):
         self._warned_s = -WARNING_INTERVAL_S
 
     async def wait(self, listen: socket.socket) -> None:
-        """Start recording the tree's changes while the member starts and replays its log.
+        """Start recording the tree's changes while this member replays its log at startup.
 
-        Clients that reconnect later may have missed the watch events of these changes.
+        Clients that reconnect later are sent the watch events that they missed from this record.
         """
         self._follow()
 

@@ -28,7 +28,7 @@ MAX_SECRET: Final = 1024
 
 
 class RequestContext(NamedTuple):
-    """The parts of a member that local requests read or change."""
+    """The components that handlers need for requests that are answered without the log."""
 
     backend: MachineBackend
     machine: ZooKeeper
@@ -118,8 +118,8 @@ def _set_watches(
 ) -> SlicedWork[bytes]:
     """Serve setWatches: restore a reconnected client's watches, and send its missed events.
 
-    Each step handles `PAGE` watches, as if they had come in a request of their own.  `vectors` is
-    the number of lists of paths in the request.
+    The generator pauses after every `PAGE` watches.  `vectors` is the number of path lists in the
+    request, one per kind of watch.
     """
     (seen,) = LONG.unpack_from(request)
     recovery = WatchRecovery(client, seen, member.machine.tree, member.history, member.watches)
@@ -140,7 +140,10 @@ def _import_limit(member: RequestContext, client: ClientSession, request: bytes)
 
 
 def _import_verify(member: RequestContext, client: ClientSession, request: bytes) -> bytes:
-    """Return how the tree differs from the imported nodes in `request`."""
+    """Compare the znodes in `request` with the tree, so that an import can be verified.
+
+    Return one encoded result per znode.  Raises KeeperError if the client may not import.
+    """
     if error := member.auth.import_error(client, member.backend.usable):
         raise KeeperError(error)
     return bulk_import.verify(member.machine.tree, request, client.credentials)

@@ -39,7 +39,11 @@ def renew_after_s(timeout_s: float) -> float:
 
 
 def may_send_for_s(timeout_s: float) -> float:
-    """Return how long after requesting a renewal a member may still send to the client."""
+    """Return for how many seconds a member may send to a client after a session renewal.
+
+    The time counts from when the renewal was requested.  Afterwards the member stays silent, so
+    that the client stops trusting its session before the cluster can expire it.
+    """
     return (timeout_s + renew_after_s(timeout_s)) / 3
 
 
@@ -57,7 +61,10 @@ class SessionConnection(Protocol):
 
 
 class SessionRenewer:
-    """Batches the renewals of sessions into log commands, and disconnects clients if they fail."""
+    """Keeps clients' sessions alive, by renewing many of them with one log command.
+
+    If a renewal fails or takes too long, the clients of those sessions are disconnected.
+    """
 
     def __init__(self, backend: Backend) -> None:
         self._backend = backend

@@ -43,9 +43,10 @@ class _QueueItem:
 
 
 def queue_order(found: ItemHistory) -> Order:
-    """Linearize a FIFO queue's history: repeatedly take an item that has no predecessor left.
+    """Return a linearization of a FIFO queue's history that is known to be correct.
 
-    A removal that found nothing counts as an item that goes in and out at one moment.
+    It repeatedly picks an item that no remaining item must precede.  A dequeue that found the queue
+    empty counts as an item that is enqueued and dequeued at one moment.
     """
     items = [
         _QueueItem(
@@ -84,10 +85,10 @@ def queue_order(found: ItemHistory) -> Order:
 
 
 def unordered_order(found: ItemHistory) -> Order:
-    """Return a linearization of a correct history of an unordered queue.
+    """Return a linearization of an unordered queue's history that is known to be correct.
 
-    An item is inserted only after all removals that found the queue empty before the item's own
-    removal was called.
+    Each insert is delayed past the dequeues that found the queue empty before the item's own
+    dequeue was called.
     """
     points = empty_moments(found)
     cuts = sorted(at for at, *_ in points)

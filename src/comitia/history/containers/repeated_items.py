@@ -84,7 +84,10 @@ class _PairSearch:
         self._due = sum(1 << n for n, i in enumerate(self._removals) if self._ends[i] != NEVER)
 
     def order(self, tries: int) -> Order | None:
-        """Search depth first, and switch to breadth first after too much backtracking."""
+        """Return a linearization of the queue's history, or None if there is none.
+
+        The search is depth first, and switches to breadth first after `tries` extra steps.
+        """
         start = _State()
         if not self._due:
             return self._linearization([], start)
@@ -135,7 +138,11 @@ class _PairSearch:
         return None
 
     def _dominates(self, one: _State, other: _State) -> bool:
-        """Does `one` dominate `other`, which has linearized as many operations of each kind?"""
+        """Return whether the search state `one` makes the state `other` redundant.
+
+        It does if it is no later in time, and its remaining operations have no earlier deadlines.
+        Both states must have linearized equally many operations of each kind.
+        """
         return (
             one.put <= other.put
             and one.got <= other.got
@@ -144,9 +151,10 @@ class _PairSearch:
         )
 
     def _sooner(self, side: list[int], one: int, other: int) -> bool:
-        """Do the operations in bit mask `one` return no later than those in mask `other`?
+        """Return whether the operations in `one` return no later than their equals in `other`.
 
-        Operations in both masks are ignored; the rest are sorted and compared pairwise.
+        Both are bit masks over the list `side`.  Operations in both masks are ignored; the rest are
+        sorted and compared pairwise.
         """
         return one == other or all(
             mine <= others
@@ -156,7 +164,10 @@ class _PairSearch:
         )
 
     def _returns(self, side: list[int], done: int) -> list[int]:
-        """Return the return times of the operations in bit mask `done`, sorted by kind and time."""
+        """Return the return times of the operations that bit mask `done` selects from `side`.
+
+        They are sorted by kind of operation first, and then by time.
+        """
         found = []
         while done:
             i = side[done.bit_length() - 1]
@@ -167,9 +178,9 @@ class _PairSearch:
     def _open(self, side: list[int], done: int, before: int) -> tuple[list[int], int]:
         """Return the operations that may be linearized next, and the deadline for the next one.
 
-        `side` lists all inserts or all removals; bit mask `done` and the result refer to indexes in
-        it.  An operation may not be next if it was called after `before`, or after another
-        remaining operation had returned.
+        `side` lists either all enqueues or all dequeues.  The result holds indexes into it, and bit
+        mask `done` marks those already linearized.  An operation cannot be next if it was called
+        after the time `before`, or after another remaining operation had returned.
         """
         found: list[int] = []
         at = (~done & (done + 1)).bit_length() - 1  # the first one left
@@ -181,7 +192,10 @@ class _PairSearch:
         return found, before
 
     def _steps(self, state: _State) -> Iterator[Step]:
-        """Yield a step for each insert and removal that may be paired next, most urgent first."""
+        """Yield the successors of a search state: each linearizes one dequeue and its enqueue.
+
+        Dequeues that return earlier are tried first.
+        """
         ends, operations = self._ends, self._operations
         removals, last_out = self._open(self._removals, state.removals, NEVER)
         if last_out <= state.got:
@@ -205,7 +219,10 @@ class _PairSearch:
                     yield from self._taken(state, insert, n)
 
     def _best(self, side: list[int], places: list[int]) -> list[int]:
-        """Drop each operation that has an equal one with an earlier call and no later return."""
+        """Filter the candidates `places`, indexes into `side`, down to those worth trying next.
+
+        An operation is dropped if an identical one was called earlier and returns no later.
+        """
         least: dict[tuple[Any, Any], int] = {}
         found = []
         for n in places:  # in the order of their calls
@@ -217,9 +234,10 @@ class _PairSearch:
         return found
 
     def _taken(self, state: _State, insert: int | None, removal: int) -> Iterator[Step]:
-        """Yield the search step that linearizes `insert` and `removal` next, if that is possible.
+        """Yield the search step that linearizes `insert` and `removal` next, if there is one.
 
-        It is impossible if a remaining operation could then not take effect before its return.
+        Nothing is yielded if a remaining operation could then not take effect before it returns.
+        `insert` is None for a removal that found the queue empty.
         """
         o = self._removals[removal]
         inserts, put, i = state.inserts, state.put, _NOBODY

@@ -49,13 +49,15 @@ def stack_order(found: ItemHistory) -> Order:
 
 
 class _BottomRemover:
-    """Checks a stack's history by repeatedly removing an item that can be at the stack's bottom.
+    """Checks a stack's history by repeatedly discarding an item that can be at the bottom.
 
-    It works on groups of items whose times in the stack overlap without a gap, the earliest first.
+    Such an item can be pushed before, and popped after, all items that share the stack with it.
+    Each stretch of time in which the stack is never empty is checked separately, the earliest
+    first.
     """
 
     def __init__(self, items: list[Item]) -> None:
-        """`items` are in the order in which their inserts return."""
+        """Prepare the check of `items`, which must be sorted by the return time of their pushes."""
         self._items = items
         self._calls = sorted(range(len(items)), key=lambda i: -items[i].in_call)
         in_ends = [x.in_end for x in items]
@@ -69,7 +71,11 @@ class _BottomRemover:
         """For each removed item: (its index, when it is pushed, when it is popped)."""
 
     def stuck(self) -> tuple[Item, ...] | None:
-        """Return overlapping items none of which can be at the stack's bottom; None if correct."""
+        """Run the check; return None if the stack's history is linearizable.
+
+        Otherwise return items that were on the stack in one stretch of time, although none of them
+        can have been the bottom one.
+        """
         items = self._items
         groups = [(0, len(items))]
         while groups:
@@ -100,7 +106,7 @@ class _BottomRemover:
         return None
 
     def _enter(self, limit: int) -> None:
-        """Consider all items whose insert is called before `limit` for the stack's bottom."""
+        """Make each item whose push was called before time `limit` a candidate for the bottom."""
         while self._calls and self._items[self._calls[-1]].in_call < limit:
             i = self._calls.pop()
             self._candidates.set(i, self._items[i].out_end)

@@ -203,10 +203,10 @@ def queue(found: ItemHistory) -> tuple[Any, ...] | None:
 
 
 def _crossed(found: ItemHistory) -> tuple[Item, ...] | None:
-    """Return two items that one process removed in the opposite order of their inserts.
+    """Return two items that one process dequeued in the reverse of their enqueue order, or None.
 
-    The removals of a drain overlap, since nobody knows when each of them returned.  A removal that
-    never returned may have taken effect after later ones of the same process.
+    This needs its own check, because the dequeues of one `drain` overlap in time.  Dequeues that
+    never returned are ignored: they may have taken effect after later ones.
     """
     taken: dict[Any, list[Item]] = {}
     for item in found.items:
@@ -223,10 +223,11 @@ def _crossed(found: ItemHistory) -> tuple[Item, ...] | None:
 
 
 def _assign_lost_removals(found: ItemHistory) -> tuple[Item, ...] | None:
-    """Assign removals that never returned to the items that must have left the queue first.
+    """Match the dequeues that never returned with the items that they must have removed.
 
-    An item without a known removal must have left before the removal of any later item returned.
-    If there are too few such removals, return the items that need one and those later items.
+    In a FIFO queue, an item with no known dequeue must be gone once a later item is dequeued.
+    Return None if all such items get a dequeue.  Otherwise return, as evidence of the violation,
+    these items and the later ones.
     """
     if not found.lost:
         return None
@@ -249,11 +250,11 @@ def _assign_lost_removals(found: ItemHistory) -> tuple[Item, ...] | None:
 
 
 def unordered_queue(found: ItemHistory) -> tuple[Any, ...] | None:
-    """Return a removal that wrongly found the queue empty, and the items inside; or None.
+    """Check an unordered queue's history; return None if it is correct.
 
-    First, removals that never returned are assigned to items that have no removal: the earliest
-    call gets the earliest item.  Any other assignment would keep the queue non-empty for at least
-    the same moments.
+    Otherwise return a tuple of a dequeue that found the queue empty, followed by the items that
+    were in the queue then.  Dequeues that never returned are first matched with items that have no
+    dequeue, earliest with earliest, which leaves the queue empty as often as possible.
     """
     staying = sorted((x for x in found.items if x.removal is None), key=lambda x: x.in_end)
     for item, (call, removal) in zip(staying, found.lost, strict=False):
@@ -262,7 +263,10 @@ def unordered_queue(found: ItemHistory) -> tuple[Any, ...] | None:
 
 
 def false_empty(found: ItemHistory) -> tuple[Any, ...] | None:
-    """Return a removal that found nothing although items were inside, and those items; or None."""
+    """Find a removal that reported an empty container although the container held items.
+
+    Return a tuple of that operation followed by those items, or None if there is no such removal.
+    """
     covered = IntervalUnion()
     for item in found.items:
         covered.add(*inside(item))
@@ -273,7 +277,10 @@ def false_empty(found: ItemHistory) -> tuple[Any, ...] | None:
 
 
 def _cover(items: Sequence[Item], call: int, end: int) -> list[Item]:
-    """Return a few `items` that together prove the container non-empty from `call` to `end`."""
+    """Return a few `items` that prove that the container was never empty in a time interval.
+
+    At every moment from `call` to `end`, at least one of them was in the container.
+    """
     chosen: list[Item] = []
     at = call
     while at <= end:
@@ -286,12 +293,11 @@ def _cover(items: Sequence[Item], call: int, end: int) -> list[Item]:
 
 
 def priority_queue(found: ItemHistory) -> tuple[Any, ...] | None:
-    """Return items that violate "the smallest is removed first", or None.
+    """Check a priority queue's history; return None if it is correct.
 
-    The greatest item comes out only when it is the only one inside: its removal needs a moment at
-    which no smaller item is certainly inside.  Once removed from the history, the same holds for
-    the next greatest.  So, from the smallest upwards, every item needs a moment that the smaller
-    ones leave free.
+    Otherwise return the items and operations that show the violation.  Each item's removal needs a
+    moment at which no smaller item is certainly in the queue, and a removal that found the queue
+    empty needs a moment at which no item is.
     """
     covered = IntervalUnion()
     smaller: list[Item] = []

@@ -68,7 +68,10 @@ def is_monotonic(operations: Sequence[Operation]) -> bool:
 
 
 class _Cut(NamedTuple):
-    """A candidate for the moment at which the counter had an observed sum."""
+    """A possible moment at which the counter had a value that a client observed.
+
+    Its two bounds say which additions must, and which cannot, be included in that value.
+    """
 
     due: int
     """An addition that returns before this rank is part of the sum."""
@@ -131,7 +134,10 @@ class CounterSearch:
             width *= 4
 
     def _linearization(self, path: list[dict[Choice, Choice]]) -> Order:
-        """Turn a path of the search into a linearization; unobserved additions go last."""
+        """Build the linearization from `path`, the result of a successful search.
+
+        Additions that no observed counter value includes go last.
+        """
         chosen: list[Choice] = []
         choice = next(iter(path[-1])) if path else ()
         for found in reversed(path):
@@ -153,11 +159,12 @@ class CounterSearch:
         return [self._operations[i] for i in order]
 
     def _follow(self, first: int, last: int, width: int) -> tuple[list[dict[Choice, Choice]], bool]:
-        """Search for the additions that explain the observed sums from index `first` up to `last`.
+        """Search for additions that explain the observed counter values `first` to `last - 1`.
 
-        Earlier sums are ignored.  A choice is a set of additions that makes up a sum; at most
-        `width` choices are kept per sum.  Returns, for every sum reached, a map from each choice to
-        its predecessor; and whether the search was exhaustive despite `width`.
+        Values are numbered in the order in which the counter passes them.  For each value, the
+        search keeps at most `width` choices (sets of additions).  Return a list with one map per
+        explained value, from each choice to its predecessor, and whether no choice was dropped for
+        `width`.
         """
         path: list[dict[Choice, Choice]] = []
         if not self.levels:
@@ -192,11 +199,18 @@ class CounterSearch:
         return path, all_followed
 
     def _certain(self, place: int) -> int:
-        """Return a time such that additions returning before it are in sum number `place`."""
+        """Return a time by which additions are certain to count in an observed counter value.
+
+        Every addition that returned before that time is included in the value with index `place`.
+        """
         return min(self._asked[place], self._known[place])
 
     def _best(self, found: Iterable[Choice]) -> list[Choice]:
-        """Return the sets of additions in `found` that no other set dominates, smallest first."""
+        """Return the sets of additions in `found` that are worth continuing, smallest first.
+
+        A set is dropped if another has the same amounts, and each of its additions returns no
+        later.
+        """
         alike: dict[tuple[int, ...], list[tuple[tuple[int, ...], Choice]]] = {}
         for choice in found:
             held = sorted((self._gain[i], self._end[i]) for i in choice)
@@ -209,9 +223,9 @@ class CounterSearch:
         return sorted((c for same in alike.values() for _, c in same), key=len)
 
     def _ways(self, before: Choice, due: int, n: int, is_open: list[int]) -> Iterator[Choice]:
-        """Yield each set of additions that explains observed sum number `n`.
+        """Yield each set of additions that brings the counter to its `n`-th observed value.
 
-        The sets continue `before`, the set that was chosen for the previous sum.
+        Each extends `before`, the set chosen for the previous value, by additions from `is_open`.
         """
         returned = self._returned[bisect_left(self._ends, due)]
         left = self._sums[n] - self._given[n] - returned - sum(self._gain[i] for i in before)
@@ -234,7 +248,7 @@ class CounterSearch:
                 yield tuple(sorted(i for i in (*before, *chosen) if self._end[i] > self._asked[n]))
 
     def _cuts(self, n: int, rest: list[int]) -> Iterator[_Cut]:
-        """Yield the moments at which the counter may have had observed sum number `n`."""
+        """Yield the candidate moments at which the counter had its `n`-th observed value."""
         asked, known = self._asked[n], self._known[n]
         yield _Cut(asked, min(asked, known))
         for i in rest:
@@ -244,10 +258,10 @@ class CounterSearch:
     def _subsets_totalling(
         self, left: int, kinds: list[tuple[int, list[int], int]]
     ) -> Iterator[list[int]]:
-        """Yield the sets of additions whose amounts total `left`.
+        """Solve a subset-sum problem: yield the sets of additions whose amounts total `left`.
 
-        Each of `kinds` is (amount, additions of that amount, how many of them are mandatory).  A
-        set always takes the first additions of a kind.
+        `kinds` groups the additions as (amount, additions of that amount, how many are mandatory).
+        From each group, a set takes a prefix of the list.
         """
         fixed = sum(amount * due for amount, _, due in kinds)
         spare = [amount * (len(same) - due) for amount, same, due in kinds]
@@ -292,9 +306,10 @@ class CounterSearch:
             raise SearchTimeout(f"out of time after {self._steps} choices")
 
     def _begins(self, place: int, width: int) -> int | None:
-        """Return the index of a nearby observed sum from which sum number `place` is unreachable.
+        """Find where a short proof can start that the observed counter value `place` is impossible.
 
-        Only earlier sums are tried.  Returns None if the search cannot prove that for any of them.
+        Return the index of an earlier observed value from which no additions lead to that value, or
+        None if a search limited to `width` candidates per value cannot prove this for any.
         """
         span = 1
         while span <= 2 * place + 1:
@@ -306,10 +321,10 @@ class CounterSearch:
         return None
 
     def cause(self, place: int) -> list[Operation]:
-        """Return a few operations that show why observed sum number `place` is impossible.
+        """Return a few operations that show why the observed counter value `place` is impossible.
 
-        The result leaves out the earlier additions that had returned or have an output: they are
-        taken as given.
+        `place` indexes the sorted observed values.  Earlier additions that certainly took effect
+        are assumed, and not listed.
         """
         first = self._begins(place, _INITIAL_WIDTH * _CANDIDATE_FACTOR) or 0
         first = bisect_left(self._asked, self._asked[first])  # observers called that late

@@ -62,7 +62,11 @@ def check_grow_only_set(operations: Sequence[Operation], key: Any) -> Order | Co
 
 
 class _GrowOnlyChecker:
-    """Orders the reads by size, places each element between them, and checks real time."""
+    """Checks that the history of a grow-only set is linearizable.
+
+    It sorts the reads by size, puts each `add` before the first read that shows its element, and
+    checks that this order agrees with real time.
+    """
 
     def __init__(self, operations: Sequence[Operation], key: Any) -> None:
         self._operations, self._key = operations, key
@@ -77,7 +81,10 @@ class _GrowOnlyChecker:
         return self._gather() or self._chain() or self._late() or self._order()
 
     def _gather(self) -> Contradiction | None:
-        """Narrow down when each element was added; return a contradiction if one appears."""
+        """Collect the reads, and compute the time interval in which each element was added.
+
+        Return a contradiction if an element's operations conflict, otherwise None.
+        """
         adds = sorted(range(len(self._operations)), key=self._calls.__getitem__)
         for i in adds:
             o = self._operations[i]
@@ -136,8 +143,10 @@ class _GrowOnlyChecker:
             element.closes, element.closer = self._ends[i], i
 
     def _chain(self) -> Contradiction | None:
-        """Order the reads by their elements, and place each element before the first read that
-        shows it.
+        """Sort the reads by size, and position each element before the first read that shows it.
+
+        Return a contradiction if a read lacks an element of a smaller read, or shows an element
+        twice or one that was never added; otherwise None.
         """
         sizes = {i: len(set(self._operations[i].output or ())) for i in self._reads}
         for i, size in sizes.items():
@@ -164,7 +173,7 @@ class _GrowOnlyChecker:
         return None
 
     def _late(self) -> Contradiction | None:
-        """Return a contradiction if the order of reads and elements conflicts with real time."""
+        """Return a contradiction if the order that the reads imply violates real time, or None."""
         steps: list[tuple[int, int, int, int, int, _Element | None]] = [
             (self._places[i], self._calls[i], i, self._ends[i], i, None) for i in self._reads
         ]
@@ -197,9 +206,10 @@ class _GrowOnlyChecker:
         return shown or element.closer != _NOBODY
 
     def _reversed(self, first: int, second: int, element: _Element | None) -> Contradiction:
-        """Return the contradiction that `first` must precede `second`, which returned earlier.
+        """Build the contradiction for two operations whose required order violates real time.
 
-        That is, `second` returned before `first` was called.
+        The reads imply that `first` precedes `second`, but `second` returned before `first` was
+        called.
         """
         one, two = self._operations[first], self._operations[second]
         before = f"{two} returned before {one} was called"
@@ -232,7 +242,10 @@ class _GrowOnlyChecker:
         return self._contradiction([*which, element.opener], why)
 
     def _redundant_adds(self, element: _Element, finder: int) -> list[int]:
-        """Return the adds that found `element` present and began before `finder` returned."""
+        """Return the `add` operations that reported `element` as already present.
+
+        Only those that were called before the operation `finder` returned are included.
+        """
         return [
             i
             for i in element.others
@@ -242,14 +255,17 @@ class _GrowOnlyChecker:
         ]
 
     def _lacks(self, read: int, element: _Element) -> str:
-        """Describe an element that `read` lacks: stale if a later read shows it, otherwise lost."""
+        """Return the phrase that says that `read` misses `element`, for an error report.
+
+        It calls the read stale if a later read shows the element, and otherwise the element lost.
+        """
         value, called = element.value, self._calls[read]
         if any(self._places[i] > element.place and self._calls[i] > called for i in self._reads):
             return f"does not show {value}: a stale read, as a later one shows {value}"
         return f"does not show {value}: it is lost, as no later read shows it"
 
     def _order(self) -> Order:
-        """Let every operation take effect as early as its interval and the order allow."""
+        """Return a linearization of the set's history, once all checks have passed."""
         points = [
             (max(self._calls[i], self._latest[self._places[i]]), self._places[i], 0, i)
             for i in self._reads

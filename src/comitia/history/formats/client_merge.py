@@ -67,7 +67,10 @@ def _times(events: Sequence[Event]) -> list[int]:
 
 
 def _in_parts(events: Sequence[Event], times: Sequence[int]) -> bool:
-    """Does the time go back at a boundary between two parts that share no process?"""
+    """Return whether `events` look like several clients' histories, concatenated.
+
+    They do if the timestamps jump back at a point where no earlier process appears again.
+    """
     last = {event.process: n for n, event in enumerate(events)}
     reach, latest = 0, times[0] if times else 0
     for n, event in enumerate(events):
@@ -79,7 +82,10 @@ def _in_parts(events: Sequence[Event], times: Sequence[int]) -> bool:
 
 
 def _order_ties(events: Sequence[Event], same: list[int]) -> list[int]:
-    """Order events with equal times: calls first, since no return is known to precede them."""
+    """Return the indexes `same`, of events with equal timestamps, with the calls moved first.
+
+    So such operations count as concurrent.  The events of one process keep their order.
+    """
     seen: set[Any] = set()
     calls: list[int] = []
     others: list[int] = []

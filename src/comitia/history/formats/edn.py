@@ -42,12 +42,18 @@ def parse(text: str) -> Iterator[Any]:
 
 
 def items(text: str) -> Iterator[tuple[int, Any]]:
-    """Yield (position of its end, value) for each value at the top level, or in a vector there."""
+    """Yield (end offset, value) for each top-level EDN value in `text`.
+
+    A top-level vector or list is unpacked: its elements are yielded one by one.
+    """
     return _values(text, 1)
 
 
 def _values(text: str, depth: int) -> Iterator[tuple[int, Any]]:
-    """Yield the values of `text`; with `depth` 1 those in a vector or list one by one."""
+    """Parse EDN `text`, and yield (end offset, value) for each top-level value.
+
+    If `depth` is 1, the elements of a top-level vector or list are yielded instead of it.
+    """
     stack: list[tuple[str, list[Any]]] = []
     opened, inside = "", list[Any]()
     known = dict(_CONSTANTS)

@@ -99,7 +99,10 @@ def collect_events(text: str, entries: Iterable[tuple[int, Any]], *, echoes: boo
 
 
 def finish_history(found: ParsedHistory) -> None:
-    """Check the process names of a whole history, and merge concatenated clients by time."""
+    """Validate the process names of a completely parsed history, and fix its event order.
+
+    If the file is a concatenation of several clients' histories, they are merged by timestamp.
+    """
     _check_process_names(found)
     _put_in_order(found)
 
@@ -132,7 +135,11 @@ def _put_in_order(found: ParsedHistory) -> None:
 
 
 def _event(entry: Any, text: str, place: int, strange: dict[str, None]) -> Event | None:
-    """Return the event that a map represents, or None if it is something else."""
+    """Convert `entry`, a map parsed at offset `place` of `text`, to an `Event`.
+
+    For a map that is no event, add a description to `strange` and return None.  Raises HistoryError
+    for a malformed event.
+    """
     if not isinstance(entry, dict):
         raise HistoryError(f"line {line_of(text, place)}: no event: {str(entry)[:60]}")
     if "type" not in entry:
@@ -171,9 +178,9 @@ def _event(entry: Any, text: str, place: int, strange: dict[str, None]) -> Event
 
 
 def _is_missed(entry: dict[Any, Any], name: Any, kind: str) -> bool:
-    """Does `entry` have its data in the field `name` instead of in `value`, where it belongs?
+    """Return whether an event has its data in the field `name`, by mistake, and not in `value`.
 
-    The output of a write does not count as data.
+    The result of a write does not count, because the checker does not need it.
     """
     if "value" not in entry:
         return True
@@ -195,7 +202,10 @@ def _strip_colons(value: Any) -> Any:
 
 
 def json_values(text: str) -> Iterator[tuple[int, Any]]:
-    """Yield (position of its end, value) for each value, one after the other or in an array."""
+    """Yield (end offset, value) for each JSON value in `text`.
+
+    The values may follow each other, as in JSON Lines, or be the elements of one array.
+    """
     decode = json.JSONDecoder().raw_decode
     position = _after(text, 0)
     array = text[position : position + 1] == "["

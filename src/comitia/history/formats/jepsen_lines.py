@@ -25,7 +25,10 @@ _NUMBER = re.compile(r"(-?\d+)\s*$")
 
 
 def lines(text: str) -> Iterator[tuple[int, dict[str, Any]]] | None:
-    """Return (position, event) of each line with an event; None if the text has neither format."""
+    """Parse a jepsen.log or history.txt into (text offset, event fields) pairs.
+
+    Return None if `text` has neither of these formats.
+    """
     first = text.lstrip().partition("\n")[0]
     if _PLAIN.match(first):
         return _history_txt(text)

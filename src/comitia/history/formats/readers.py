@@ -82,7 +82,10 @@ def independent(events: Iterable[Event]) -> Iterator[Event]:
 
 
 def looks_independent(events: Iterable[Event]) -> bool:
-    """Does the call of a read name a key in the form of Jepsen's `independent`: [key nil]?"""
+    """Return whether the history seems to come from Jepsen's `independent` (multi-key) tests.
+
+    The sign is a read that is called with a pair `[key nil]` as its value.
+    """
     return any(
         event.type == "invoke"
         and event.f in READS

@@ -27,7 +27,10 @@ _BOOLEANS = {"TRUE": True, "True": True, "FALSE": False, "False": False}
 
 
 def rows(text: str) -> Iterator[tuple[int, dict[str, Any]]] | None:
-    """Return (position, event) of each row; None if no line has the headings."""
+    """Parse CSV-like `text` into one (position, event fields) pair per row.
+
+    Return None if none of the first lines is a header row with the required column names.
+    """
     for above, line in enumerate(text.split("\n")[:_MAX_HEADING_LINE]):
         for delimiter in ",;\t|":
             names = [

@@ -23,7 +23,7 @@ from comitia.history.verdict import Contradiction
 
 
 class _Unseen:
-    """The value after an append that no read showed; equal only to itself."""
+    """A unique placeholder for the value produced by an append that no read ever observed."""
 
     __slots__ = ()
 
@@ -95,7 +95,11 @@ def _out_of_order(
 def _reversed(
     first: Operation, second: Operation, place: dict[Any, int], longest: Operation | None, key: Any
 ) -> Contradiction:
-    """Return the contradiction that `first` must precede `second`, yet began after it returned."""
+    """Build the contradiction for two operations whose required order violates real time.
+
+    The `longest` read implies that `first` precedes `second`, but `second` returned before `first`
+    was called.
+    """
     pair = (second, first)
     if second.f in READS:
         if first.f in READS:
@@ -124,10 +128,11 @@ def _describe_bad_item(items: tuple[Any, ...], appends: dict[Any, Operation]) ->
 def store(
     operations: Sequence[Operation], key: Any, initial: Any
 ) -> RegisterHistory | Contradiction | None:
-    """Model the gets, puts and appends of one key as operations on a register.
+    """Translate the gets, puts and appends of one key into a register's history.
 
-    Return None if a value is ambiguous: appended items are equal, one is the end of another, or a
-    put equals the possible result of an append.
+    Return a contradiction if a get shows an impossible value.  Return None if the translation is
+    ambiguous: two appended items are equal, one is a suffix of another, or a put wrote a value that
+    an append could also produce.
     """
     found = _Store(key, initial)
     if not found.gather(operations):
@@ -150,7 +155,7 @@ def store(
 
 
 class _Store:
-    """Works out which append produced each value that a get returned."""
+    """Splits each value read from a key into the put and the appends that produced it."""
 
     def __init__(self, key: Any, initial: Any) -> None:
         self.key, self.initial = key, initial
@@ -185,11 +190,14 @@ class _Store:
         return True
 
     def shown(self, get: Operation) -> Any:
-        """Return the value that a get showed; no value means the initial one."""
+        """Return the output of `get`, or the key's initial value if the output is None."""
         return self.initial if get.output is None else get.output
 
     def resolve(self, get: Operation) -> Contradiction | None:
-        """Find the appends that produced the value of `get`, from its end to its beginning."""
+        """Record which appends built the value that `get` returned, by stripping its suffixes.
+
+        Return a contradiction if the history's puts and appends cannot produce it, otherwise None.
+        """
         value = self.shown(get)
         while value not in self.resolved:
             self.resolved.add(value)
@@ -218,11 +226,11 @@ class _Store:
 
 
 class PrefixPrunedStore(Store):
-    """A `Store` model that uses one state for all values that are not a prefix of a value read.
+    """A `Store` model that shrinks the search by merging all values that no read can observe.
 
-    The general search uses it when items are appended twice.
-    Concurrent appends have as many possible results as orders, and few of these results are the
-    beginning of a value that a read showed.  The others are equivalent until a put replaces them.
+    Concurrent appends have one result per order, but few results are a prefix of a value that was
+    read.  All others share one state until a put replaces them.  The general search uses this model
+    when the same item is appended twice.
     """
 
     def __init__(self, operations: Sequence[Operation], initial: Any) -> None:
@@ -250,7 +258,7 @@ class PrefixPrunedStore(Store):
 
 
 class _Forgotten:
-    """A value that no client will see."""
+    """The placeholder state for all values of a key that no read in the history can observe."""
 
 
 _FORGOTTEN = _Forgotten()

@@ -107,8 +107,9 @@ class BeamSearch(Sweep):
         return self._linearization()
 
     def _go_back(self, to: int) -> int:
-        """Restore the last checkpoint at or before event `to`, or else the oldest; return its
-        event.
+        """Backtrack to the last checkpoint at or before event number `to`, or else the oldest one.
+
+        Return the event number of that checkpoint.
         """
         while len(self._saved) > 1 and self._saved[-1][0] > to:
             self._saved.pop()
@@ -127,10 +128,10 @@ class BeamSearch(Sweep):
         return nsmallest(most, found, key=self._cost)
 
     def _cost(self, c: Configuration) -> tuple[int, int]:
-        """Return the sort key that decides which configurations stay in the beam.
+        """Return the cost of the partial linearization `c`; the beam keeps the cheapest ones.
 
-        The best ones have used the fewest operations that never return.  Among those, the best have
-        linearized many operations but few writes.
+        First, it should use few of the operations that never return.  Second, it should have
+        linearized many operations, but few writes.
         """
         writes = c[1] & self._open.blind
         return c[2].bit_count(), 3 * writes.bit_count() - c[1].bit_count()

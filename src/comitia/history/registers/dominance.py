@@ -1,15 +1,14 @@
-"""Prunes the search in `sweep.py`: drops partial linearizations that another one dominates.
+"""Prunes the linearizability search for registers, by dropping redundant search states.
 
 A *configuration* is a partial linearization of a register's history, and to *place* an operation is
-to append it there.  A *completion* is an order of the remaining operations.  A configuration is
-dominated if another one that is kept can imitate each of its completions.
+to append it there.  A configuration is *dominated*, and dropped, if another one can be completed
+whenever it can.
 
-A change (a write or a compare-and-set) is *spare* if no operation can find its value any more:
-those that must find it are placed already, or will be called only after the value has certainly
-been overwritten.  A completion can leave out a spare change and keep the previous value, since only
-a blind (unconditional) write or nothing can follow it.  (Blind writes that the completion hides
-before it, or in it, are then placed openly instead.) So having placed a spare change is as good as
-not having placed it.
+A write or compare-and-set is *spare* if no remaining operation can read its value: its readers are
+placed already, or are called only after the value has certainly been overwritten.  Only an
+unconditional write can follow it, so a completion stays valid without it.  (Writes that it would
+have overwritten unobserved are then placed explicitly.)  So it makes no difference whether a spare
+operation has been placed.
 """
 
 from __future__ import annotations
@@ -39,7 +38,10 @@ The changes are spare once those operations are placed.
 
 @dataclass(frozen=True, slots=True)
 class SpareChanges:
-    """The writes and compare-and-sets in flight whose values no later call can observe."""
+    """The writes and compare-and-sets in flight whose values no future operation can read.
+
+    Whether these are linearized already makes no difference, which lets the search prune.
+    """
 
     now: int
     opened: OpenOperations
@@ -50,7 +52,10 @@ class SpareChanges:
 
     @classmethod
     def at(cls, now: int, opened: OpenOperations, future: Lookahead) -> SpareChanges:
-        """Find the changes in flight at `now` whose values no later call can observe."""
+        """Collect the writes in flight at time `now` whose values no future operation can read.
+
+        Compare-and-sets count as writes here.
+        """
         writes, changes = [], []
         for value, makers in opened.makers.items():
             if value in opened.late_swaps:
@@ -70,7 +75,11 @@ class SpareChanges:
         return cls(now, opened, future, writes, changes)
 
     def unseen(self, value: Any, done: int, settled: int) -> bool:
-        """Will the register's current `value` be overwritten before any operation observes it?"""
+        """Return whether the register's `value` will be overwritten before anything can read it.
+
+        `done` is the bit mask of the linearized operations.  `settled` also includes the writes
+        that may have taken effect unobserved.
+        """
         opened, future = self.opened, self.future
         if value in opened.late_swaps:
             return False
@@ -85,7 +94,11 @@ class SpareChanges:
 
 
 def canonicalize(found: list[Configuration], spare: SpareChanges) -> list[Configuration]:
-    """Erase the differences between configurations that no later operation can observe."""
+    """Normalize the partial linearizations in `found`, so that equivalent ones become equal.
+
+    A register value that no later operation can read becomes UNSEEN, and writes that may have taken
+    effect unobserved count as linearized if nothing can read them any more.
+    """
     simpler: list[Configuration] = []
     for value, done, used, free, trail in found:
         settled = done | free
@@ -120,12 +133,12 @@ def undominated(
 
 
 class _DominanceOrder:
-    """Decides whether one configuration (partial linearization) makes another one redundant.
+    """Decides whether one partial linearization, A, makes another one, B, redundant.
 
-    A dominates B if all of this holds, in the terms of `sweep.py`: A has placed all reads and
-    compare-and-sets that B has placed.  Each blind write that is placed or free in B is placed or
-    free in A.  A has used only pending operations that B has used.  Any change that only A has
-    placed is spare.
+    That requires all of the following.  A contains all reads and compare-and-sets of B.  Each plain
+    write that B contains or may skip, A also contains or may skip.  Of the operations that never
+    return, A uses only those that B uses.  No later operation can read the value of a write or
+    compare-and-set that only A contains.
     """
 
     def __init__(self, opened: OpenOperations, changes: list[Change]) -> None:
@@ -136,7 +149,10 @@ class _DominanceOrder:
     def maximal(
         self, group: list[Configuration], others: list[Configuration]
     ) -> list[Configuration]:
-        """Return the configurations in `group` that none in `group` or in `others` dominates."""
+        """Return the partial linearizations in `group` that are not redundant.
+
+        One is redundant if another in `group` or in `others` dominates it.
+        """
         changing = self._all_changes
         # Fewest pending operations used, most reads placed first: those tend to dominate.
         group.sort(key=lambda c: (c[2].bit_count(), -(c[1] & ~changing).bit_count()))
@@ -161,10 +177,11 @@ class _DominanceOrder:
         return kept
 
     def _seen_from(self, c: Configuration) -> tuple[int, int, int, int]:
-        """Return the four bit masks of operations by which `c` is compared for dominance.
+        """Return four bit masks of operations, by which the partial linearization `c` is compared.
 
-        They are: the placed operations; the placed changes that are not spare; the operations that
-        are placed or free; and the pending operations that were used.
+        They are: the linearized operations; the linearized writes whose values may still be read;
+        the operations that are linearized or may be skipped; and the used operations that never
+        return.
         """
         done = c[1]
         spare = 0

@@ -1,4 +1,7 @@
-"""Indexes that tell a sweep when a register's value will next be written, or must be observed."""
+"""Indexes of a register's history that let the linearizability search look ahead in time.
+
+They tell when a given value is next written, and when it must next be read.
+"""
 
 from __future__ import annotations
 
@@ -53,14 +56,17 @@ class Lookahead:
         return self._returns.least(now, value)
 
     def first_need(self, value: Any, now: int) -> int:
-        """Return the earliest return time of the calls after `now` that must observe `value`."""
+        """Among operations called after `now` that must read `value`, return the earliest return.
+
+        The result is a time, or NEVER if there is no such operation.
+        """
         calls, firsts = self._needs.get(value, ((), ()))
         at = bisect_right(calls, now)
         return firsts[at] if at < len(firsts) else NEVER
 
 
 class _FirstReturns:
-    """Finds the earliest return among the operations called after a given rank."""
+    """An index that finds the earliest return time of the operations called after a given time."""
 
     def __init__(self, moves: RegisterHistory, calls: list[int], ends: list[int]) -> None:
         order = sorted(range(len(calls)), key=calls.__getitem__)
@@ -82,7 +88,10 @@ class _FirstReturns:
             self._least[n] = least, label, other
 
     def least(self, now: int, value: Any) -> int:
-        """Return the earliest return of the calls after `now`, except reads of `value`."""
+        """Return the earliest return time of the operations that are called after `now`.
+
+        Reads that returned `value` are ignored.
+        """
         least, label, other = self._least[bisect_right(self._calls, now)]
         return other if label is not _NOTHING and label == value else least
 

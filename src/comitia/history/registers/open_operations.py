@@ -45,7 +45,7 @@ class OpenOperations:
         """Value -> mask of the pending operations called so far that write it."""
 
     def copy(self) -> OpenOperations:
-        """Return a copy of the present tables."""
+        """Return a copy that can be changed independently of this object."""
         twin = object.__new__(OpenOperations)
         for name, value in vars(self).items():
             shared = name == "late_bits" or not isinstance(value, dict | list)
@@ -53,7 +53,10 @@ class OpenOperations:
         return twin
 
     def call(self, i: int) -> int:
-        """Add operation `i` at its call; return its bit, or 0 if it never returns."""
+        """Record that operation `i` was called; return the bit that stands for it in bit masks.
+
+        Return 0 if it never returns: such operations are tracked separately.
+        """
         kind, old, new, end = (
             self._moves.kind[i],
             self._moves.old[i],
@@ -112,7 +115,7 @@ class OpenOperations:
         return mask
 
     def first_end(self, mask: int) -> int:
-        """Return the earliest return among the open operations in `mask`."""
+        """Return the earliest return time of the in-flight operations in the bit mask `mask`."""
         return min(self._ends[i] for i, bit in self.bits.items() if bit & mask)
 
 

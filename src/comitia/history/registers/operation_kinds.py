@@ -1,6 +1,7 @@
-"""Operations on one register, in the only four forms that the register engines know.
+"""Represents a register's history in the uniform form that the register checkers take.
 
-Several models reduce to these: a store, a log whose items are distinct, a member of a set.
+Each operation is a read, a write, a successful compare-and-set or a failed one.  Other models are
+translated to this form too: a key-value store, a log of distinct items, one element of a set.
 """
 
 from __future__ import annotations
@@ -84,9 +85,9 @@ def register(operations: Sequence[Operation], initial: Any) -> RegisterHistory |
 
 
 def member(operations: Sequence[Operation]) -> RegisterHistory | None:
-    """Model the operations on one member of a set as those of a boolean register.
+    """Translate the operations on one element of a set into the history of a boolean register.
 
-    Return None if an operation shows more than this member.
+    Return None if there is an operation other than `add`, `remove` and `contains`.
     """
     moves = RegisterHistory(False)
     for operation in operations:

@@ -1,4 +1,7 @@
-"""Rebuilds a full linearization from the trail of writes that a sweep has recorded."""
+"""Builds the complete linearization of a register's history from the order of its writes.
+
+The search in `sweep.py` records only that order; this module inserts the other operations.
+"""
 
 from __future__ import annotations
 
@@ -59,10 +62,11 @@ def unroll(moves: RegisterHistory, calls: list[int], ends: list[int], trail: Tra
 
 
 def _gap(where: Any, until: list[int], call: int, values: list[Any], old: Any, kind: int) -> int:
-    """Return the index of the first value in `values` that an operation called at `call` can see.
+    """Return the index of the first of the register's successive `values` that fits a read.
 
-    `where` lists the candidate indexes, and `until` says when each value was overwritten.  A failed
-    compare-and-set needs a value other than `old`.
+    `where` lists the candidate indexes, and `until` says when each value was overwritten.  A value
+    fits if it was overwritten after the read's `call` time.  If the operation is a failed
+    compare-and-set, the value must also differ from `old`.
     """
     at = bisect_right(where, call, key=until.__getitem__)
     if kind == OTHER:

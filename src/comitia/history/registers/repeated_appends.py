@@ -18,7 +18,10 @@ from comitia.history.verdict import Contradiction, Expired
 
 
 class _LogLength(AppendLog):
-    """A model of a log that must grow into `items`, so that its state is only a length."""
+    """A model of an append-only list whose contents are known in advance to be `items`.
+
+    Its state is therefore only the list's current length.
+    """
 
     def __init__(self, items: tuple[Any, ...]) -> None:
         self._items = items

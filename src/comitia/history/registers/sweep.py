@@ -77,10 +77,10 @@ class Sweep:
         """Whether a limit has dropped a viable configuration, so that failure proves nothing."""
 
     def begin_anywhere(self, opened: int) -> None:
-        """Start the search from every possible register value, to check a window of a history.
+        """Let the search start from any register value, to check an excerpt of a history.
 
-        The first `opened` operations count as already called.  They are writes or compare-and-sets
-        that may or may not have taken effect yet.
+        The first `opened` operations are writes or compare-and-sets that were in flight when the
+        excerpt began; they may or may not have taken effect already.
         """
         for i in sorted(range(len(self.calls)), key=self.calls.__getitem__)[:opened]:
             self._call(i)
@@ -113,7 +113,7 @@ class Sweep:
         return unroll(self.moves, self.calls, self.ends, self._configurations[0][4])
 
     def _events(self) -> list[tuple[int, int, bool]]:
-        """Return (rank, operation, whether it returns), in order."""
+        """Return all calls and returns in time order, as (time, operation index, is a return)."""
         events = [(call, i, False) for i, call in enumerate(self.calls)]
         events.extend((end, i, True) for i, end in enumerate(self.ends) if end != NEVER)
         events.sort()
@@ -152,7 +152,7 @@ class Sweep:
         return bool(kept)
 
     def _pruned(self, found: list[Configuration], now: int) -> list[Configuration]:
-        """Return the configurations that no other one dominates."""
+        """Return the partial linearizations in `found`, without the redundant ones."""
         if len(found) < 2:
             return found
         if self._any_other:  # the value may matter to operations that must not find it
@@ -161,7 +161,10 @@ class Sweep:
         return undominated(canonicalize(found, spare), self._open, spare.changes)
 
     def _findable(self, value: Any, done: int, now: int) -> bool:
-        """Could any operation still find `value`, if it is written now?"""
+        """Return whether any operation could still read `value` if it were written at time `now`.
+
+        `done` is the bit mask of the operations that are linearized already.
+        """
         opened, future = self._open, self._future
         return (
             self._any_other
@@ -172,9 +175,10 @@ class Sweep:
         )
 
     def _arrive(self, value: Any, done: int) -> int:
-        """Return bit mask `done` plus the operations in flight that only observe and fit `value`.
+        """Linearize the read-only operations in flight that agree with the register's `value`.
 
         These are the reads of `value`, and the failed compare-and-sets that expected another value.
+        Return `done`, the bit mask of linearized operations, with their bits added.
         """
         done |= self._open.reads.get(value, 0)
         for bit, other in self._open.others.items():
@@ -183,7 +187,10 @@ class Sweep:
         return done
 
     def _may_overwrite(self, value: Any, done: int, used: int, now: int) -> bool:
-        """May `value` be overwritten: does nothing need it, or can it be rewritten in time?"""
+        """Return whether the search may overwrite the register's `value` at time `now`.
+
+        It may if no operation still has to read that value, or if a write can restore it in time.
+        """
         opened = self._open
         if opened.makers.get(value, 0) & ~done or opened.late_makers.get(value, 0) & ~used:
             return True
@@ -201,7 +208,11 @@ class Sweep:
         return False
 
     def _freed(self, value: Any, free: int) -> int:
-        """Return mask `free` plus the open writes of `value`, the register's current value."""
+        """Return the bit mask `free` with the in-flight writes of `value` added.
+
+        `free` marks the writes that may have taken effect unobserved.  A write of the value that
+        the register holds anyway is such a write.
+        """
         for _, bit, _ in self._open.writes.get(value, ()):
             free |= bit
         return free
@@ -209,7 +220,10 @@ class Sweep:
     def _extend(
         self, start: Configuration, target: int, bit: int, now: int, kept: list[Configuration]
     ) -> None:
-        """Append to `kept` each extension of the partial linearization `start` up to `target`."""
+        """Extend the partial linearization `start` in all useful ways until it includes `target`.
+
+        `target` is the operation that returns at time `now`.  The results are appended to `kept`.
+        """
         kind, old, new = self.moves.kind[target], self.moves.old[target], self.moves.new[target]
         todo = deque([(start, True)])
         seen = {start[:4]}
@@ -251,7 +265,10 @@ class Sweep:
     def _steps_from(
         self, configuration: Configuration, observed: bool, target: int, now: int
     ) -> Iterator[tuple[Configuration, bool]]:
-        """Yield (`configuration` plus one more change, whether that change was observed)."""
+        """Yield each useful way to add one write or compare-and-set to a partial linearization.
+
+        Each result is (the new partial linearization, whether an operation observes the new value).
+        """
         value, done, used, free, trail = configuration
         moves = self.moves
         tried: set[Any] = set()
@@ -284,7 +301,10 @@ class Sweep:
                 yield step, arrived != done | bit
 
     def _wanted(self, value: Any, target: int, done: int) -> bool:
-        """Could an operation that is not linearized yet observe a write of `value`?"""
+        """Return whether writing `value` now would help an operation that is not linearized yet.
+
+        It would if the operation `target`, or a compare-and-set in flight, expects that value.
+        """
         moves = self.moves
         if moves.kind[target] in (READ, SWAP) and moves.old[target] == value:
             return True
@@ -305,10 +325,11 @@ class Sweep:
         return list(values)
 
     def _writer(self, value: Any, done: int, used: int, target: int) -> tuple[int, int, int] | None:
-        """Choose the write of `value` to linearize next; return None if there is none.
+        """Choose an in-flight write of `value` to linearize next; return None if there is none.
 
-        The result is (its bit among the operations that return, its bit among those that never
-        return, its index).  One of the two bits is 0.
+        The result is (its bit for the mask `done`, its bit for the mask `used`, its index).  `done`
+        covers the operations that return, and `used` those that never do, so one of the two bits is
+        0.
         """
         for _, bit, i in self._open.writes.get(value, ()):
             if not done & bit and i != target:

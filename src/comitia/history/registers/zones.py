@@ -37,7 +37,10 @@ _NOBODY = -1
 
 @dataclass(slots=True)
 class _Block:
-    """A chain of values that compare-and-sets turned into one another, with their operations."""
+    """A run of register values, each replaced by the next through a compare-and-set.
+
+    The writes and reads of these values must be contiguous in any linearization.
+    """
 
     chain: list[int]
     least_end: int
@@ -147,7 +150,11 @@ class _Zones:
         return self._cycle()
 
     def _proof(self, c: int) -> int:
-        """Return an operation that returned and proves that value number `c` was written."""
+        """Return the index of a completed operation that proves that value number `c` was written.
+
+        That is its write, a read of it, or such an operation on a value derived from it by
+        compare-and-set.
+        """
         passed = set()
         while c not in passed:
             passed.add(c)
@@ -181,9 +188,9 @@ class _Zones:
         return c == start
 
     def _block(self, head: int) -> _Block | Contradiction:
-        """Return the chain of values that compare-and-sets made from value number `head`.
+        """Build the `_Block` of value number `head` and its successors by compare-and-set.
 
-        Returns a contradiction if the order of the chain conflicts with real time.
+        Return a contradiction instead if the order of these values violates real time.
         """
         operations = self.operations
         block = _Block([], NEVER, _NOBODY, _BEFORE_ALL, _NOBODY)
@@ -217,7 +224,10 @@ class _Zones:
         return block
 
     def _conflict(self, blocks: list[_Block]) -> Contradiction | None:
-        """Return a contradiction if two blocks must precede each other."""
+        """Return a contradiction if real time puts each of two `blocks` before the other, or None.
+
+        A block is a group of operations that must be contiguous in a linearization.
+        """
         forward = sorted(
             (b for b in blocks if b.least_end < b.greatest_call), key=lambda b: b.least_end
         )
@@ -249,7 +259,11 @@ class _Zones:
         )
 
     def _single(self, block: _Block, other: _Block) -> None:
-        """Narrow `block` to a single operation, if that alone conflicts with the block `other`."""
+        """Shorten a counterexample: reduce `block` to one operation if that suffices.
+
+        It suffices if that operation lies, in real time, between two operations of the group
+        `other`, which must be contiguous.
+        """
         operations = self.operations
         for c in block.chain:
             writer = [self.writer[c]] if self.writer[c] != _NOBODY else []

@@ -51,10 +51,11 @@ def among(kinds: tuple[str, ...]) -> Callable[[Any], bool]:
 def forbidden_cycles(
     graph: Graph, transactions: int, kinds: tuple[str, ...], expired: Expired
 ) -> Iterator[tuple[str, list[Edge]]]:
-    """Yield (anomaly's name, cycle) for the cycles that a level forbids, the simplest first.
+    """Yield (anomaly name, cycle) for the dependency cycles that an isolation level forbids.
 
-    Each anomaly is reported once per component.  Nodes numbered `transactions` and higher are
-    auxiliary: they only connect edges.
+    `kinds` are the kinds of edges that matter at that level.  Simpler anomalies come first, each
+    once per strongly connected component.  Graph nodes numbered `transactions` and higher are not
+    transactions, and only connect edges.
     """
     later = tuple(k for k in kinds if k in ("so", "rt"))
     for late in ((), later) if later else ((),):
@@ -103,7 +104,10 @@ def _by_kind(
 def _through(
     graph: Graph, component: list[int], kind: str, back: tuple[str, ...], expired: Expired
 ) -> list[Edge] | None:
-    """Return a short cycle of one edge of `kind` and further edges of the kinds `back`; or None."""
+    """Return a short cycle in `component` that starts with an edge of type `kind`, or None.
+
+    All other edges of the cycle must have one of the types in `back`.
+    """
     inside, best, tried = set(component), None, 0
     for node in component:
         for to, why in graph.edges.get(node, {}).items():

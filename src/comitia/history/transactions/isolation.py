@@ -117,11 +117,11 @@ def _time_order(found: list[Transaction], kinds: tuple[str, ...]) -> tuple[list[
 
 
 class _UnreadAppends:
-    """The transactions that appended items to one list that no read ever showed.
+    """Adds dependency edges to the transactions whose appends to one list were never read.
 
-    They come after every other transaction that read the list's last version.  Auxiliary graph
-    nodes stand for each prefix and suffix of these writers, so that this takes only two edges per
-    reader.
+    These writers come after every transaction that read the list's last observed version.  Helper
+    nodes in the graph stand for each prefix and suffix of the writers, so a reader needs only two
+    edges instead of one per writer.
     """
 
     def __init__(self, parent: _ListChecker, writers: list[int]) -> None:
@@ -137,7 +137,10 @@ class _UnreadAppends:
                     self._graph.add(nodes[place], nodes[beside], PASS_THROUGH)
 
     def follow(self, n: int, why: Any) -> None:
-        """Add edges from transaction `n` to every writer of an unread item, except `n` itself."""
+        """Order transaction `n` before all other transactions whose appends were never read.
+
+        `why` is the label of the new edges in the dependency graph.
+        """
         place = self._place.get(n, len(self._first))
         if place > 0:
             self._graph.add(n, self._first[place - 1], why)
@@ -180,7 +183,7 @@ class _ListChecker:
         self.graph = Graph()
 
     def node(self) -> int:
-        """Return a new node that is not a transaction."""
+        """Allocate a helper node in the dependency graph, and return its number."""
         self._nodes += 1
         return self._nodes - 1
 
@@ -267,14 +270,22 @@ class _ListChecker:
                 )
 
     def _kept(self, key: Any, shown: tuple[Any, ...]) -> tuple[Any, ...]:
-        """Return the list `shown`; if dirty reads are allowed, without possibly aborted items."""
+        """Return the items of the list `shown` that a read must be checked against.
+
+        Normally that is all of them.  If the isolation level allows dirty reads, the items of
+        transactions that may have aborted are dropped.
+        """
         if self._committed:
             return shown
         writers = [(item, self._writer.get((key, item))) for item in shown]
         return tuple([i for i, n in writers if n is None or self.transactions[n].outcome == "ok"])
 
     def _versions(self, longest: _ListRead) -> Iterator[Contradiction]:
-        """Yield the anomalies in a list's longest read: unknown, aborted or reordered items."""
+        """Yield the anomalies that the longest read of a list shows by itself.
+
+        These are items that nobody appended, items of aborted transactions, and items that are out
+        of their transaction's order.
+        """
         key, places = longest.key, dict[int, int]()
         for item in longest.shown:
             writer = self._writer.get((key, item))
@@ -295,7 +306,11 @@ class _ListChecker:
                 return
 
     def _snapshots(self) -> Iterator[Contradiction]:
-        """Check snapshot isolation, where transactions that append to one list cannot overlap."""
+        """Yield the violations of snapshot isolation.
+
+        Two transactions that append to one list must not overlap, so this searches for a valid
+        order of the appends that no read shows.
+        """
         unread = {
             key: Versions(key, dict.fromkeys(writers)) for key, writers in self._unread().items()
         }
@@ -332,10 +347,10 @@ class _ListChecker:
         return {key: list(writers) for key, writers in unread.items()}
 
     def _known(self) -> Iterator[Dependency]:
-        """Yield the dependencies that the reads prove: ww, then wr, then rw.
+        """Yield the dependencies that the reads prove: write-write, write-read, then read-write.
 
-        The order matters: the graph keeps only the first edge between two transactions, which
-        should be of the kind that the most isolation levels forbid in a cycle.
+        The graph keeps only the first edge between two transactions.  With this order, that is the
+        kind that the most isolation levels forbid in a cycle.
         """
         writer = self._writer
         for key, longest in self._longest.items():
@@ -350,11 +365,14 @@ class _ListChecker:
                 yield n, writer[key, following[0]], ("rw", key, following[0])
 
     def _last(self, longest: _ListRead) -> int:
-        """Return the transaction that appended the last item read, or -1."""
+        """Return the index of the transaction that appended the last item of the read `longest`.
+
+        Return -1 if the list was empty, or if nobody appended that item.
+        """
         return self._writer.get((longest.key, longest.shown[-1]), -1) if longest.shown else -1
 
     def _depend(self) -> None:
-        """Add the edges ww, wr and rw."""
+        """Add all write-write, write-read and read-write dependencies to the graph."""
         after = {key: _UnreadAppends(self, writers) for key, writers in self._unread().items()}
         for key, longest in self._longest.items():
             last = self._last(longest)

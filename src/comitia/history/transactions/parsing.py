@@ -91,7 +91,10 @@ def _appends(invoke: Event) -> bool:
 
 
 def _on_registers(invoke: Event, event: Event | None) -> bool:
-    """Does a step write, or read a value that is no list?"""
+    """Return whether a transaction works on registers, as opposed to lists.
+
+    It does if it contains a write (not an append), or if one of its reads returned a non-list.
+    """
     asked = [step for step in _parts(invoke.value) if isinstance(step, tuple) and step]
     if any(step[0] in WRITES for step in asked):
         return True
@@ -169,9 +172,9 @@ def contradiction_of(found: Sequence[Transaction], which: Iterable[int], why: st
 def cycle_contradiction(
     found: Sequence[Transaction], name: str, cycle: list[Edge]
 ) -> Contradiction:
-    """Return a cycle of dependencies as a contradiction, with the reason of every edge.
+    """Turn a `cycle` of dependencies between transactions into a report of the anomaly `name`.
 
-    Nodes that are not transactions only pass on an edge and its reason.
+    The report explains every edge.  Helper nodes of the graph are skipped.
     """
     count = len(found)
     start = next(n for n, (source, _, _) in enumerate(cycle) if source < count)

@@ -31,7 +31,10 @@ def version_order_anomalies(
     kinds: tuple[str, ...],
     expired: Expired,
 ) -> Iterator[Contradiction]:
-    """Yield the forbidden dependency cycles; nothing if some order of the writes avoids them."""
+    """Search for an order of each key's writes that satisfies the isolation level.
+
+    Yield nothing if there is one, and otherwise the dependency cycles that the level forbids.
+    """
     ends = [_moment(t.operation) for t in found] + [-1] * (nodes - len(found))
     arrows, ordered = VersionOrderSearch(nodes, known, keys, kinds, ends, expired).find()
     if ordered:
@@ -64,7 +67,12 @@ class RegisterChecker:
         initial: Any,
         expired: Expired,
     ) -> None:
-        """`late` has the session or real-time edges; `nodes` counts auxiliary nodes too."""
+        """Prepare to check the transactions `found` for cycles of the dependency types `kinds`.
+
+        `late` holds the edges for session order or real-time order.  `nodes` is the number of graph
+        nodes, including the helper nodes of those edges.  `initial` is every register's first
+        value.
+        """
         self._found, self._kinds, self._late = found, kinds, late
         self._nodes, self._initial, self._expired = nodes, initial, expired
         self._committed = "wr" in kinds
@@ -156,7 +164,10 @@ class RegisterChecker:
                 yield contradiction_of(found, [writer, n], why)
 
     def _depend(self, initial: int) -> Iterator[Dependency]:
-        """Yield the dependencies that the reads prove; node `initial` wrote the initial values."""
+        """Yield the write-read and read-write dependencies that follow directly from the reads.
+
+        `initial` is the graph node of an imaginary transaction that wrote all initial values.
+        """
         happened = {n for n, t in enumerate(self._found) if t.outcome == "ok"}
         seen = list(self._seen()) if self._committed else []
         happened.update(

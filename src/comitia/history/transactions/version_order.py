@@ -43,7 +43,10 @@ class Versions:
     """Writer -> the transactions that read its version."""
 
     def before(self, one: int, two: int) -> Iterator[Dependency]:
-        """Yield the dependencies that follow if transaction `one` wrote this key before `two`."""
+        """Yield the dependency edges that arise if transaction `one` wrote this key before `two`.
+
+        Both `one` and the readers of its value must then precede `two`.
+        """
         value = self.writers[two]
         yield one, two, ("ww", self.key, value)
         for reader in self.readers.get(one, ()):
@@ -63,7 +66,10 @@ class VersionOrderSearch:
         ends: Sequence[int],
         expired: Expired,
     ) -> None:
-        """`ends`: when each of the `count` nodes returned, which helps to guess an order."""
+        """Prepare a search over a dependency graph of `count` nodes with the edges `known`.
+
+        `ends` holds the time at which each transaction returned, which guides the first guess.
+        """
         self._count, self._keys, self._ends, self._expired = count, keys, ends, expired
         self._apart = "apart" in kinds
         self._anti = self._apart or "rw" in kinds
@@ -126,9 +132,10 @@ class VersionOrderSearch:
         return self._search([*arrows, *versions.before(two, one)], pairs[1:])
 
     def _ends_of(self, arrow: Dependency) -> tuple[int, int] | None:
-        """Return the two events that the dependency `arrow` orders; None if the level ignores it.
+        """Translate the dependency `arrow` into (earlier event, later event).
 
-        Event 2n is the begin of transaction n, and event 2n+1 its commit.
+        Event 2n is the begin of transaction n, and event 2n+1 its commit.  Return None if the
+        isolation level ignores this kind of dependency.
         """
         one, two, (kind, *_) = arrow
         if kind == "rw":
@@ -155,7 +162,11 @@ class VersionOrderSearch:
             return None
 
     def _reached(self, arrows: Sequence[Dependency]) -> list[int] | None:
-        """Return for each begin and commit a bit mask of those it precedes; None on a cycle."""
+        """Return the transitive closure of the dependencies `arrows`; None if they have a cycle.
+
+        For each event (a transaction's begin or commit), the result has a bit mask of the events
+        that are reachable from it.
+        """
         found = self._order(arrows)
         if found is None:
             return None
@@ -177,7 +188,7 @@ class VersionOrderSearch:
         return False
 
     def _guessed(self, arrows: list[Dependency]) -> list[Dependency]:
-        """Return the dependencies `arrows`, plus those of the most likely order of the versions."""
+        """Guess an order of each key's writes; return `arrows` plus the dependencies it implies."""
         place = self._places(arrows)
         guessed = list(arrows)
         for versions in self._keys:
@@ -187,7 +198,11 @@ class VersionOrderSearch:
         return guessed
 
     def _places(self, arrows: list[Dependency]) -> list[int]:
-        """Return each transaction's position in a topological order that prefers early returns."""
+        """Sort the transactions topologically by `arrows`, and return the position of each.
+
+        Ties go to the transaction that returned first.  If there is a cycle, return times alone
+        decide.
+        """
         before: dict[int, set[int]] = {node: set() for node in range(self._count)}
         for one, two, (kind, *_) in arrows:
             if kind != "rw" or (self._anti and not self._apart):

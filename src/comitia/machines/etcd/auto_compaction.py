@@ -27,16 +27,16 @@ REVISIONS_EVERY_MS = 5 * 60_000
 
 
 class Retention(msgspec.Struct, array_like=True):
-    """The retention policy, and the revisions at which the history may later be compacted."""
+    """The state of automatic compaction: its policy, and the candidate revisions to compact at."""
 
     marks: list[tuple[int, int, int]] = []
     """Candidate compaction points, oldest first: time, revision, and bytes written until then."""
     policy: RetentionPolicy | None = None
 
     def stored(self) -> Any:
-        """Return this object as a snapshot stores it.
+        """Return the value that represents this object in a snapshot.
 
-        Without a policy, it has the format that older versions read.
+        If no policy is set, that field is omitted, so that older releases can read the snapshot.
         """
         return (self.marks,) if self.policy is None else self
 

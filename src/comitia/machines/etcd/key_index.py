@@ -45,7 +45,10 @@ class KeyIndex:
         return sum(map(len, self._runs[first:last])) - skipped + taken
 
     def _span(self, begin: bytes, end: bytes | None) -> tuple[int, int, int, int]:
-        """Return the run number and offset of `begin`, followed by those of `end`."""
+        """Locate a key range: return (chunk, offset) of `begin` and of `end`, as one 4-tuple.
+
+        The index stores its sorted keys in chunks, called runs.
+        """
         if end is None:
             return *self._place(begin), len(self._bounds), len(self._runs[-1])
         return *self._place(begin), *self._place(max(begin, end))
@@ -90,7 +93,10 @@ class KeyIndex:
                 self._drop(at)
 
     def _groups(self, keys: list[bytes]) -> Iterator[tuple[int, list[bytes]]]:
-        """Group sorted `keys` by run; yield each run's number with its keys, the last run first."""
+        """Split the sorted `keys` by the chunk (run) of the index that each belongs in.
+
+        Yield (chunk number, its keys), from the last chunk to the first.
+        """
         end = len(keys)
         while end:
             at = bisect_right(self._bounds, keys[end - 1])
@@ -105,6 +111,6 @@ class KeyIndex:
         self._bounds[at:at] = run[size::size]
 
     def _drop(self, at: int) -> None:
-        """Remove an empty run, unless it is the only one."""
+        """Remove the empty chunk of keys number `at`, unless it is the index's only chunk."""
         if self._bounds:
             del self._runs[at], self._bounds[max(at - 1, 0)]

@@ -97,7 +97,10 @@ def _listed(field: int, items: Iterable[bytes], room: int) -> SlicedWork[list[by
 
 
 def _drained(pages: list[T]) -> Iterator[T]:
-    """Yield `pages` and drop each from the list: freeing them all at once would take long."""
+    """Yield the items of `pages` while removing them from the list.
+
+    Their memory is thus freed gradually; freeing it all at once would block the event loop.
+    """
     pages.reverse()
     while pages:
         yield pages.pop()
@@ -126,7 +129,7 @@ def time_to_live(
 
 
 def leases(machine: Etcd, credentials: bytes) -> SlicedWork[tuple[int, bytes]]:
-    """List all leases."""
+    """Execute LeaseLeases: return the store's revision, and the encoded IDs of all leases."""
     machine.rights(credentials)
     revision = machine.store.revision
     ids = yield from sort_pages(_drained(list(pages_of(machine.leases.held))))
@@ -152,9 +155,9 @@ def next_leader(
 ) -> SlicedWork[tuple[int, Record | None]]:
     """Find the next leader of an election whose candidates are the keys from `begin` to `end`.
 
-    Return the first revision, from `revision` on, at which that range has a key, and the record of
-    the oldest key at that revision.  If there is no such revision, return the newest revision and
-    None.  Compacted revisions are skipped.
+    The leader is the oldest key in that range.  Return the first revision at or after `revision` at
+    which the range is not empty, and the leader's record.  If there is none, return the newest
+    revision and None.  Compacted revisions are skipped.
     """
     with machine.store.copy() as copy:
         revision, first = max(revision, copy.floor), None

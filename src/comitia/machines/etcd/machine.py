@@ -268,7 +268,10 @@ class Etcd:
         return b""
 
     def _trim(self, credentials: bytes, request: requests.EtcdRequest) -> bytes:
-        """Execute TRIM: discard the events of the compacted revision, which COMPACT keeps."""
+        """Execute TRIM: discard the watch events of the revision at which the store was compacted.
+
+        A compaction keeps those events, and discards only the ones of earlier revisions.
+        """
         self.users.require_root(credentials)
         self.store.floor = max(self.store.floor, self.store.compacted)
         return b""
@@ -312,7 +315,7 @@ class Etcd:
         return self.leases.renewed()
 
     def renews(self, command: Command) -> bool:
-        """Return whether `command` only keeps a lease alive: see `RenewalClassifier`."""
+        """Return whether `command` is a lease keep-alive."""
         return command[0] == b"KEEPALIVE"
 
     def expire(self, name: bytes, renewal: int) -> Command | None:
@@ -375,9 +378,10 @@ class Etcd:
     # -- time, statistics and snapshots
 
     def due(self, now_ms: Millis) -> bool:
-        """Return whether a batch is needed to finish a restore, by advancing the revision.
+        """Return whether the machine needs a log entry even though no client is writing.
 
-        Leases never make a batch due: timers expire them.
+        It does only after a restore from a backup, to advance the revision.  Leases need no such
+        entry, because timers outside the machine expire them.
         """
         return self._resuming and now_ms > 0
 

@@ -93,7 +93,10 @@ class MvccStore:
 
     @property
     def visible_revision(self) -> int:
-        """The revision that reads see: the uncommitted one, once a transaction has written."""
+        """The revision that reads see: normally the last committed one.
+
+        Once a transaction has written, and until it commits, it is that transaction's revision.
+        """
         return self.revision + 1 if self.pending else self.revision
 
     @property
@@ -131,10 +134,10 @@ class MvccStore:
     def key_pages(
         self, begin: bytes, end: bytes, revision: int, backwards: bool = False, size: int = 0
     ) -> Iterator[list[bytes]]:
-        """Yield sorted pages of the keys that may have been in a range at `revision` or later.
+        """Yield, in sorted batches, the keys of a range that may have existed at `revision`.
 
-        The store may change between two pages.  If `size` is given, the first page has at most that
-        many keys.
+        Deleted keys may be included.  The store may change between two batches.  If `size` is
+        given, the first batch has at most that many keys.
         """
         stop, size = _stop(begin, end), min(size or PAGE, PAGE)
         walk = KeyIndex.backwards if backwards else KeyIndex.between
@@ -154,7 +157,10 @@ class MvccStore:
     def pages(
         self, begin: bytes, end: bytes, revision: int, backwards: bool = False, size: int = 0
     ) -> Iterator[list[Record]]:
-        """Yield sorted pages of a range's records at `revision`; some pages may be empty."""
+        """Yield the records of a key range as of `revision`, in batches sorted by key.
+
+        A batch may be empty.
+        """
         for keys in self.key_pages(begin, end, revision, backwards, size):
             if revision == self.visible_revision:
                 yield list(map(self.live.__getitem__, keys))
@@ -179,7 +185,11 @@ class MvccStore:
         return self._live_keys.count(begin, _stop(begin, end))
 
     def count_at(self, begin: bytes, end: bytes, revision: int) -> Generator[None, None, int]:
-        """Return the number of keys that a range had at `revision`; yield after each page."""
+        """Count the keys that a range had at `revision`.
+
+        This is a generator, which yields regularly so that other work can run, and returns the
+        count.
+        """
         count, newest = self.count(begin, end), self.visible_revision
         if revision == newest:
             return count
@@ -297,9 +307,9 @@ class MvccStore:
         self.floor = max(self.floor, revision - 1)
 
     def retains(self, size: int) -> bool:
-        """Return whether the events of the compacted revision keep over `size` bytes in memory.
+        """Return whether the events at the last compaction's revision use more than `size` bytes.
 
-        That includes the older records that these events have replaced.
+        What counts is the previous versions of their keys, which these events keep in memory.
         """
         events = self.written_at(self.compacted) if self.floor < self.compacted else ()
         sizes = (len(self.at(key_of(each), self.floor) or b"") + OVERHEAD for each in events)
@@ -331,7 +341,7 @@ class MvccStore:
         return False
 
     def _trim(self, key: bytes, floor: int) -> None:
-        """Drop the records of `key` that are invisible at revision `floor` and later."""
+        """Free the old versions of `key` that no read at revision `floor` or later can return."""
         older = self._older.get(key)
         if older is None:
             return
@@ -380,7 +390,7 @@ class MvccStore:
             self.pending.append((key, each, None))
 
     def restored(self, written: int) -> None:
-        """Finish loading a snapshot; `written` is its count of the bytes that were ever written."""
+        """Finish loading a snapshot: restore `written`, the total of all bytes ever written."""
         self.written, self._offset = written, self.footprint - written
 
 
@@ -405,14 +415,14 @@ class StoreView:
         _check(revision, self.compacted, self.revision)
 
     def pages(self, revision: int) -> Iterator[list[Record]]:
-        """Yield the records of all keys at `revision`, by key; some pages may be empty."""
+        """Yield all records as of `revision`, in batches sorted by key; a batch may be empty."""
         yield from self.store.pages(b"", EVERYTHING, revision)
 
     def keys(self, revision: int) -> Iterator[Record]:
-        """Yield the records of all keys at `revision`, by key.
+        """Yield the records of all keys as of `revision`, sorted by key.
 
-        For each page of keys of which none existed at `revision`, yield `b""`, so that the caller
-        can pause.
+        While scanning many keys that did not exist then, it yields `b""` now and then, so that the
+        caller can pause.
         """
         for page in self.pages(revision):
             yield from page or (b"",)

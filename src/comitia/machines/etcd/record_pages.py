@@ -19,7 +19,7 @@ PAGE_BYTES = 256 << 10
 
 
 def pages_of(items: Iterable[T]) -> Iterator[list[T]]:
-    """Yield `items`, a page at a time."""
+    """Yield `items` in lists of at most `PAGE` items."""
     rest = iter(items)
     while page := list(islice(rest, PAGE)):
         yield page

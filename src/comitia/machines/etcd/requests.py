@@ -138,7 +138,7 @@ class KeyValue(EtcdRequest):
 
 
 class ImportRequest(EtcdRequest):
-    """One part of an import: see `comitia.machines.etcd.bulk_import`."""
+    """One request of a bulk import: a batch of keys and leases to load into an empty store."""
 
     ID: Int = 0
     kvs: list[KeyValue] = []

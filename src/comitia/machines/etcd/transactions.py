@@ -253,6 +253,9 @@ def execute(store: MvccStore, made: Plan) -> bytes:
 
 
 def header(revision: int) -> bytes:
-    """Encode the header of the response to one step; `revision` is 0 for a nested transaction."""
+    """Encode the ResponseHeader of one operation in a transaction, as a protobuf field.
+
+    It holds only `revision`, which is 0 for a nested transaction.
+    """
     field = b"\x18" + varint(revision) if revision else b""
     return b"\n%c%b" % (len(field), field)

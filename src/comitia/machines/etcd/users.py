@@ -184,7 +184,10 @@ class AuthStore(msgspec.Struct, array_like=True):
         credentials: bytes,
         request: AuthRequest,
     ) -> bytes:
-        """Require root, apply `how` (one of the methods below), and advance the auth revision."""
+        """Change users or roles by calling `how(self, request)`, and increment the auth revision.
+
+        Raises EtcdError unless `credentials` have root's permissions.
+        """
         self.require_root(credentials)
         how(self, request)
         self.revision += 1

@@ -175,7 +175,7 @@ _ClaimRow = tuple[bytes, int, int, bytes]
 
 
 class _Rows(msgspec.Struct, array_like=True):
-    """A chunk after the first: some sessions, resources or counters, each with its name."""
+    """A snapshot chunk that holds some of the sessions, resources or counters."""
 
     sessions: list[tuple[bytes, int, bytes, int, list[int]]] = []
     places: list[
@@ -267,7 +267,10 @@ class LockMachine:
     # -- see `LeaseOwner` --
 
     def renewed(self) -> list[tuple[bytes, int, int]]:
-        """Return each session that began or was renewed since the last call."""
+        """Return (name, renewal number, TTL in ms) of each session renewed since the last call.
+
+        Newly opened sessions are included.
+        """
         state = self._state
         names: Iterable[bytes] = state.sessions if state.renewed is None else state.renewed
         found = [state.sessions[name] for name in names if name in state.sessions]
@@ -298,7 +301,10 @@ class LockMachine:
     # -- snapshots --
 
     def resume(self) -> None:
-        """Prepare a state from a backup: see `Restorable`.  An unused machine stays unused."""
+        """After a restore from a backup, make sure that no fencing token is issued twice.
+
+        Do nothing if the lock service was never used.
+        """
         if self.used:
             self._state.resume()
 

@@ -98,11 +98,11 @@ class LockTable:
         """
 
     def _grant(self, claims: Iterable[LockClaim]) -> None:
-        """Grant all of `claims`, with one new number (fencing token) that they share.
+        """Grant all of `claims`, and give them the same new fencing token.
 
-        The number is also at least cluster time multiplied by `PER_MS`.  So numbers keep growing
-        when an operator restores a backup that lacks the last ones, or starts a new cluster without
-        data, while the storage that checks fencing tokens still remembers the old ones.
+        The token is at least cluster time multiplied by `PER_MS`.  So tokens keep growing even
+        after an old backup is restored or the cluster starts anew, when external storage still
+        remembers the earlier tokens.
         """
         self.last = max(self.last + 1, self.time_ms * PER_MS)
         for claim in claims:
@@ -179,10 +179,10 @@ class LockTable:
         value: bytes,
         now: bool,
     ) -> LockClaim | None:
-        """Let session `name` claim the resource `at`, and return the claim, granted or waiting.
+        """Let the session `name` request the lock, semaphore or barrier `at`; return its claim.
 
-        `request` is the ID of the request: a repeated request returns the same claim.  With `now`,
-        a HOLD that would have to wait makes no claim, and returns None.
+        The claim is either granted or waiting.  Repeating the ID `request` returns the same claim.
+        If `now` is set, a HOLD is a try-lock: it returns None instead of waiting.
         """
         session = self.session(name)
         claim = session.claims.get(request)
@@ -209,9 +209,9 @@ class LockTable:
         return claim
 
     def drop(self, name: bytes, request: int) -> bool:
-        """Release the claim that `request` made; return whether there was such a claim.
+        """Release or cancel a session's claim with the ID `request`; return whether it existed.
 
-        If there was none, the request is refused when it arrives later.
+        If it did not, the ID is remembered, so that a delayed request with this ID is refused.
         """
         session = self.session(name)
         claim = session.claims.pop(request, None)
@@ -222,7 +222,10 @@ class LockTable:
         return True
 
     def _remove(self, claims: Iterable[LockClaim]) -> None:
-        """Remove `claims`, which have left their session, and grant the claims next in line."""
+        """Remove `claims` from their resources, and grant the waiting claims that are next in line.
+
+        The caller has already removed them from their session.
+        """
         left: dict[LockResource, bool] = {}
         for claim in claims:
             place = claim.place
@@ -240,7 +243,8 @@ class LockTable:
     def _grant_waiting(self, place: LockResource, changed: bool = False) -> None:
         """Grant the waiting claims on the resource `place` that can be granted now.
 
-        If its holders change, here or before the call (`changed`), its watchers get a new number.
+        If that changes its holders, or `changed` says that the caller did, notify the WATCH claims
+        on it by giving them a new token.
         """
         if place.kind == "MEET" and len(place.waiters) >= place.size:
             self._grant(place.waiters)

@@ -87,9 +87,10 @@ class AclUser(msgspec.Struct, frozen=True, array_like=True):
     """
 
     def row(self) -> tuple[object, ...]:
-        """Return the user's fields for a snapshot.
+        """Return the user's fields as a tuple, for a snapshot.
 
-        A user without SASL keys has the format that older versions read.
+        If the user has no SASL keys, that field is omitted, so that older releases can read the
+        tuple.
         """
         *fields, _, _ = msgspec.structs.astuple(self)
         return *fields, [each.row() for each in self.selectors], *[self.sasl] * bool(self.sasl)
@@ -103,7 +104,10 @@ class AclUser(msgspec.Struct, frozen=True, array_like=True):
 
     @property
     def each(self) -> tuple[AclUser, ...]:
-        """The user's own rules and its selectors: permission by one of them suffices."""
+        """All rule sets of this user: the user itself, followed by its ACL selectors.
+
+        A command is allowed if any one of them allows it.
+        """
         return (self, *self.selectors)
 
     @property
@@ -287,7 +291,11 @@ def may_subscribe(user: AclUser, names: Iterable[bytes], literally: bool) -> boo
 def _first_denied(
     reason: str, allowed: Sequence[bytes], named: Iterable[bytes], literally: bool = False
 ) -> AclDenial | None:
-    """Return a denial for the first of `named` that matches no pattern in `allowed`, or None."""
+    """Check the key or channel names `named` against the glob patterns `allowed`.
+
+    Return a denial for the first name that matches none, or None if all match.  With `literally`, a
+    name must equal a pattern.
+    """
     if b"*" in allowed:
         return None
     fits: list[Callable[[bytes], object]] = [

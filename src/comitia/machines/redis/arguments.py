@@ -107,7 +107,10 @@ MS_PER_UNIT = {b"EX": 1000, b"PX": 1, b"EXAT": 1000, b"PXAT": 1}
 
 
 def deadline(now_ms: int, unit: bytes, amount: bytes, command: str) -> int:
-    """Return the absolute deadline in ms for option `unit` (EX, PX, EXAT, PXAT) and `amount`."""
+    """Convert an expiry option such as `EX 10` to an absolute time in ms.
+
+    `unit` is EX, PX, EXAT or PXAT.  Raises CommandError if `amount` is invalid.
+    """
     scale = MS_PER_UNIT[unit]
     value = integer(amount)
     start_ms = 0 if unit.endswith(b"AT") else now_ms

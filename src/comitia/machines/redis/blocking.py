@@ -23,7 +23,7 @@ Args = Sequence[bytes]
 
 @dataclass(frozen=True, slots=True)
 class BlockingSpec:
-    """The callbacks that say how a command blocks: for how long, on which keys, and until when."""
+    """Describes a blocking command such as BLPOP: its timeout, keys and wake-up condition."""
 
     ms: Callable[[Args], int | None]
     """Returns the timeout in ms: 0 for no limit, None if the command does not block.

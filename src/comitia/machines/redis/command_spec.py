@@ -107,9 +107,10 @@ class CommandTable:
     """A registry of command declarations, with case-insensitive lookup by name."""
 
     def __init__(self, *tables: CommandTable, local: bool = False) -> None:
-        """Merge `tables`; `local` is the default of `Command.local` for commands declared here.
+        """Create a table with all commands of `tables`; their subcommands are merged.
 
-        The subcommands of one command may come from several tables.
+        If `local` is set, commands declared on this table are by default answered by the receiving
+        member alone, without the replicated state.
         """
         self._local = local
         self._commands: dict[bytes, Command] = {}
@@ -218,9 +219,9 @@ class CommandTable:
         return command.subcommands.get(sub) if command is not None and sub else command
 
     def quick(self) -> dict[bytes, Command]:
-        """Return the commands that have no subcommands, by upper-case and by lower-case name.
+        """Return a dict for fast lookup of the commands that have no subcommands.
 
-        Fast paths use this dict for their lookups.
+        Each command is in it twice: under its upper-case and under its lower-case name.
         """
         return {name: c for name, c in self._commands.items() if not c.subcommands}
 
