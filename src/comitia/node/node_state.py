@@ -62,7 +62,7 @@ class NodeState:
     certificates: Certificates | None
     """The certificates that prove this node's identity, if its connections are encrypted."""
     passwords: Callable[[], tuple[bytes, ...]]
-    """Returns the fingerprints of this node's client passwords; see `admin/passwords.py`."""
+    """Returns the fingerprints of this node's client passwords; see `password_consistency.py`."""
     _at_work_s = 0.0  # until when peers need no new report: see `at_work`
     _held_up = False  # `at_work` was called in this turn of the loop
     _begun: bool

@@ -47,7 +47,8 @@ class ClusterMember:
         `fixed_members`: members and their addresses never change.  Each then starts by itself,
         without a common bootstrap, and does not check the identity of the others' data.
 
-        Raises Locked, BookError, SnapshotError, KeysError, CertificateError, ConfigError, OSError.
+        Raises DirectoryLocked, AddressBookError, SnapshotError, KeysError, CertificateError,
+        ConfigError and OSError.
         """
         self.config = config
         self.host = _build_host(
