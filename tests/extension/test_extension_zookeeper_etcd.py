@@ -14,8 +14,8 @@ from plain_commands import damaged
 from zookeeper_etcd_commands import PATHS, inner, of_etcd, of_zookeeper
 
 from comitia.frontends.etcd.dispatch import Dispatcher
-from comitia.machines.etcd.key_value import next_record, record
 from comitia.machines.etcd.machine import Etcd, encode
+from comitia.machines.etcd.record_encoding import next_record, record
 from comitia.machines.exactly_once import Batch, decode_batch, encode_batch
 from comitia.machines.multiplexer import Multiplexer
 from comitia.machines.redis import Redis
@@ -40,7 +40,7 @@ from comitia.wire.http2 import connection as http2
 from comitia.wire.http2 import hpack
 from comitia.wire.http2.connection import DATA, END_HEADERS, END_STREAM, HEADERS, frame
 
-USERS = "machines.zookeeper.machine machines.etcd.machine machines.etcd.key_value"
+USERS = "machines.zookeeper.machine machines.etcd.machine machines.etcd.record_encoding"
 MODULES = [sys.modules[f"comitia.{name}"] for name in (*USERS.split(), "frontends.etcd.http2")]
 GRPC = [(b":method", b"POST"), (b"content-type", b"application/grpc")]
 ENABLING = [

@@ -7,9 +7,9 @@ from random import Random
 from plain_commands import damaged
 
 from comitia.extension import native
-from comitia.machines.etcd.key_value import mod_of
 from comitia.machines.etcd.machine import encode
 from comitia.machines.etcd.mvcc_store import MvccStore
+from comitia.machines.etcd.record_encoding import mod_of
 from comitia.machines.etcd.transactions import MOD
 from comitia.machines.zookeeper import acl
 from comitia.machines.zookeeper.machine import SENDER, ZooKeeper

@@ -120,7 +120,7 @@ static inline uint8_t *put_field(uint8_t *out, uint8_t tag, uint64_t number)
     return out;
 }
 
-/* Reads the record of a live key: see machines/etcd/key_value.py. */
+/* Reads the record of a live key: see machines/etcd/record_encoding.py. */
 static inline bool read_record(Word word, Record *record)
 {
     Reader in = reading(word);

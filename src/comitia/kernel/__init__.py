@@ -5,6 +5,7 @@ Read `node.py` first, then `request.py` and `replica.py`.
 
 from comitia.kernel.ballot import ZERO, Ballot
 from comitia.kernel.codec import Codec, DecodeError
+from comitia.kernel.handler_mixins import Sections, fired, received
 from comitia.kernel.invariant import Broken, Invariant
 from comitia.kernel.map import Map
 from comitia.kernel.message import Message, Record, replace
@@ -23,7 +24,6 @@ from comitia.kernel.replica import (
     choose_beat,
 )
 from comitia.kernel.request import Clients, Compact, Propose, Read, Reconfigure, Request, Transfer
-from comitia.kernel.sections import Sections, fired, received
 from comitia.kernel.view import Appearance, View
 
 __all__ = [

@@ -12,12 +12,12 @@ from typing import Any, ClassVar, Final, cast
 
 from msgspec.structs import force_setattr
 
+from comitia.kernel.handler_mixins import Sections
 from comitia.kernel.invariant import Broken, Invariant
 from comitia.kernel.map import Map
 from comitia.kernel.message import Message, Record
 from comitia.kernel.node import Node, NodeId, Out, Slot
 from comitia.kernel.request import Compact, Propose, Read, Reconfigure, Request, Transfer
-from comitia.kernel.sections import Sections
 
 BYTES_A_MS: Final = 4 << 10
 """A pessimistic throughput to a peer and its disk, in bytes per millisecond.

@@ -13,8 +13,8 @@ from etcd_requests import KEYS, Requests
 from comitia.machines.etcd import long_reads as reads
 from comitia.machines.etcd import requests
 from comitia.machines.etcd.errors import EtcdError
-from comitia.machines.etcd.key_value import repeated_field
 from comitia.machines.etcd.machine import Etcd, encode
+from comitia.machines.etcd.record_encoding import repeated_field
 from comitia.machines.sliced_work import run_to_completion
 from comitia.wire.etcd.messages import MESSAGES
 

@@ -10,7 +10,7 @@ import pytest
 from etcd_requests import KEYS, Requests
 
 from comitia.kernel import DecodeError
-from comitia.machines.etcd import auto_compaction, key_value, mvcc_store, transactions
+from comitia.machines.etcd import auto_compaction, mvcc_store, record_encoding, transactions
 from comitia.machines.etcd import machine as module
 from comitia.machines.etcd.errors import EtcdError
 from comitia.machines.etcd.machine import Etcd, encode
@@ -117,10 +117,10 @@ def test_a_record_gives_its_numbers_back_even_if_they_look_like_tags():
     numbers = (1, 0x18, 0x20, 0x30, 0x18 << 7, 0x20 << 14, 0x30 << 42)
     for key, create, mod, lease in product((b"\x18", bytes(200)), numbers, numbers, (0, 0x30, -1)):
         for value in (b"", b"0\x18"):
-            made = key_value.record(key, create, mod, mod, lease, value)
-            assert (key_value.mod_of(made), key_value.lease_of(made)) == (mod, lease)
-            following = key_value.record(key, create, 5, mod + 1, 7, b"new")
-            assert key_value.next_record(made, 5, 7, b"new") == following
+            made = record_encoding.record(key, create, mod, mod, lease, value)
+            assert (record_encoding.mod_of(made), record_encoding.lease_of(made)) == (mod, lease)
+            following = record_encoding.record(key, create, 5, mod + 1, 7, b"new")
+            assert record_encoding.next_record(made, 5, 7, b"new") == following
 
 
 @pytest.mark.parametrize("word", [b"DELETE", b"REVOKE"])

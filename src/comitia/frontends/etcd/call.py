@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 from comitia.frontends.etcd import call_stats
 from comitia.frontends.etcd.command_submission import NOT_SENT
 from comitia.machines.etcd.errors import GrpcCode, GrpcStatus
-from comitia.machines.etcd.key_value import Record, repeated_field
+from comitia.machines.etcd.record_encoding import Record, repeated_field
 from comitia.machines.varints import varint
 from comitia.service.outcome import FailedOutcomes
 from comitia.wire.etcd.messages import RpcMethod

@@ -8,8 +8,8 @@ from typing import Any
 
 from comitia.machines.etcd import errors
 from comitia.machines.etcd.errors import EtcdError, GrpcCode, GrpcStatus
-from comitia.machines.etcd.key_value import Record
 from comitia.machines.etcd.machine import Etcd, encode
+from comitia.machines.etcd.record_encoding import Record
 from comitia.machines.reply import Failure
 from comitia.service.machine_backend import MachineBackend
 from comitia.service.outcome import FailedOutcomes, NotExecuted, Reason, Unknown

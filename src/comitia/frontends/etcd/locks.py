@@ -20,8 +20,8 @@ from comitia.frontends.etcd.watch_events import prefix_end
 from comitia.frontends.etcd.watches import WatchService
 from comitia.machines.etcd import errors, long_reads
 from comitia.machines.etcd.errors import EtcdError, GrpcCode, GrpcStatus
-from comitia.machines.etcd.key_value import Record, is_deletion, key_of, mod_of, numbers_of
 from comitia.machines.etcd.range_query import ASCEND, DESCEND
+from comitia.machines.etcd.record_encoding import Record, is_deletion, key_of, mod_of, numbers_of
 from comitia.machines.etcd.transactions import CREATE, MOD
 from comitia.machines.varints import delimited, number
 from comitia.wire.etcd.messages import MESSAGES

@@ -8,9 +8,9 @@ from itertools import islice
 from prometheus_client.core import GaugeMetricFamily, Metric
 
 from comitia.machines.etcd.errors import EtcdError
-from comitia.machines.etcd.key_value import key_of, numbers_of, value_of
 from comitia.machines.etcd.machine import NOSPACE, Etcd
 from comitia.machines.etcd.mvcc_store import EVERYTHING, MvccStore
+from comitia.machines.etcd.record_encoding import key_of, numbers_of, value_of
 from comitia.machines.etcd.users import OPERATOR
 from comitia.service.cluster_info import ClusterInfo
 from comitia.service.machine_backend import MachineBackend

@@ -15,9 +15,9 @@ from comitia.frontends.etcd.command_submission import MachineClient
 from comitia.frontends.etcd.response_writer import ResponseWriter
 from comitia.machines.etcd import long_reads, requests
 from comitia.machines.etcd.errors import GrpcStatus
-from comitia.machines.etcd.key_value import Record, repeated_field
 from comitia.machines.etcd.machine import encode
 from comitia.machines.etcd.mvcc_store import PAGE
+from comitia.machines.etcd.record_encoding import Record, repeated_field
 from comitia.machines.etcd.record_pages import bounded_pages_of, collect
 from comitia.machines.reply import Failure
 from comitia.machines.sliced_work import SlicedWork

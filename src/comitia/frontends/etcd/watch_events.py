@@ -11,8 +11,8 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING
 
-from comitia.machines.etcd.key_value import Record, is_deletion
 from comitia.machines.etcd.mvcc_store import EVERYTHING, PAGE, Event, within
+from comitia.machines.etcd.record_encoding import Record, is_deletion
 from comitia.machines.varints import varint
 from comitia.wire.etcd.protobuf import Values
 

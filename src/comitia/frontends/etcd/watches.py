@@ -24,10 +24,10 @@ from comitia.frontends.etcd.call import RpcCall, Spawn
 from comitia.frontends.etcd.response_writer import ResponseWriter
 from comitia.frontends.etcd.watch_events import EventBatch, EventsByGroup, Watch, WatchIndex
 from comitia.machines.etcd.errors import EtcdError
-from comitia.machines.etcd.key_value import key_of
 from comitia.machines.etcd.long_reads import LONGEST_RESPONSE
 from comitia.machines.etcd.machine import Change, Etcd
 from comitia.machines.etcd.mvcc_store import EVERYTHING, PAGE, Event
+from comitia.machines.etcd.record_encoding import key_of
 from comitia.machines.etcd.users import READ
 from comitia.machines.varints import delimited, number
 from comitia.service.change_stream import ChangeStream

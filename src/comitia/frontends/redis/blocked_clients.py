@@ -20,7 +20,7 @@ from functools import partial
 from time import monotonic
 from typing import Protocol, cast
 
-from comitia.frontends.redis.local_databases import DatabaseEvents
+from comitia.frontends.redis.local_replica_access import DatabaseEvents
 from comitia.machines.redis.command_spec import Command
 from comitia.machines.redis.databases import with_database
 from comitia.machines.redis.key_listeners import BatchEvents, DatabaseKey

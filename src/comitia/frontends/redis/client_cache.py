@@ -21,7 +21,7 @@ from functools import partial
 from typing import Protocol
 
 from comitia.frontends.redis.actions import Action, BackendCommand
-from comitia.frontends.redis.local_databases import DatabaseEvents
+from comitia.frontends.redis.local_replica_access import DatabaseEvents
 from comitia.frontends.redis.subscriptions import PROBE_READ
 from comitia.machines.redis.command_spec import Command, CommandTable
 from comitia.machines.redis.databases import without_database

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Literal
 
 from comitia.frontends.redis.listener import RedisListener
-from comitia.frontends.redis.local_databases import databases_of
+from comitia.frontends.redis.local_replica_access import databases_of
 from comitia.frontends.redis.maxmemory import MemoryLimiter
 from comitia.frontends.redis.permissions import AccessControl
 from comitia.machines.redis import Redis, lazy_free

@@ -16,7 +16,7 @@ from collections.abc import Callable, Sequence
 from time import perf_counter
 from typing import Final, cast
 
-from comitia.frontends.redis.local_databases import databases_of
+from comitia.frontends.redis.local_replica_access import databases_of
 from comitia.machines.redis.eviction import GROUPS
 from comitia.machines.redis.keyspace import SHARDS
 from comitia.machines.reply import Reply

@@ -12,7 +12,7 @@ from comitia.frontends.redis.blocked_clients import BlockedClients
 from comitia.frontends.redis.client_cache import TrackingTable
 from comitia.frontends.redis.client_pause import ClientPause
 from comitia.frontends.redis.client_state import ClientState
-from comitia.frontends.redis.local_databases import databases_of, events_of
+from comitia.frontends.redis.local_replica_access import databases_of, events_of
 from comitia.frontends.redis.maxmemory import MemoryLimiter
 from comitia.frontends.redis.member_addresses import ReplicationView
 from comitia.frontends.redis.memory_usage import used_bytes

@@ -17,7 +17,7 @@ from typing import Protocol
 
 import msgspec
 
-from comitia.frontends.redis.local_databases import DatabaseEvents
+from comitia.frontends.redis.local_replica_access import DatabaseEvents
 from comitia.frontends.redis.member_addresses import ReplicationView
 from comitia.machines.redis.glob import matcher
 from comitia.machines.redis.key_listeners import Publication

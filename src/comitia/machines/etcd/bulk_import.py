@@ -21,9 +21,9 @@ unfinished import.  Every part is refused once a client has written a key.
 from __future__ import annotations
 
 from comitia.machines.etcd.errors import EtcdError, GrpcCode, GrpcStatus
-from comitia.machines.etcd.key_value import Record, record
 from comitia.machines.etcd.leases import LONGEST_S
 from comitia.machines.etcd.mvcc_store import MvccStore
+from comitia.machines.etcd.record_encoding import Record, record
 from comitia.machines.etcd.requests import ImportRequest
 
 NOT_EMPTY = GrpcStatus(

@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, TypeVar
 
 from comitia.machines.etcd import errors, range_query, transactions
 from comitia.machines.etcd.errors import EtcdError
-from comitia.machines.etcd.key_value import Record, is_deletion, numbers_of, repeated_field
 from comitia.machines.etcd.mvcc_store import MvccStore, StoreView
+from comitia.machines.etcd.record_encoding import Record, is_deletion, numbers_of, repeated_field
 from comitia.machines.etcd.record_pages import bounded_pages_of, pages_of, sort_pages
 from comitia.machines.etcd.requests import LeaseRequest, Range, Txn
 from comitia.machines.etcd.users import READ

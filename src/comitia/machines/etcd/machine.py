@@ -22,9 +22,9 @@ from comitia.machines.etcd import errors, long_reads, range_query, requests, tra
 from comitia.machines.etcd.auto_compaction import Retention
 from comitia.machines.etcd.bulk_import import NOT_EMPTY, PendingImport
 from comitia.machines.etcd.errors import EtcdError, GrpcCode, GrpcStatus
-from comitia.machines.etcd.key_value import Record, repeated_field
 from comitia.machines.etcd.leases import Lease, LeaseTable
 from comitia.machines.etcd.mvcc_store import PAGE, Event, MvccStore
+from comitia.machines.etcd.record_encoding import Record, repeated_field
 from comitia.machines.etcd.users import OPERATOR, READ, WRITE, AuthStore, PermittedRanges
 from comitia.machines.reply import Reply
 from comitia.machines.sliced_work import run_to_completion, sorted_in_runs

@@ -16,7 +16,7 @@ from weakref import WeakSet
 from comitia.machines.etcd import errors
 from comitia.machines.etcd.errors import EtcdError
 from comitia.machines.etcd.key_index import KeyIndex
-from comitia.machines.etcd.key_value import (
+from comitia.machines.etcd.record_encoding import (
     Record,
     deletions,
     is_deletion,

@@ -8,7 +8,8 @@ from typing import Any
 
 from comitia.machines.etcd import errors
 from comitia.machines.etcd.errors import EtcdError
-from comitia.machines.etcd.key_value import (
+from comitia.machines.etcd.mvcc_store import MvccStore
+from comitia.machines.etcd.record_encoding import (
     Record,
     key_of,
     mod_of,
@@ -16,7 +17,6 @@ from comitia.machines.etcd.key_value import (
     value_of,
     without_value,
 )
-from comitia.machines.etcd.mvcc_store import MvccStore
 from comitia.machines.etcd.record_pages import collect, pages_of, sort_pages
 from comitia.machines.etcd.requests import Range
 from comitia.machines.sliced_work import SlicedWork

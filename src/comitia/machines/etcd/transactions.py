@@ -8,7 +8,8 @@ from itertools import accumulate, groupby, repeat
 
 from comitia.machines.etcd import errors, range_query
 from comitia.machines.etcd.errors import EtcdError
-from comitia.machines.etcd.key_value import (
+from comitia.machines.etcd.mvcc_store import MvccStore, within
+from comitia.machines.etcd.record_encoding import (
     Record,
     lease_of,
     mod_of,
@@ -16,7 +17,6 @@ from comitia.machines.etcd.key_value import (
     repeated_field,
     value_of,
 )
-from comitia.machines.etcd.mvcc_store import MvccStore, within
 from comitia.machines.etcd.requests import Compare, Delete, Put, Range, RequestOp, Txn
 from comitia.machines.sliced_work import SlicedWork, run_to_completion
 from comitia.machines.varints import delimited, number, varint

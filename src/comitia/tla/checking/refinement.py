@@ -31,7 +31,7 @@ from comitia.tla.compiler.subactions import label_of
 from comitia.tla.errors import SpecError
 from comitia.tla.spec import load
 from comitia.tla.syntax.scopes import read
-from comitia.tla.trace_validation.events import EventIndex
+from comitia.tla.trace_validation.event_mapping import EventIndex
 from comitia.tla.trace_validation.json_values import ExactValue
 from comitia.tla.values import Function, apply, as_python, changed, function, plain, show
 

@@ -18,7 +18,7 @@ from typing import Any, NamedTuple
 from comitia.tla.compiled_spec import CompiledSpec, State
 from comitia.tla.errors import SpecError
 from comitia.tla.stdlib.standard import as_json
-from comitia.tla.trace_validation.events import EventIndex, EventRoute
+from comitia.tla.trace_validation.event_mapping import EventIndex, EventRoute
 from comitia.tla.trace_validation.json_values import equals
 from comitia.tla.values import Function, show, true
 

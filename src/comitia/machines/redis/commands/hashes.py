@@ -9,7 +9,7 @@ from comitia.machines.redis.command_spec import CommandTable, wrong_arity
 from comitia.machines.redis.commands.counters import OVERFLOW
 from comitia.machines.redis.keyspace import Keyspace
 from comitia.machines.redis.random_elements import parse_count, pick_indexes
-from comitia.machines.redis.scan_cursor import cursor_of, options
+from comitia.machines.redis.scan_arguments import cursor_of, options
 from comitia.machines.redis.types.decimals import NOT_A_FLOAT, add_decimals, decimal
 from comitia.machines.redis.types.hashes import Hash
 from comitia.machines.reply import OK, Failure, PairsReply, Reply

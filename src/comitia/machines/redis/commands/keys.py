@@ -13,7 +13,7 @@ from comitia.machines.redis.arguments import (
 from comitia.machines.redis.command_spec import CommandTable
 from comitia.machines.redis.glob import matcher
 from comitia.machines.redis.keyspace import SHARDS, Keyspace
-from comitia.machines.redis.scan_cursor import cursor_of, options
+from comitia.machines.redis.scan_arguments import cursor_of, options
 from comitia.machines.redis.types.value_base import Value, type_of
 from comitia.machines.reply import OK, Reply
 

@@ -9,7 +9,7 @@ from comitia.machines.redis.arguments import SYNTAX_ERROR, CommandError, at_leas
 from comitia.machines.redis.command_spec import CommandTable, keys_after_count
 from comitia.machines.redis.keyspace import Keyspace
 from comitia.machines.redis.random_elements import parse_count, pick_indexes
-from comitia.machines.redis.scan_cursor import cursor_of, options
+from comitia.machines.redis.scan_arguments import cursor_of, options
 from comitia.machines.redis.types.sets import SMALL, Set
 from comitia.machines.reply import Failure, Reply, SetReply
 
