@@ -67,8 +67,9 @@ def _calling_frame() -> tuple[int, FrameType]:
 def _in_star_import() -> bool:
     """Return whether the current attribute lookup on a module comes from `from ... import *`.
 
-    The result is also true while `from package import name` first checks that the name exists.
-    That does no harm: Python then looks the name up again, and the result is false.
+    There is one false positive: the preliminary lookup with which `from package import name` checks
+    that the name exists.  It is harmless, because Python then does the real lookup, for which this
+    function returns False.
     """
     from opcode import opname
 
@@ -214,9 +215,10 @@ def _old_names(module: str) -> list[str]:
 
 
 def _resolve(module: str, name: str) -> Any:
-    """Return what `name` meant in `module` in a released version.
+    """Return the object that the deprecated name `module.name` stands for, and issue a warning.
 
-    `import *` gets the old names without a warning, because the program may not use any of them.
+    There is no warning during `import *`, which fetches all names whether or not the program uses
+    them.  Raises AttributeError for an unknown name.
     """
     if name == "__all__" and _in_star_import():
         homes = [module, MODULES[module]] if module in _NOW_PACKAGES else [module]

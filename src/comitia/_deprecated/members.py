@@ -1,7 +1,8 @@
 """Keeps the released names of methods, attributes and keyword arguments working.
 
-`aliases.METHODS` has the names.  An alias is one more attribute of a class, so code that uses the
-new name never passes through this module, except to call a function with a renamed keyword.
+`aliases.METHODS` maps the old names to the new ones.  An old name becomes an extra attribute of its
+class, so using the new name costs nothing.  The exception is a function with a renamed keyword
+argument: all its calls go through a wrapper.
 """
 
 from __future__ import annotations
@@ -25,8 +26,9 @@ _MISSING = object()
 def old_keywords(*names: str) -> Callable[[F], F]:
     """Return a function decorator that accepts the deprecated keyword arguments `names`.
 
-    If a call passes both an old name and its new name, the old one wins, because
-    `dataclasses.replace` always passes the new one too.
+    If a call passes an argument under both its old and its new name, the old name's value is used.
+    `dataclasses.replace(obj, old=value)` makes such calls: it also passes the field's previous
+    value under the new name.
     """
 
     def decorate(function: F) -> F:
@@ -110,7 +112,8 @@ def _link_names(cls: type, base: type, names: Sequence[str]) -> None:
     """For each deprecated member name in `names`, make the old and the new name equivalent in
     `cls`.
 
-    Whichever of the two `cls` defines or inherits first, the other becomes an alias of it.
+    The name that comes first in the MRO of `cls` provides the implementation.  The other name
+    becomes an alias of it.
     """
     for old in names:
         new = METHODS[old]

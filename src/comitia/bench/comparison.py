@@ -79,9 +79,9 @@ class ComparisonSettings(msgspec.Struct, kw_only=True, frozen=True):
 
     @property
     def steps(self) -> int:
-        """The number of steps in the progress display for measuring one protocol.
+        """The number of progress bar steps that it takes to benchmark one protocol.
 
-        A leaderless protocol finishes in fewer steps.
+        This is an upper bound: a leaderless protocol skips the steps that kill the leader.
         """
         return 1 + len(LOADS) + 2 * self.kills
 
@@ -160,10 +160,10 @@ def _counters(cluster: LocalCluster) -> dict[str, float]:
 
 
 def _victims(led: bool, kills: int) -> Iterator[tuple[bool, str]]:
-    """Yield (whether to kill the leader, description of the node) for each node kill of the
-    failover benchmark.
+    """Yield the nodes to kill in the failover benchmark, each as (is the leader, description).
 
-    If the protocol has a leader (`led`), `kills` leaders are followed by as many followers.
+    If the protocol has a leader (`led`), the leader is killed `kills` times, and then a follower
+    `kills` times.  Otherwise any member is killed, `kills` times.
     """
     if led:
         yield from [(True, "the leader")] * kills

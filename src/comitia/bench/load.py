@@ -99,8 +99,10 @@ def _generate(
     end_s: float,
     round_trips: float,
 ) -> None:
-    """Keep a request in flight on each connection in `drivers`, until the time `end_s` or until it
-    has made `round_trips` round trips.
+    """Run a closed loop on each connection in `drivers`: send the next request as soon as the
+    previous one is answered.
+
+    A connection stops at the time `end_s`, or after `round_trips` round trips.
 
     The latencies of replies that arrive between `begin_s` and `end_s` are added to `result`.
     """

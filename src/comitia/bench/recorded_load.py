@@ -20,10 +20,12 @@ RETRY_DELAY_S = 0.05
 async def record(
     targets: Sequence[Address], clients: int, seconds: float, keys: int, recorder: Recorder
 ) -> None:
-    """Let `clients` read and write `keys` keys at `targets`, and log each call in `recorder`.
+    """Run `clients` concurrent clients that read and write `keys` keys, and log each call in
+    `recorder`.
 
-    Every key is written first, so that no client reads a value of an earlier run.  Raises OSError
-    if the first target does not listen, and TimeoutError if these first writes do not succeed.
+    `targets` are the addresses of the servers.  Every key is overwritten first, so that no client
+    reads a value from an earlier run.  Raises TimeoutError if these initial writes do not succeed,
+    and OSError if the first target does not listen.
     """
     _, writer = await credentials.open(targets[0])
     writer.close()

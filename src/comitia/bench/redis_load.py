@@ -60,7 +60,11 @@ def measure_redis(
 
 
 def _batches(load: RedisLoad, keys: int, size: int) -> list[bytes]:
-    """Encode up to 20,000 commands on random keys, but at least one batch per client."""
+    """Return pre-encoded batches of `load.pipeline` Redis commands on random keys.
+
+    There is at least one batch per client.  Beyond that minimum, the batches hold at most 20,000
+    commands in all.
+    """
     rng = Random(1)
     value = b"x" * size
 

@@ -1,9 +1,10 @@
 """The PBFT client (section 4.1): sends batches to all replicas and verifies their replies.
 
 Commands that arrive while a batch is in flight form the next batch, so the client has one request
-in flight, as in the paper.  It accepts a reply when f + 1 replicas have sent the same one, since
-one of them is correct, or when a quorum has sent it tentatively (section 5.1).  If no reply comes,
-it sends the request again.  Read-only commands are not ordered: see `read_only.py`.
+in flight, as in the paper.  The client accepts a reply that f + 1 replicas have sent, since at
+least one of those replicas is correct.  It also accepts a reply that a quorum has sent tentatively,
+before the commit (section 5.1).  If no reply comes, the client resends the request.  Read-only
+commands bypass consensus: see `read_only.py`.
 
 **Differs** from the paper in that the request goes to all replicas at once, and not only to the
 primary.  The backups therefore start their timers at once, and replace an idle primary sooner.
@@ -145,9 +146,11 @@ class Gateway:
     def _answer_reader(
         self, done: ReplyCallback, replies: Sequence[Reply] | FailedOutcomes
     ) -> None:
-        """Pass to `done` the replies to reads that went through consensus.
+        """Pass the `replies` of read-only commands that went through consensus to the callback
+        `done`.
 
-        Failed reads are reported as not executed, because a read is always safe to retry.
+        If the commands have failed, they are reported as not executed even if their outcome is
+        unknown.  They change nothing, so the client can safely retry them.
         """
         if type(replies) is FailedOutcomes:
             replies = FailedOutcomes([self._refusal] * len(replies), self._refusal)
@@ -236,8 +239,9 @@ class Gateway:
         """Start a new client session with the number `incarnation`, and register it with the
         replicas by sending an empty request.
 
-        If they already know a higher number, the gateway tries again above that number, so that no
-        command is executed twice.
+        If the replicas know a higher session number of this client, the gateway registers again
+        with a still higher one.  They deduplicate requests by session and sequence number, so a
+        session number must never be reused.
         """
         self._incarnation, self._sequence, self._registered = incarnation, 0, False
         self._ask(())
@@ -333,11 +337,12 @@ class Gateway:
             self._on_newer_incarnation(max(newest, self._incarnation))
 
     def _on_newer_incarnation(self, newest: int) -> None:
-        """Handle the replicas' report that this client's session is superseded by the session
+        """Handle the replicas' report that they know a newer session of this client, with the
         number (incarnation) `newest`.
 
-        A gateway that is still registering retries with a higher number.  Otherwise another gateway
-        uses the same key, and the commands in flight fail.
+        If this gateway is still registering its session, it tries again with a higher number.  If
+        it was already registered, a second gateway must have started with the same signing key, so
+        this one fails its commands in flight.
         """
         if not self._registered:  # the clock was set back since an earlier run of this gateway
             self._begin_incarnation(newest + 1)
@@ -360,9 +365,11 @@ class Gateway:
             self._replicas.follow(members, newcomers)
 
     def _remove_lapsed(self) -> None:
-        """Send an empty request if f + 1 replicas report expired keys and the gateway is idle.
+        """Make the replicas delete expired keys, by sending them an empty request.
 
-        Executing any request removes some expired keys, and only a client can make a request.
+        Replicas delete expired keys only while they execute a request, and cannot issue requests
+        themselves.  The request is sent only if f + 1 replicas report expired keys and this gateway
+        is idle.
         """
         if len(self._lapsed) >= self.needed and self._in_flight is None and not self._waiting:
             self._waiting.append(PendingBatch(_now_ms()))
@@ -406,8 +413,8 @@ class Gateway:
     def _fail_in_flight(self) -> None:
         """Fail the commands in flight.
 
-        Their outcome is unknown if they were sent: the replicas may still execute them, until they
-        execute this gateway's next request.
+        If the commands were already sent, they fail with an unknown outcome.  The replicas may
+        still execute them, though not after executing a later request of this gateway.
         """
         self.given_up += 1
         refusal = self._refusal
@@ -431,8 +438,9 @@ class Gateway:
     def _is_late(self, batch: PendingBatch) -> bool:
         """Return whether `batch` has timed out.
 
-        While a quorum is connected, the timeout grows by the time needed to transfer this batch,
-        the batches before it, and a long reply.
+        While a quorum of replicas is connected, the timeout is extended to allow for data transfer.
+        That covers this batch, the batches queued ahead of it, and the reply to the request in
+        flight.
         """
         late_ms = _now_ms() - batch.since_ms - self.intake.deadline_ms
         if late_ms > 0 and len(self._replicas.connected) >= self._replica_set.quorum:

@@ -109,7 +109,10 @@ TOO_LONG = Failure(
 
 
 def pack(replies: Sequence[Reply]) -> bytes:
-    """Return `replies` in encoded form, with TOO_LONG in place of those that do not fit."""
+    """Encode `replies` into at most `MAX_REPLY_BYTES` bytes.
+
+    Each reply that does not fit is replaced by the error reply TOO_LONG.
+    """
     if (
         least_size(replies) <= MAX_REPLY_BYTES
         and len(whole := pack_replies(replies)) <= MAX_REPLY_BYTES

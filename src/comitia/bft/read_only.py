@@ -1,9 +1,10 @@
 """The client's side of PBFT's read-only optimisation (section 5.1).
 
-Reads that arrive while a query is in flight form the next query.  A quorum must give the same
-answer, not only f + 1 replicas as for ordered commands; `comitia.protocols.pbft.read_only` says why
-that is enough.  If no quorum agrees, because of a concurrent write or a silent replica, the reads
-are ordered like writes.
+The client sends reads to the replicas as a query that bypasses consensus.  Reads that arrive while
+a query is in flight are batched into the next query.  A result is accepted once a quorum has sent
+it, whereas f + 1 replicas suffice after consensus; `comitia.protocols.pbft.read_only` has the
+safety argument.  If no quorum agrees, because of a concurrent write or a silent replica, the reads
+go through consensus like writes.
 """
 
 from __future__ import annotations
@@ -34,8 +35,10 @@ class ReadOnlyRequests:
         answer: Callable[[PendingBatch, Sequence[Reply]], None],
         order: Callable[[PendingBatch], None],
     ) -> None:
-        """`ask` broadcasts a query, `answer` delivers agreed replies, and `order` takes the reads
-        on which no quorum agreed.
+        """Store three callbacks.
+
+        `ask` sends a query to all replicas.  `answer` delivers the replies on which a quorum
+        agrees.  `order` submits reads to consensus when no quorum agrees.
         """
         self._replica_set = replica_set
         self._ask, self._answer, self._order = ask, answer, order
@@ -53,7 +56,8 @@ class ReadOnlyRequests:
     ) -> None:
         """Queue the read-only `commands` for the next query; `done` gets their replies.
 
-        `before` is the number of bytes already in flight, whose transfer extends the timeout.
+        `before` is the number of bytes in flight ahead of these commands.  The commands' timeout is
+        extended by the time needed to transfer those bytes.
         """
         if self.waiting is None:
             self.waiting = PendingBatch(now_ms, before)
@@ -67,8 +71,8 @@ class ReadOnlyRequests:
     def begin(self, replicas: int, time_ms: int) -> None:
         """Broadcast the queued reads as one read-only query.
 
-        `replicas` is the number of connected replicas.  If it is below a quorum, the reads go
-        through consensus instead.
+        `replicas` is the number of connected replicas.  If they are fewer than a quorum, no query
+        is sent, and the reads go through consensus like writes.
         """
         assert self.waiting is not None
         self._asked, self.waiting, self._replicas = self.waiting, None, replicas

@@ -46,8 +46,11 @@ class GatewaySettings:
         tls: str = "",
         password_file: str = "",
     ) -> None:
-        """Clients must give `password` or one of those in `password_file`, which is reloaded when
-        it changes.  They use TLS if `tls` names a directory with a certificate.
+        """Store the settings of a gateway.
+
+        The gateway's clients must authenticate with `password`, or with a password from
+        `password_file`; that file is reloaded when it changes.  If `tls` names a directory with a
+        certificate, the clients connect with TLS.
 
         Raises CertificateError.
         """

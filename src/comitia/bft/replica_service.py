@@ -42,9 +42,10 @@ MAX_CLOCK_SKEW_MS = 86_400_000
 def is_authorized(client: NodeId, operation: bytes) -> bool:
     """Return whether `client` is allowed to submit `operation`, an encoded batch of commands.
 
-    The batch must name `client` as its origin, and its time must not be far in the future (PBFT,
-    section 4.6).  The state machine's clock never goes back, so such a time would expire all keys
-    at once, and keep later ones from expiring.
+    The batch must name `client` as its sender, and its timestamp must not be far in the future
+    (PBFT, section 4.6).  Timestamps advance the state machine's clock, which never goes back.  A
+    far-future timestamp would therefore expire all keys with a TTL at once, and then stall the
+    clock, so that new keys would not expire.
     """
     batch = decode_raw_batch(operation)
     latest_ms = time.time_ns() // 1_000_000 + MAX_CLOCK_SKEW_MS
@@ -52,7 +53,9 @@ def is_authorized(client: NodeId, operation: bytes) -> bool:
 
 
 class TentativeBatch(NamedTuple):
-    """A client's batch that was executed tentatively: it has prepared but not yet committed."""
+    """A batch of client commands that this replica has executed speculatively, after PBFT's
+    prepare phase but before the commit.
+    """
 
     value: bytes
     client: NodeId
@@ -100,7 +103,8 @@ class ReplicaService(ReplicatedService):
         self._databases.subscribe(deliver)
 
     def track(self, warn: Callable[[Any], None] | None) -> None:
-        """Register the callback `warn`, which gets the Redis keys that commands have changed.
+        """Register `warn`, a cache invalidation callback that receives the Redis keys that
+        commands have changed.
 
         It is called before clients receive the replies to those commands.
         """
@@ -141,7 +145,8 @@ class ReplicaService(ReplicatedService):
     def execute_tentatively(self, slot: Slot, value: bytes, vote: bytes) -> None:
         """Execute a gateway's batch before it commits, and send the gateway a tentative reply.
 
-        This is skipped while the replica serves clients directly, who may only see committed state.
+        This does nothing while the replica also serves clients that are connected to it directly,
+        because those clients must see only committed state.
         """
         batch = decode_raw_batch(value)
         watched = self._stale or self.intake.commands or getattr(self.machine, "is_heard", False)
@@ -163,7 +168,10 @@ class ReplicaService(ReplicatedService):
         return designated_replier(self.host.view.voters, number) == self.member
 
     def application_message(self, src: NodeId, payload: bytes) -> None:
-        """Handle a gateway's `ReplicaQuery`.  Other members may be Byzantine, and are ignored."""
+        """Handle a `ReplicaQuery` from a gateway (a PBFT client).
+
+        Messages from other replicas are ignored, since those replicas may be Byzantine.
+        """
         if src > 0 or not self.member:
             return
         try:
@@ -206,7 +214,11 @@ class ReplicaService(ReplicatedService):
             super().refused(request, reason)
 
     def _answer_read(self, client: NodeId, ask: ReplicaQuery) -> None:
-        """Execute the reads in `ask` and send the replies; send none if they would change data."""
+        """Execute the read-only commands in the query `ask`, and send the replies to `client`.
+
+        The answer is empty if executing the commands would change data, for example by expiring
+        keys.
+        """
         machine, packed = self.sessions.machine, b""
         if all(map(only_reads, ask.commands)) and not machine.due(ask.time_ms):
             packed = pack(machine.read(ask.commands, ask.time_ms))
@@ -221,11 +233,11 @@ class ReplicaService(ReplicatedService):
             self._send(client, MEMBERSHIP_QUERY, packed, True, 0)
 
     def _send_result(self, client: NodeId, timestamp: int, fully: bool) -> None:
-        """Send `client` the cached replies to its request with this `timestamp`, if it was
-        executed.
+        """Resend to `client` the cached replies to its request with this `timestamp`.
 
-        If the request belongs to a session that the client has since replaced, send the number of
-        the newest session (incarnation) instead.
+        Nothing is sent if the request has not been executed yet.  If the client has opened a newer
+        session since that request, it gets the new session's number (incarnation) instead of
+        replies.
         """
         incarnation, sequence = batch_of(timestamp)
         newest = self.sessions.incarnation(client)

@@ -4,9 +4,9 @@ The membership can change after a client has started, so the client regularly as
 it knows.  It believes an answer that f + 1 of them share; the answer lists the members with their
 addresses and certificates.
 
-The replicas take turns to send the full reply, while the others send its digest (section 5.1).  A
-client that always waited for a crashed or Byzantine replica would be slow on one reply in four, so
-it suspects such a replica for a while.
+For each request, one replica sends the full reply and the others send only its digest (PBFT,
+section 5.1).  This role rotates.  With four replicas, one faulty replica would thus delay every
+fourth reply, so the client marks such a replica as suspect for a while.
 """
 
 from __future__ import annotations
@@ -54,10 +54,11 @@ class ReplicaSet:
         return quorum_size(len(self.members), self.needed - 1)
 
     def suspect(self, number: int) -> None:
-        """Suspect the designated replier of request `number` of being faulty, for `SUSPICION_S`.
+        """Mark as suspect, for `SUSPICION_S` seconds, the replica that failed to send the full
+        replies to request `number`.
 
-        Call this when that replica has failed to send the full replies.  At most f replicas are
-        suspected at a time: if more fail, the network or the load is the cause.
+        At most f replicas can be faulty, so at most f are suspected at a time, and the oldest
+        suspicion is dropped first.  More failures than that point to the network or to overload.
         """
         who = designated_replier(self.members, number)
         self._suspected.pop(who, None)

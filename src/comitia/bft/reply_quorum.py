@@ -12,10 +12,11 @@ class ReplyQuorum:
     """The answers to one request that have arrived so far."""
 
     def __init__(self, needed: int, quorum: int = 0, epoch: int = 0) -> None:
-        """Set the thresholds for trusting a reply.
+        """Set the thresholds for trusting a reply.  It is trusted in either of two cases:
 
-        Either `needed` replicas must send it after the commit, or `quorum` replicas must send it,
-        counting tentative replies (sent before the commit) from the configuration `epoch`.
+        - `needed` replicas have sent it after committing the request.
+        - `quorum` replicas have sent it, before or after committing.  A reply from before the
+          commit counts only if it belongs to the cluster configuration with the number `epoch`.
         """
         self._needed, self._quorum, self._epoch = needed, quorum, b"%d/" % epoch
         self._answers: dict[NodeId, ReplicaReply] = {}
@@ -52,10 +53,11 @@ class ReplyQuorum:
         return bool(self._right)
 
     def next_replier(self) -> NodeId:
-        """Return a replica to ask for the full replies: one that has sent only their agreed digest,
-        and has not been asked yet.
+        """Choose a replica from which to fetch the full replies, when only their digest has been
+        agreed on.
 
-        If there is none, return 0, which means that all replicas should be asked.
+        Return the ID of a replica that has sent the agreed digest and has not been chosen before.
+        If there is none, return 0, which means "ask all replicas".
         """
         for src, reply in self._answers.items():
             has = reply.digest[:DIGEST_BYTES] == self._right and reply.replies is None
@@ -68,9 +70,10 @@ class ReplyQuorum:
         """Return whether enough replicas have sent the reply digest `of` for the client to trust
         it.
 
-        That takes `needed` committed replies, or a quorum of tentative ones (sent before the
-        commit).  Committed replies count towards that quorum too: either one of their senders is
-        correct, or all are Byzantine and could just as well have sent a tentative reply.
+        That takes `needed` replies sent after the commit, or a quorum of replies if some are
+        tentative (sent before the commit).  It is safe to count committed replies towards that
+        quorum.  If one of their senders is correct, the result is final.  If all of them are
+        Byzantine, they could just as well have sent tentative replies.
         """
         size = len(of)
         votes = [each.digest[size:] for each in self._answers.values() if each.digest[:size] == of]

@@ -6,11 +6,10 @@
     results = campaigns.seeds(partial(protocols.load, "raft"), range(10_000), out="campaign")
     assert not results.tally.failed and not results.lost
 
-A campaign has one *driver* process, which schedules *tasks* and stores the results.  An *engine* is
-any `concurrent.futures.Executor` that delivers a task to a *worker* (`engines.py`).  The worker
-runs the task in a *child* process that it can monitor and kill (`child_process.py`).  Tasks write
-files atomically, and the driver counts each piece of work once, so an engine may run any task
-twice.
+One *driver* process schedules the tasks of a campaign and stores their results.  It submits them to
+an *engine*, which is any `concurrent.futures.Executor` (`engines.py`).  A worker of the engine runs
+each task in a child process that it can monitor and kill (`child_process.py`).  It is safe for an
+engine to run a task twice: tasks write files atomically, and the driver ignores duplicate results.
 """
 
 from __future__ import annotations

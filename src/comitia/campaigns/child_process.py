@@ -1,12 +1,12 @@
 """Runs a task in a child process, which the worker monitors and can kill.
 
-Execution engines such as Dask and Spark cannot stop a running task: Dask runs it in a thread, and
-cancelling frees no slot.  A child process can be killed, can crash without harming its worker, and
-starts with the driver's hash seed.  It is reused for the next task of its campaign, with the
-protocol already loaded.
+Execution engines such as Dask and Spark cannot stop a running task: Dask runs it in a thread, which
+keeps running after a cancellation.  A child process can be killed, can crash without harming its
+worker, and can be given the same PYTHONHASHSEED as the coordinating process.  The child is reused
+for later tasks of the same campaign, so it loads the protocol only once.
 
-A task is a generator.  Each item serves as a heartbeat, and the worker collects those that are not
-None, so the driver learns how far a task got before it hung or died.
+A task is a generator, and each item that it yields is a heartbeat.  The worker collects the items
+other than None.  They show how far the task got, even if it then hangs or dies.
 """
 
 from __future__ import annotations
@@ -74,8 +74,8 @@ class TaskEnvironment:
 class TaskResult:
     """The outcome of a task: the items that it has yielded, and any error.
 
-    Both stay pickled until they reach the coordinating process, because workers may lack the user's
-    classes.
+    The items and the error are unpickled only in the coordinating process.  The worker that
+    forwards them may be unable to import the user's classes.
     """
 
     pickled: list[bytes] = field(default_factory=list)
@@ -316,8 +316,11 @@ def _run(task: bytes, timeout_s: float, pipe: Connection) -> bytes:
 
 
 def _check_modules() -> None:
-    """Raise CampaignError if the task has imported a user module that is not in the campaign's code
-    bundle, where a resumed campaign would not notice changes to it.
+    """Raise CampaignError if the task has imported a user module from outside the campaign's
+    code bundle.
+
+    This matters only for a campaign that can be resumed: it detects code changes between runs only
+    for the modules in its bundle.
     """
     if _setup is not None and _setup.kept and len(sys.modules) != len(_covered):
         _setup.bundle.must_cover(sys.modules.keys() - _covered)

@@ -1,10 +1,13 @@
 """Packs the user's own modules into an archive that is sent along with every task.
 
-Each engine has its own way to ship code, and each way fails differently; a few kilobytes in the
-task work everywhere.  A bundle holds the named modules and the neighbouring modules that they
-import; if one of them imports dynamically, it holds all neighbouring modules.  Installed packages
-and modules from other directories are not shipped: the workers need their own copies.  The bundle
-has their digests, so a worker or a resumed campaign notices if they differ.
+Dask, Spark and other executors each have their own way to ship code, with its own pitfalls.  A
+small archive inside the task works with all of them.
+
+The archive (a *bundle*) holds the requested modules, and the modules that they import from the same
+directory.  If one of them imports dynamically, it holds all modules of that directory.  Installed
+packages and modules from other directories are not shipped: the workers need their own copies.  The
+bundle records the digests of those, so that a worker or a resumed campaign notices a different
+version.
 """
 
 from __future__ import annotations
@@ -84,7 +87,9 @@ class Bundle:
         return cls.of(module for function in functions for module in _modules(function))
 
     def compare(self) -> None:
-        """Raise CampaignError if this process sees other source files than the driver did."""
+        """Raise CampaignError if the source files on this worker differ from those that the
+        coordinating process had when it built the bundle.
+        """
         for name, digest in self.sources:
             if (files := _files(name)) and _digest(files) != digest:
                 raise CampaignError(
@@ -115,7 +120,11 @@ class Bundle:
 
 
 def specification_path(specification: str) -> str:
-    """Return the local path of a TLA+ file: in the unpacked bundle, if this process has one."""
+    """Return the path at which this process can read the TLA+ file `specification`.
+
+    On a worker, that is the copy in the unpacked code bundle.  Elsewhere the path is returned
+    unchanged.
+    """
     if _unpacked is None or not specification:
         return specification
     return str(_unpacked / Path(specification).name)
@@ -152,9 +161,11 @@ def _root(module: str) -> Path | None:
 
 
 def _files(name: str) -> dict[str, Path]:
-    """Return the source files of a top-level module or package, by their paths in the archive.
+    """Return the source files of the top-level module or package `name`, as {path in the code
+    bundle: path on disk}.
 
-    The result is empty for the standard library and for Comitia, which `versions` covers.
+    The result is empty for the standard library and for Comitia, whose versions are compared
+    separately.
     """
     try:
         spec = find_spec(name) if name not in ("comitia", "__main__") and "." not in name else None

@@ -23,10 +23,12 @@ _LOCK = "driver.lock"
 
 @contextmanager
 def locked_directory(folder: str | Path, campaign: Mapping[str, Any]) -> Iterator[Path]:
-    """Create or reopen the directory `folder` of a campaign, lock it, and yield its path.
+    """Create or reopen `folder`, the directory for a campaign's results; lock it and yield its
+    path.
 
-    Raises CampaignError if the directory holds anything but this `campaign`, if another driver has
-    locked it, or if the block raises an OSError.
+    `campaign` holds the campaign's parameters.  Raises CampaignError if the directory belongs to
+    another campaign, contains unrelated files, or is locked by another process.  An OSError in the
+    `with` block also becomes a CampaignError.
     """
     path = Path(folder).absolute()
     wanted = json.loads(json.dumps({**campaign, "versions": versions()}, default=repr))
@@ -76,7 +78,9 @@ def _compare(folder: str | Path, found: Mapping[str, Any], wanted: Mapping[str, 
 
 
 def require_visible(path: Path) -> None:
-    """Raise CampaignError unless `path`, which the driver sees, exists on this worker too."""
+    """Raise CampaignError if `path` does not exist on this worker; all machines of a campaign
+    must share it.
+    """
     if not path.exists():
         raise CampaignError(
             f"the worker on {socket.gethostname()} does not see {path}: "

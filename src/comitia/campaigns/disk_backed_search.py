@@ -3,10 +3,10 @@
 It visits the same states in the same order as `comitia.check.breadth_first`.  The driver processes
 each level in three stages:
 
-- Workers expand pieces of the frontier.  They skip states whose successors contain values that have
-  no number yet.
-- Meanwhile the driver expands the skipped states in order, and publishes the new numbers
-  (`shared_numbering.py`).
+- Workers expand batches of the frontier.  Only the driver may intern new values (give them
+  numbers), so workers skip any state whose successors contain a new value.
+- Meanwhile the driver expands the skipped states in order, and publishes the numbers of the new
+  values (`shared_numbering.py`).
 - Workers merge the successors: they drop duplicates and visited states, and write the next level.
 
 Every state keeps the rank that it would have in a single process (`level_files.py`), so the counts,
@@ -201,10 +201,12 @@ class DiskSearch(BreadthFirst):
     # ---- the three stages ----
 
     def _expansions(self, arrived: list[Path]) -> Generator[tuple[range, ExpandResult], None, None]:
-        """Expand the frontier in batches; yield (the batch's range of sort keys, its result) in
-        order.
+        """Compute the successors of the current breadth-first level, one batch of states at a
+        time.
 
-        The paths of the files that hold the successors are appended to `arrived`.
+        Yield (range of the batch's sort keys, `ExpandResult`) for each batch, in search order.
+        Workers write the successors to files, whose paths are appended to `arrived`.  A small level
+        is yielded unexpanded, for the caller to expand in this process.
         """
         level = self._levels[-1]
         if level.size <= MAX_LOCAL_LEVEL:
@@ -240,8 +242,9 @@ class DiskSearch(BreadthFirst):
     ) -> tuple[int, State, Violation] | None:
         """Expand, in this process, the states that a worker could not expand (`expanded.left`).
 
-        The file of their successors is appended to `arrived`.  Return (position in the level,
-        state, violation) for the first violation, or None.
+        Their successors are written to a file, whose path is appended to `arrived`.  If a step
+        violates a property, stop and return (the state's position in its level, the state, the
+        violation).  Otherwise return None.
         """
         found, violating, space = Successors(), None, self._numbering.space
         for count, (rank, state) in enumerate(expanded.left, 1):
@@ -358,19 +361,22 @@ class DiskSearch(BreadthFirst):
     # ---- counterexamples ----
 
     def _recount(self, starts: list[tuple[int, range, int]], rank: int, inclusive: bool) -> None:
-        """Correct the statistic `generated` after the search has stopped in the middle of a level.
+        """Recompute `generated`, the count of successor states, after the search has stopped in
+        the middle of a breadth-first level.
 
-        Workers may have run ahead.  Count only the successors that a sequential search generates
-        before position `rank` of the last level; with `inclusive`, also those of the state at that
-        position.
+        Parallel workers may have expanded states beyond the stopping point, which is position
+        `rank` in the level.  Their successors are not counted, so the count equals that of a
+        sequential search.  With `inclusive`, the state at `rank` counts as expanded.
         """
         first, keys, self.generated = [start for start in starts if start[0] <= rank][-1]
         states = self._levels[-1].states(keys)[1][: rank - first + inclusive]
         self.generated += sum(len(self.space.expand(state)) for state in states)
 
     def _broken_in(self, level: Level, key: int, state: State) -> Report:
-        """Return the report that `state`, which has `key` in the new `level`, violates an
-        invariant.
+        """Return the report of an invariant violation in `state`.
+
+        `level` is the breadth-first level that was just built, and `key` is the state's sort key in
+        it.
         """
         rank = level.rank_of(key)
         self._count += rank + 1

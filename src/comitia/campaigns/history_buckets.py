@@ -1,13 +1,15 @@
-"""Splits a history file into *buckets*; each holds all operations of some of the objects.
+"""Splits a history file into hash buckets, so that all operations on one object are in the same
+bucket.
 
-A task reads one *chunk* (the lines that begin in a range of bytes), pairs calls with their returns,
-and writes the operations by bucket.  The driver pairs the events that cross the borders of chunks.
-The byte offset of an event orders it among all others.
+Each worker task reads one *chunk* (byte range) of the file, pairs calls with their returns, and
+writes the operations to their buckets.  The coordinating process pairs the calls and returns that
+lie in different chunks.  Events are ordered by their byte offsets in the file.
 
-Two questions concern the whole file: whether outputs merely repeat the arguments of their calls,
-and whether the timestamps contradict the order of the lines.  Each chunk therefore keeps the few
-operations (*witnesses*) and events (its *outline*) that decide these questions, and the driver
-passes only those to the functions that normally see a whole history.
+Two properties can only be decided for the whole file: whether the outputs of operations merely echo
+their arguments, and whether the timestamps contradict the order of the lines.  Each task therefore
+keeps a small sample that is enough to decide them: a few operations (`witnesses`) for the first,
+and a few events (`outline`) for the second.  The coordinating process runs the usual whole-history
+checks on these samples.
 """
 
 from __future__ import annotations
@@ -129,7 +131,9 @@ def is_json(file: Path) -> bool:
 
 @dataclass(frozen=True)
 class ChunkSummary:
-    """What the driver must know about one chunk of a history file, after a task has split it."""
+    """A summary of one chunk (byte range) of a history file, written by the worker that parsed
+    the chunk.
+    """
 
     sizes: list[int]
     """The number of operations in each bucket."""
@@ -186,10 +190,12 @@ def _split_boundary(
 ) -> tuple[list[PositionedEvent], list[PositionedEvent]]:
     """Split the events of one chunk of a history file into (boundary events, inner events).
 
-    Inner calls and returns can be paired within the chunk; boundary events may need other chunks.
-    For each process, the boundary has its events up to the return of its first call, which show
-    whether a call from an earlier chunk was still open.  It also has the process's last call, if
-    that does not return within the chunk.
+    Inner events are calls and returns that can be paired within the chunk.  Boundary events may
+    have their counterparts in other chunks.  For each client process, they are:
+
+    - its events up to the first return that follows a call, since a call from an earlier chunk may
+      still be open;
+    - its last call, if that call does not return within the chunk.
     """
     border: list[PositionedEvent] = []
     inner: list[PositionedEvent] = []
@@ -236,12 +242,15 @@ def _witnesses(found: Iterable[Operation], model: Model) -> list[Operation]:
 
 
 def _outline(placed: Sequence[PositionedEvent]) -> list[PositionedEvent]:
-    """Return a sample of the events in one chunk of a history file, from which
-    `history.formats.client_merge` can tell whether the whole file is sorted by time.
+    """Return a small sample of the events in one chunk of a history file.
 
-    The sample has each process's first and last event, and the event with the highest timestamp
-    before each first one.  It also has the earliest and the latest event of the chunk, and those
-    around the largest backward jumps in time.
+    The samples of all chunks are enough for `history.formats.client_merge` to tell whether the
+    whole file is sorted by time.  A sample contains:
+
+    - the first and the last event of each client process;
+    - for each process, the event with the highest timestamp that precedes its first event;
+    - the events with the lowest and the highest timestamp;
+    - the events on both sides of the largest backward jumps in time.
     """
     events = [event for _, event in placed]
     times = [event.time_ns for event in events if event.time_ns is not None]
@@ -280,7 +289,10 @@ def load_stored(path: Path) -> Any:
 
 
 def _pickled(value: Any) -> bytes:
-    """Pickle `value` with a checksum, since a silently lost operation could hide a violation."""
+    """Pickle `value`, prefixed with a CRC-32 so that a damaged file is detected.
+
+    Undetected damage could remove an operation from a history, and so hide a violation.
+    """
     data = pickle.dumps(value)
     return zlib.crc32(data).to_bytes(4) + data
 
@@ -326,14 +338,15 @@ def read_buckets(path: Path, buckets: range) -> Iterator[Operation]:
 class JoinedHistory(ParsedHistory):
     """The combined summaries of all chunks of a history file.
 
-    `events` holds only the few events of each chunk that `_outline` has selected.
+    `events` is not the whole history.  It is a small sample from each chunk, enough to tell whether
+    the file is sorted by time.
     """
 
     def __init__(self, source: HistorySource, chunks: Sequence[tuple[range, Path]]) -> None:
         """Combine the summaries of a history file's `chunks`.
 
-        Calls whose returns lie in a later chunk are paired here, and written to additional bucket
-        files.
+        An operation may be called in one chunk and return in a later one.  This constructor pairs
+        such calls with their returns, and writes the resulting operations to additional files.
         """
         super().__init__("")
         self._source, self._chunks = source, [chunk for chunk, _ in chunks]

@@ -181,7 +181,8 @@ def _ambiguous_keys(keys: set[Any]) -> Iterator[str]:
 def suspicious_states(verdict: Verdict, model: Model) -> Iterator[str]:
     """Yield a warning if a user's `Model.step` has returned None or False as the next state.
 
-    Its author probably meant to reject the operation, which requires returning IMPOSSIBLE.
+    Both are taken as ordinary states, but the model's author probably meant to reject the
+    operation.  To do that, `step` must return IMPOSSIBLE.
     """
     states: dict[Any, Any] = {}
     for operation in (o for part in verdict.parts for o in part.order):
@@ -231,7 +232,9 @@ def _initial(options: VerifyOptions) -> Any:
 
 
 def make_model(options: VerifyOptions) -> Model:
-    """Return a new instance of the model that `options` name, with their initial value."""
+    """Return a new instance of the model `options.model`, starting from `options.initial` if
+    that is set.
+    """
     from comitia.history import MODELS, Bank, HistoryError, Register, Store
 
     if options.initial is None:

@@ -1,22 +1,20 @@
 """Stores the levels of a breadth-first search in files, and deduplicates them with NumPy.
 
-A *row* is a state as bytes.  Its first four bytes, the *head*, are reversibly mixed with a hash of
-the others: the row still identifies the state exactly, and rows are spread evenly over the heads.
-Any range of heads is therefore a fair share of the work, and a contiguous range of every sorted
-file.  The last two bytes, the *tail*, are not hashed.  They hold the remaining budget of crashes
-and stops, so a state is sorted next to those that subsume it (`Space.richer`).
+Each state is stored as a fixed number of bytes, a *row* of a NumPy array.  The first four bytes
+(the *head*) are reversibly mixed with a hash of the others, so heads are evenly distributed and the
+row still identifies the state exactly.  A level is sharded by ranges of heads.  The last two bytes
+hold the remaining budget of crashes and stops.  They are not hashed, so states that differ only in
+this budget are sorted next to each other (see `Space.richer`).
 
-The *rank* of a state is its position in its level, in the order in which a single process would
-visit it.  Its *key* consists of the rank of its parent and the index of the step from there, so
-keys have the same order as ranks.
+The *rank* of a state is its position in its level, in the order of a sequential search.  Its sort
+*key* combines the rank of its parent with the index of the step from that parent.  Sorting by key
+therefore gives the same order as sorting by rank.
 
-A level consists of *parts*, one for each range of heads, and a part of three files:
+Each shard (`LevelPart`) has three files:
 
-| file     | content                        | needed                               |
-|----------|--------------------------------|--------------------------------------|
-| `.seen`  | the rows, sorted               | to recognise the states later        |
-| `.keys`  | the keys, sorted               | to find ranks, and the way back      |
-| `.next`  | the rows in the order of keys  | until the level has been expanded    |
+- `.seen` holds the sorted states.  Later levels are deduplicated against it.
+- `.keys` holds the sorted keys.  They give each state's rank and its parent.
+- `.next` holds the states in search order.  It is deleted once the level has been expanded.
 """
 
 from __future__ import annotations
@@ -50,10 +48,12 @@ _KINDS = ("seen", "keys", "next")
 
 
 def key_of(rank: int, step: int = 0) -> int:
-    """Return the sort key of a successor state, which orders it as a sequential search would.
+    """Return the sort key of a successor state.  Sorting by key gives the order of a sequential
+    breadth-first search.
 
-    `rank` is its parent's position in the parent's breadth-first level, and `step` its index among
-    the parent's successors.  The key is never 0, which marks states that were visited earlier.
+    `rank` is the position of the parent state in its level, and `step` is the successor's index
+    among the parent's successors.  The key is never 0: that value is reserved for states that were
+    visited earlier.
     """
     return (rank + 1 << _STEP_BITS) + step
 
@@ -307,12 +307,13 @@ class Level:
 def new_states(
     space: Space, heads: range, arrived: Iterable[Path], seen: Iterable[Path], before: int | None
 ) -> tuple[Array, Array]:
-    """Return the successor states in the hash range `heads` that the search has not visited yet, as
-    (encoded states in sorted order, their sort keys).
+    """Deduplicate one shard of successor states; return (the new states, encoded and sorted;
+    their sort keys).
 
-    Candidates come from the files `arrived`; with `before`, only those with a smaller key count.  A
-    candidate is dropped if it equals, or is subsumed by, an earlier candidate or a visited state in
-    the files `seen`.
+    The successors are read from the files `arrived`, and the shard is those whose hash lies in the
+    range `heads`.  If `before` is given, successors with that sort key or a higher one are ignored.
+    A successor is dropped if an earlier successor, or a visited state in the files `seen`, equals
+    or subsumes it.
     """
     width = width_of(space)
     blocks = [block for path in arrived for block in _blocks(path, width + _KEY, heads)]
@@ -331,12 +332,12 @@ def new_states(
 
 
 def _near(records: Array, heads: range, seen: Iterable[Path]) -> Iterator[Array]:
-    """Yield arrays of those visited states in the files `seen` that may equal or subsume one of the
-    candidate states `records`.
+    """Read the visited states in the files `seen`, and yield those that may make one of the new
+    states `records` redundant.
 
-    A bitmap of the candidates' hashes serves as a Bloom filter: it is much faster than comparing,
-    and lets a few false positives through.  Each state gets the sort key 0, which marks it as
-    visited.
+    A Bloom filter over the hashes of `records` selects them.  This is much faster than comparing
+    states, but lets a few false positives through.  The states are yielded in arrays, each state
+    with the sort key 0, which means "already visited".
     """
     shift = np.uint32(max(0, len(heads).bit_length() - (16 * len(records)).bit_length()))
     marks = np.zeros((len(heads) >> int(shift)) + 1, bool)

@@ -105,9 +105,10 @@ def verify_by_key(
     *,
     or_whole: bool = False,
 ) -> FileVerdict:
-    """Split `file` by key in `directory`, and verify the parts on the engine `on`.
+    """Split the history in `file` by key, and verify the keys in parallel.
 
-    With `or_whole`, a history that cannot be split is verified as a whole.  Raises CampaignError.
+    Intermediate files go to `directory`, and `on` names the executor.  If the history cannot be
+    split and `or_whole` is set, it is verified in one piece.  Raises CampaignError.
     """
     from comitia.campaigns import Unsplittable, histories
     from comitia.history import HistoryError, html_report

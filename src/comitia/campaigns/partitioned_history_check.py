@@ -1,8 +1,9 @@
 """Checks a history that is larger than memory, a few objects at a time.
 
-A history is linearizable if and only if the history of each object is (Herlihy and Wing, 1990,
-section 3.2).  No other property composes like this, and one object cannot be split by time: an
-operation with an unknown outcome may take effect at any later moment.
+A history is linearizable if and only if the history of each object is linearizable (Herlihy and
+Wing, 1990, section 3.2), so the objects can be checked separately.  The other consistency
+properties cannot be checked object by object.  Nor can the history of one object be split into time
+intervals, because an operation with an unknown outcome may take effect at any later moment.
 """
 
 from __future__ import annotations
@@ -59,9 +60,9 @@ Remarks = Callable[[Verdict], Iterable[str]]
 class SplitVerdict(Verdict):
     """The verdict on a large history that was split by object (key) and checked in parts.
 
-    To save memory, `parts` lists only the incorrect and undecided objects and a few correct ones,
-    without their linearization `order`.  `history` has only the operations of the first incorrect
-    object.
+    To save memory, it omits details.  `parts` lists all incorrect and undecided objects, but only a
+    few correct ones, and no linearization orders.  `history` holds only the operations on the first
+    incorrect object.
     """
 
     totals: tuple[int, int] = (0, 0)
@@ -120,11 +121,13 @@ def histories(
     """Check in parallel whether the history in `file` is linearizable for the model that `load`
     returns.  The history is split by object (key).
 
-    All workers must see `file` and the directory `folder` under the same paths; a later call
-    resumes from the results in `folder`.  `timeout_s` applies to each object.  `largest` is the
-    maximum number of operations on one object that a worker's memory can hold.  `independent` and
-    `echo` are the options of `comitia history verify`.  The callback `remarks` returns additional
-    notes on the verdict for some objects.  See `seeds` for the other arguments.
+    - All workers must see `file` and the directory `folder` under the same paths.
+    - `folder` stores the results, from which a later call resumes.
+    - `timeout_s` limits the time for checking each object.
+    - `largest` is the most operations on one object that fit into a worker's memory.
+    - `independent` and `echo` are the options of the same names of `comitia history verify`.
+    - `remarks` is a callback that returns notes to add to the verdict.
+    - `on`, `jobs` and `bundle` choose the workers and their code, as in `campaigns.seeds`.
 
     Raises HistoryError, or its subclass Unsplittable.
     """
@@ -202,9 +205,10 @@ def _name(piece: range) -> str:
 
 
 def _finished(folder: Path, suffix: str) -> tuple[list[range], Ranges]:
-    """Return the ranges of work that earlier tasks have completed, as a list and as a `Ranges` set.
+    """Return the ranges (of bytes or hash buckets) for which `folder` already has a result file.
 
-    Each completed range has a result file in `folder` that is named after it and ends in `suffix`.
+    The files are named START-STOP plus `suffix`.  The ranges are returned twice: as a list, and
+    merged into a `Ranges` set.
     """
     pieces, done = [], Ranges()
     for path in sorted(folder.glob(f"*{suffix}")):

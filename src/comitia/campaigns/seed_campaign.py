@@ -50,12 +50,14 @@ def seeds(
 ) -> Results:
     """Simulate the protocol that `load` returns, once for each seed of `span`.
 
-    Workers call `load`, so it must be a module-level function or a `partial` of one; they receive
-    the code in `bundle`, by default that module.  `on` is the address of an engine or any executor,
-    and `jobs` the number of tasks that it runs at once.  With `out`, the results go to a file in
-    this directory; a later call runs only the missing and the lost seeds, and returns all results
-    in the file.  A seed is lost if it takes longer than `timeout_s`.  The driver calls
-    `on_progress` at the start and after each task, with all results and the new ones.
+    - `load` runs on the workers, so it must be a module-level function or a `partial` of one.
+    - `bundle` is the source code that is sent to the workers; by default, the module of `load`.
+    - `on` is an executor, or the address of one (local processes, Dask or Spark).
+    - `jobs` is the number of tasks that run at once.
+    - `out` is a directory that stores the results.  A later call with the same directory runs only
+      the missing and the lost seeds, and returns the earlier results too.
+    - `timeout_s` limits the time per seed; a seed that exceeds it is recorded as lost.
+    - `on_progress(all results, new results)` is called at the start and after each task.
     """
     if span.step != 1:
         raise ValueError(f"the seeds of a campaign follow each other, unlike those of {span}")
@@ -154,10 +156,10 @@ class _SeedScheduler:
         self._waiting.extendleft(piece for piece in reversed(pieces) if piece)
 
     def _taken(self, piece: range, answer: TaskResult) -> ResultBatch:
-        """Return the results of the task that simulated the seeds `piece`, and requeue its
-        unfinished seeds.
+        """Process `answer`, the result of a task that was to simulate the seeds in `piece`.
 
-        A seed on which a task hangs or dies for the second time is recorded as lost.
+        Return the results of the seeds that have finished, and requeue the others.  A seed that has
+        hung or killed its process twice is not requeued, but recorded as lost.
         """
         outcomes: list[Outcome] = answer.items()
         line = ResultBatch([(piece.start, piece.start + len(outcomes))])

@@ -16,7 +16,10 @@ class Ranges:
         return iter(self._ranges)
 
     def add(self, new: range) -> None:
-        """Add `new`, and join it with its neighbours.  Raises ValueError if it overlaps one."""
+        """Add the range `new` to the set, merging it with adjacent ranges.
+
+        Raises ValueError if `new` overlaps a range that is already in the set.
+        """
         if not new:
             return
         ranges = self._ranges

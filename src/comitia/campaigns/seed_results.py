@@ -55,7 +55,10 @@ class Results:
 
 
 class ResultFile:
-    """Buffers results and appends them to `results.jsonl`, more often early in a campaign."""
+    """The file `results.jsonl`, to which a campaign appends its results.
+
+    Writes are buffered, and the interval between flushes grows as the campaign goes on.
+    """
 
     def __init__(self, folder: Path) -> None:
         self._path = folder / "results.jsonl"

@@ -1,11 +1,12 @@
 """Keeps the numbering of values identical in all processes of a distributed search.
 
-A state is an integer made of the numbers that a state space assigns to values when it first sees
-them (`comitia.check.state_encoding`).  Only the process that coordinates the search (the driver, or
-*leader*) assigns numbers on its own.  It logs each call that has assigned some, and publishes the
-log in *updates*. A driver that resumes replays these calls in order, and so does every worker, a
-*replica*. For a `World`, an update also has a delta of its caches
-(`comitia.check.nodes.cache_transfer`), which workers apply instead, because that is much faster.
+A state is encoded by giving each distinct value a number when it first appears
+(`comitia.check.state_encoding`).  Only the coordinating process (`NumberingLeader`) chooses these
+numbers.  It logs each method call that has numbered a value, and publishes the log in update files.
+Each worker (`NumberingReplica`) replays the calls in order, and so does a coordinating process that
+resumes a search.  For a `World`, an update file also holds the new cache entries
+(`comitia.check.nodes.cache_transfer`).  Workers load those instead of replaying every call, which
+is much faster.
 
 This requires steps to be deterministic across processes.  Each update therefore has a hash of the
 new values in their order, and a process that computes another hash aborts the search.
@@ -106,7 +107,8 @@ class NumberingReplica:
         self._sources: list[NumberingCall] = []
 
     def catch_up(self, updates: int) -> Iterator[None]:
-        """Apply the coordinating process's update files until `updates` of them are applied in all.
+        """Apply the coordinating process's next update files, until this copy has applied the
+        first `updates` files.
 
         This is a generator, which regularly yields None as a heartbeat.
         """
@@ -175,8 +177,9 @@ class NumberingLeader(NumberingReplica):
         folder.mkdir(exist_ok=True)
 
     def __getattr__(self, name: str) -> Any:
-        """Delegate to the wrapped state space; these attributes intern no values, so need no
-        logging.
+        """Delegate all other attributes to the wrapped state space.
+
+        They intern no new values, so their calls need not be logged.
         """
         return getattr(self.space, name)
 

@@ -16,9 +16,10 @@ from comitia.kernel import Log, Table
 def stable_hash(value: Any, *, fields: bool = False) -> int:
     """Return a hash of `value` that is the same in every process, and for all equal values.
 
-    By default, all objects of unknown types get the same hash, since they may define equality in
-    any way.  If `fields` is true, a record is hashed by its fields, and a class or an enum member
-    by its name.
+    Numbers, strings, bytes, tuples, logs and frozen sets are hashed by content.  By default, all
+    other objects get one constant hash, since they may define equality in any way.  If `fields` is
+    true, the hash of a record (such as a dataclass) depends on its fields, and the hash of a class
+    or an enum member depends on its name.
     """
     if isinstance(value, int | float):
         return hash(value) if value == value else 0

@@ -125,9 +125,10 @@ class WorkerPool:
         """Divide `range(total)` into one subrange per task; return the boundaries, from 0 to
         `total`.
 
-        Each worker gets about `rounds` subranges or more, none longer than `largest`.  They shrink
-        towards the end, so that all workers finish together, but only down to about `smallest`
-        times the engine's overhead factor (`Engine.grain`).
+        Each worker gets roughly `rounds` subranges or more, and no subrange is longer than
+        `largest`.  The last subranges are shorter, so that all workers finish at about the same
+        time.  Their minimum length is about `smallest`, multiplied by `Engine.grain` for executors
+        with a high overhead per task.
         """
         slots, bounds = self.slots, [0]
         usual = min(largest, total // slots // rounds)
@@ -148,10 +149,12 @@ class WorkerPool:
     ) -> Generator[tuple[range, Any], None, None]:
         """Run one task for each range in `pieces`, and yield (range, result) as the tasks finish.
 
-        `task(piece)` returns the tuple (generator function, *arguments); the last item that the
-        generator yields is the result.  If a task dies or times out, its range is retried in
-        halves, which need less memory.  If that does not help, `hopeless(piece, reason)` supplies
-        the result; without `hopeless`, CampaignError is raised.
+        `task(piece)` describes the task for one range, as the tuple (generator function,
+        *arguments).  The last item that the generator yields is the task's result.
+
+        If a task dies or times out, its range is split in two, since smaller tasks need less
+        memory, and both halves are retried.  After `MAX_HALVINGS` splits, the fallback
+        `hopeless(piece, reason)` supplies the result.  Without a fallback, CampaignError is raised.
         """
         waiting = deque((piece, 0) for piece in pieces)
         try:
@@ -231,8 +234,9 @@ def open_pool(
 ) -> Iterator[WorkerPool]:
     """Connect to the executor `on`, and yield a pool whose workers run the user code in `bundle`.
 
-    Set `kept` if the results are stored for resuming later; `bundle` must then hold all user code
-    that the tasks import.
+    Set `kept` if the results are stored so that the campaign can be resumed.  A task then fails if
+    it imports user code from outside `bundle`, since a resumed campaign would not notice changes to
+    that code.
     """
     with connected(on, jobs) as engine:
         pool = WorkerPool(engine, bundle, kept)

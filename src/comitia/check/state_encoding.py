@@ -37,9 +37,11 @@ class NumberingCall(NamedTuple):
 
 
 class Numbering:
-    """Process-wide switches that freeze or log the numbering of new values.
+    """Process-wide switches that forbid or log the interning of new values (giving them integer
+    IDs).
 
-    Only one process of a parallel search may assign numbers; in the others `allowed` is false.
+    Only one process of a parallel search may assign IDs; in the other processes, `allowed` is
+    false.
     """
 
     allowed: ClassVar[bool] = True
@@ -52,10 +54,13 @@ class Numbering:
 def assigns_numbers(method: Method) -> Method:
     """Decorate a method that may intern new values, such as a model's nodes and messages.
 
-    Calls that do so are logged, and other processes replay them to assign the same numbers (see
-    `comitia.check.nodes.cache_transfer`).  The arguments must therefore be plain data.  The result
-    must not depend on what a replay omits: the numbers of `Seat`s, and earlier calls that interned
-    nothing.
+    Each call that interns a value is logged.  Other processes replay the logged calls, so that they
+    give the values the same IDs (see `comitia.check.nodes.cache_transfer`).  This puts two
+    requirements on the method:
+
+    - Its arguments must be plain data that can be sent to another process.
+    - Its result must not depend on earlier calls that interned nothing, or on the IDs of `Seat`
+      objects.  A replay reproduces neither.
     """
 
     @wraps(method)

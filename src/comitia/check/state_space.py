@@ -22,10 +22,10 @@ class Violation(Exception):
     """A property is violated in a state or by a step."""
 
     def __init__(self, property: str, reason: str = "", action: int | None = None) -> None:
-        """`action` is the index of the violating step among the successors of the state being
-        expanded.
+        """`action` identifies the step that violates `property`: it is an index into the
+        successors of the state being expanded.
 
-        For a violation in an initial state, it is that state's index.
+        If an initial state violates the property, `action` is an index into the initial states.
         """
         super().__init__(property, reason)
         self.property, self.reason, self.action = property, reason, action
@@ -89,26 +89,30 @@ class Space(Protocol):
         """
 
     def confirmed(self) -> bool:
-        """Finish one search of this space; return whether the optimistic assumptions of its
-        state-space reductions all held.
+        """Finish a search, and return whether its result can be trusted.
 
-        If not, the space has corrected them, and the search must be repeated.  Either way, the
-        encoded states of the finished search must not be used any more.
+        State-space reductions make optimistic assumptions during a search.  If one of them was
+        wrong, the space corrects it and returns False, and the search must be repeated.  In both
+        cases, the encoded states of the finished search are invalid after this call.
         """
 
     def richer(self, state: State) -> Sequence[State]:
         """Return the states that subsume `state`: they allow all of its runs, and more.
 
-        An example is the same state with more crashes left.  A search that has visited one of them
-        may skip `state`.  They must differ from `state` only in its two most significant bytes, and
-        these bytes alone must determine the difference.
+        An example is the same state with a larger budget of crashes.  A search that has visited one
+        of the returned states may skip `state`.
+
+        The search on disk has two requirements.  A returned state may differ from `state` only in
+        the two most significant bytes of its encoding, and the new values of those bytes must not
+        depend on the other bytes.
         """
 
     def edges(self, state: State) -> list[tuple[object, State | None]]:
-        """Return (action, successor) for every step; the successor is None beyond the bound.
+        """Return (action, successor) for every step from `state`, for the liveness check.
 
-        Steps with equal actions are the same action for the purpose of fairness.  An action of None
-        (a crash, a loss) is exempt from fairness.
+        The successor is None if the step exceeds the model's bound.  Weak fairness applies to each
+        distinct action.  Faults, such as a crash or a lost message, have the action None, so
+        fairness never forces them to occur.
         """
 
     def cautions(self) -> list[str]:
@@ -121,6 +125,7 @@ class Space(Protocol):
     def story(self, path: list[State], violation: Violation, again: int | None = None) -> Any:
         """Return the counterexample that follows `path` from an initial state to `violation`.
 
-        If the violation has an `action`, that step comes last.  For an infinite run, the cycle
-        begins with the step that leads to `path[again]`.
+        If a step causes the violation (`violation.action`), that step is appended to the path.  If
+        the counterexample is an infinite run, `again` marks its cycle: the step into `path[again]`
+        is the first one that repeats.
         """

@@ -230,10 +230,12 @@ class SystemSpace:
 
 
 def check_symmetry(system: System, canonical: Callable[[Any], Any], states: int = 300) -> None:
-    """Raise WrongModel if `canonical` is no symmetry of `system` on a sample of its states.
+    """Test that `canonical` maps each state of `system` to an equivalent state; raise WrongModel
+    if not.
 
-    The sample has the first `states` states and as many from random walks.  A state and its
-    representative must lead to the same representatives, and satisfy the same properties.
+    Two states are equivalent if they satisfy the same properties, and `canonical` maps their
+    successors to the same set.  The test covers only a sample: the first `states` reachable states,
+    and as many states from random walks.
     """
     judges = {**system.invariants, **system.sometimes, "within": system.within}
     if system.ends is not None:
@@ -244,7 +246,8 @@ def check_symmetry(system: System, canonical: Callable[[Any], Any], states: int 
         return after, {name: bool(judge(state)) for name, judge in judges.items()}
 
     def following(state: Any) -> list[Any]:
-        """Raise WrongModel if `state` and `canonical(state)` behave differently.
+        """Raise WrongModel if `state` and `canonical(state)` differ in their properties or
+        canonical successors.
 
         Return the successors of `state`, or an empty list if the user's code raises an exception.
         """

@@ -116,10 +116,11 @@ def _end_by_signals() -> None:
 
 
 def _open_streams() -> None:
-    """Connect standard streams that a supervisor has left closed to the null device.
+    """Open the null device in place of stdin, stdout or stderr, if the process was started with
+    that stream closed.
 
-    Otherwise a file of the write-ahead log could get the descriptor of standard error, and a
-    library's warning would corrupt it.
+    Otherwise the write-ahead log could be opened as file descriptor 2, and anything that a library
+    prints to stderr would corrupt the log.
     """
     for number, name in enumerate(("stdin", "stdout", "stderr")):
         if getattr(sys, name) is None:
@@ -132,8 +133,9 @@ def _choose_hashes(words: list[str]) -> None:
     """Re-execute with a fixed PYTHONHASHSEED before simulating or checking a user's protocol.
 
     Python orders sets of strings differently in each process, so a node that depends on that order
-    would not be reproducible.  With a known hash seed, the printed replay command can restore the
-    order.  A campaign that keeps its results in a directory needs the same seed in every run.
+    would not be reproducible.  With a known hash seed, the replay command that is printed after a
+    failure can reproduce the order.  If the run can be resumed (`--out` or `--folder`), the seed is
+    always 1, so that the resumed run gets the same order.
     """
     resumable = any(word.partition("=")[0] in ("--out", "--folder") for word in words)
     subcommands = (["sim"], ["check"]) if resumable else (["sim"],)

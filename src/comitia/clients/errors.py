@@ -33,10 +33,12 @@ class SessionExpiredError(IndeterminateOutcome):
 
 
 def expiry_error(what: str, valid_until_s: float) -> IndeterminateOutcome:
-    """Return the error to raise because the session or lease `what` has expired.
+    """Return the exception to raise when the server reports that `what`, a session or lease, has
+    expired.
 
-    The cluster had guaranteed it until the monotonic time `valid_until_s`.  Before that time the
-    error is UnexpectedReply, and afterwards SessionExpiredError.
+    `valid_until_s` is the monotonic time until which the cluster had promised to keep it alive.  An
+    expiry before that time is a server bug, and gives UnexpectedReply.  A later one gives
+    SessionExpiredError.
     """
     if (early_s := valid_until_s - time.monotonic()) > 0:
         return UnexpectedReply(f"{what} ended {early_s:.3f} s before its time")

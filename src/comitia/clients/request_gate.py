@@ -11,10 +11,12 @@ from comitia.clients.errors import IndeterminateOutcome
 
 
 class RequestGate:
-    """While the gate is closed, clients send no request and accept no reply to an earlier one.
+    """Pauses the clients of a test while a backup is taken and restored.
 
-    A backup that is taken while the gate is closed contains every write that a client has seen, so
-    restoring it loses nothing that a history check could miss.  Each closing starts a new epoch.
+    While the gate is closed, clients send no requests, and discard the replies to earlier ones.
+    The backup therefore contains every write that a client has seen acknowledged, and restoring it
+    cannot look like data loss to a history check.  `epoch` counts how often the gate has been
+    closed.
     """
 
     def __init__(self) -> None:
@@ -34,9 +36,11 @@ class RequestGate:
         return self.epoch
 
     def check(self, epoch: int) -> None:
-        """Raise IndeterminateOutcome if clients were paused for a backup since a request was sent.
+        """Raise IndeterminateOutcome if the gate has been closed for a backup since `wait`
+        returned `epoch`.
 
-        `epoch` is the value that `wait` returned before that request.
+        A client calls `wait` before it sends a request, and this method before it accepts the
+        reply.
         """
         if epoch != self.epoch:
             raise IndeterminateOutcome("a backup was taken meanwhile")

@@ -179,8 +179,8 @@ class ZooKeeperClient:
     ) -> tuple[int, bytes]:
         """Send any request; return the reply's error code, 0 for success, and its body.
 
-        By default, the request times out after two thirds of the session's timeout at the latest.
-        Raises RequestError, and then closes the connection.
+        The default timeout is `REQUEST_TIMEOUT_S` or two thirds of the session timeout, whichever
+        is shorter.  On failure, the client closes the connection and raises RequestError.
         """
         epoch, sent = await self._gate.wait(), False
         timeout_s = timeout_s or min(REQUEST_TIMEOUT_S, self._timeout_s * 2 / 3)

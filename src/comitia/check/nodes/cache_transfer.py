@@ -1,14 +1,14 @@
 """Copies the caches of a `World` to other processes, so that they need not recompute them.
 
-Most caches are tables of integers, such as the moves of a seat (a local state plus its pending
-input), and a *delta* simply holds their new entries.  The model's own values, such as nodes,
-messages and the memories of invariants, cannot be copied to another process: their classes may be
-local, and their parts may be compared by identity.  For them the delta lists the few calls that
-first produced them (`comitia.check.state_encoding.assigns_numbers`), and the receiver replays
-these.
+Most caches are tables of integers, and a *delta* simply holds their new entries.  Interned objects
+(nodes, messages and the state of invariants) cannot be copied to another process: their classes may
+be local, and their parts may be compared by identity.  Instead, the delta lists the method calls
+that created these objects (`comitia.check.state_encoding.assigns_numbers`), and the receiving
+process replays the calls.
 
-A world that applies deltas can expand states while numbering is frozen, and evaluate their
-properties.  It does not know the contents of its seats, so it supports nothing else.
+A receiving `World` can only expand states and evaluate their properties, and must intern no new
+values meanwhile.  It knows each node's state and inbox only as an ID, which is not enough for
+anything else.
 """
 
 from __future__ import annotations

@@ -113,9 +113,9 @@ class InvariantTable:
         """Intern what the invariants can observe of one step, and return its ID; return None if no
         invariant observes the step.
 
-        `heard` lists the step's events for the invariants' hooks, such as ("request", node,
-        request).  `before` and `after` are the node before and after the step.  `before` is None
-        when the node starts, and all attributes then count as changed.
+        `heard` lists the events of the step, such as ("request", node, request).  `before` and
+        `after` are the node's states around the step.  For the step that starts a node, `before` is
+        None, and all attributes count as changed.
         """
         told = tuple(event for event in heard if self._listen[f"on_{event[0]}"])
         woken = self._woken(before, after)
@@ -125,9 +125,9 @@ class InvariantTable:
         """Run the stateful invariants on a step of node `me`; return the ID of their new combined
         state.
 
-        All arguments but `me` are interned IDs: `record` of the invariants' state before the step,
-        `observation` of what they can see of the step, and `value_ids` of the nodes after it.
-        Raises Violation if the step breaks an invariant.
+        `record` is the ID of the invariants' state before the step.  `observation` is the ID of the
+        step's events that invariants can see.  `value_ids` are the IDs of all node objects after
+        the step.  Raises Violation if the step breaks an invariant.
         """
         _, woken = self._observations.values[observation]
         key = (record, observation, me, value_ids) if woken else (record, observation)

@@ -53,7 +53,11 @@ class Linearizable(Invariant):
         self.returned: frozenset[Hashable] = frozenset()
 
     def operation(self, request: Request) -> tuple[str, Any] | None:
-        """Return (function, argument) of `request`, or None when it does not concern the object."""
+        """Translate a client's `request` into an operation of the history: (function name,
+        argument).
+
+        Return None to leave the request out of the linearizability check.
+        """
         raise NotImplementedError
 
     def on_request(self, node: NodeId, request: Request) -> None:
@@ -68,8 +72,8 @@ class Linearizable(Invariant):
     def call(self, id: Hashable, f: str, value: Any) -> None:
         """Add the invocation `f(value)` to the history, as the operation `id`.
 
-        It replaces an earlier invocation with this `id`: clients repeat a request that a node has
-        refused.
+        If a node refuses a request, the client sends it again with the same `id`.  The new
+        invocation then replaces the earlier one.
         """
         others = frozenset(call for call in self.calls if call.id != id)
         self.calls = others | {ClientCall(id, f, value, PendingOutput(), self.returned)}

@@ -1,13 +1,14 @@
 """The local states of one node of a model, and a cache of the steps between them.
 
-A large model has few distinct local states, but many combinations of them.  So a node executes each
-event once per local state, the result is cached, and the search only adds integers.  This is sound
-because nodes are deterministic: a step depends only on the node's attributes and the event.  Three
-levels of state are interned:
+A large model has few distinct local states, but many combinations of them.  So each event is
+executed only once per local state, and the search reuses the cached result.  This is sound because
+nodes are deterministic: a step depends only on the node's attributes and the event.  State is
+interned (given integer IDs) at three levels:
 
-- a *value ID* stands for the node object: its class and the values of its attributes;
-- a *local state* is a value ID plus the host's data: armed timers, applied slot and snapshot;
-- a *seat* is a local state plus the node's pending input: messages and client requests.
+- A *value ID* stands for the node object: its class and the values of its attributes.
+- A *local state* adds what the runtime keeps for the node: its armed timers, its last applied log
+  slot, and the slot of its snapshot.
+- A *seat* adds the node's pending input: messages in flight and client requests.
 """
 
 from __future__ import annotations
@@ -117,7 +118,9 @@ class NodeSpace:
         crashes: int,
         codec: Codec | None = None,
     ) -> None:
-        """If `codec` is given, it must be able to encode every message that the node sends."""
+        """If `codec` is given, the search checks that it can encode every message that the node
+        sends.
+        """
         self.id, self.make, self._within = id, make, within
         self.envelopes, self.scripts, self._codec = envelopes, scripts, codec
         self.node_values: Interner[Any] = ExactInterner()
@@ -283,10 +286,10 @@ class NodeSpace:
         return self.nodes[self.locals.values[local].value_id]
 
     def _after(self, step: StepResult) -> Node:
-        """Return the node object after `step`, with the real values of the attributes that the
-        search normally resets (`Model.dead`).
+        """Return the node object after `step`, without resetting any of its attributes.
 
-        Crash recovery needs the real values, because they are written to disk too.
+        The search normally resets the attributes that the model declares unused (`Model.dead`).  A
+        simulated crash needs their real values, because a real node writes those to disk too.
         """
         return self._node(step.local if step.real is None else step.real)
 
@@ -294,8 +297,8 @@ class NodeSpace:
         """Return the points at which a crash during `event` would leave partly written state on
         disk.
 
-        A node may persist its attributes in several separate writes (`Node.apart`).  Each point is
-        the number of writes that complete before the crash.
+        A node may persist its attributes in several separate writes (`Node.apart`), and a crash can
+        fall between them.  A point is given as the number of writes that complete before the crash.
         """
         return self._halfway(local, self.step(local, event))
 
@@ -350,8 +353,9 @@ class NodeSpace:
         )
 
     def _must_be_values(self, node: Node, out: OutputRecorder) -> None:
-        """Raise LawBroken if an output that `node` has left in `out` is mutable, or if the codec
-        cannot encode one of its messages.
+        """Check the messages and client replies that `node` has emitted into `out`.
+
+        Raises LawBroken if one of them is mutable, or if the codec cannot encode a message.
         """
         for _, envelope in out.sent:
             if describe_mutable(envelope) or envelope not in self.envelopes.of:

@@ -83,7 +83,11 @@ class Refusal(LogInvariant):
 def missing_log_invariants(
     invariants: Sequence[Invariant], clients: Sequence[Script]
 ) -> list[Invariant]:
-    """Return the standard invariants of logs that apply to `clients` and are not listed yet."""
+    """Return the built-in replicated-log invariants that a model needs in addition to
+    `invariants`.
+
+    Which ones it needs depends on the requests in the client scripts `clients`.
+    """
     asked = [request for script in clients for _, request in script]
     proposed = frozenset(request.value for request in asked if isinstance(request, Propose))
     more: list[Invariant] = []

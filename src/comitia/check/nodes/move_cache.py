@@ -35,7 +35,9 @@ CRASH, STOP = 1, 1 << 8
 
 
 class MessageBatch(NamedTuple):
-    """The messages, and the client requests, that one move adds to the input of another node."""
+    """The messages and client requests that one transition of a node adds to the pending input
+    of another node.
+    """
 
     to: int
     """The index of the receiving node."""
@@ -62,10 +64,10 @@ class Move(NamedTuple):
 
 
 class MoveEffect(NamedTuple):
-    """The cached effect of one event in one local state of a node: the step's result, the messages
-    sent, and what invariants observe.
+    """The cached outcome of a node handling one event in one local state.
 
-    Unlike a `Move`, it does not depend on the other messages in the node's inbox.
+    It holds the node's next state, the messages that the node sends, and what invariants can
+    observe.  It does not depend on the other messages in the node's inbox, whereas a `Move` does.
     """
 
     step: StepResult
@@ -277,8 +279,11 @@ class NodeTable:
         return [event for event, _, _ in events if not space.step(local, event).within]
 
     def _may_fall_idle(self, index: int, seat: int) -> bool:
-        """Return whether node `index` could be left with nothing to do: all its enabled events
-        deliver messages that the network may lose or that the node may ignore."""
+        """Return whether node `index` could end up with no event to handle.
+
+        That is the case if each of its enabled events is the delivery of a message that may be lost
+        or ignored.
+        """
         events = [move.event for move in self._moves[index][seat]]
         events += () if self.model.final else self._find_cuts(index, seat)
         return all(
@@ -394,9 +399,10 @@ class NodeTable:
     def _messages(
         self, space: NodeSpace, event: NodeEvent | None, step: StepResult
     ) -> list[tuple[Any, ...]]:
-        """Return the event that shows invariants the messages received and sent in `step`.
+        """Return the arguments for the invariants' `on_messages` hook: the messages that a node
+        received and sent in `step`.
 
-        The list is empty if no invariant defines `on_messages`.
+        The result is a list with one event tuple.  It is empty if no invariant defines that hook.
         """
         if not self.invariant_table.see_messages:
             return []
@@ -409,8 +415,8 @@ class NodeTable:
     def _is_no_op(self, space: NodeSpace, local: int, event: NodeEvent) -> bool:
         """Return whether the search can skip `event` in the local state `local`.
 
-        It can if, for every random choice, the node changes nothing and the event can occur again
-        later.
+        An event can be skipped if handling it has no effect, whatever random choices the node
+        makes, and if the same event can still occur later.
         """
         if not space.step(local, event).is_silent(local):
             return False

@@ -1,9 +1,9 @@
 """Executes the prologue of a model: a scripted run prefix after which the search begins.
 
-A bug that needs four terms is out of reach if the search must also find the first two.  So a model
-may script them, line by line (`Model.prologue`).  Every line must be an enabled step, so the search
-begins in a reachable state.  Where nodes make random choices, it begins with every outcome in which
-all lines are enabled.
+An exhaustive search may never get deep enough for a bug that takes, say, four leader elections.  A
+model can therefore script the first steps of every run (`Model.prologue`).  Each scripted step must
+be enabled when its turn comes, so the search begins in a reachable state.  If nodes make random
+choices during the script, every outcome that can complete the script becomes an initial state.
 """
 
 from __future__ import annotations
@@ -70,8 +70,8 @@ def _is_silent(world: World, state: State, index: int, move: Move) -> bool:
     """Return whether node `index` ignores the event of `move`: it changes no state and has no
     output.
 
-    When a scripted step of `Model.prologue` matches several moves, the ignored ones are the last
-    choice.
+    If a scripted step of `Model.prologue` matches several moves, the caller prefers a move that the
+    node does not ignore.
     """
     space = world.spaces[index]
     local = space.seats.values[world.seats(state)[index]].local

@@ -92,16 +92,17 @@ class World(NodeTable):
         return self._hid_an_end or (self.dead_end is not None and self._lacks_steps())
 
     def _lacks_steps(self) -> bool:
-        """Return whether the search's optimisations have skipped steps that might let a run go on
-        forever, in which case an apparent deadlock may be false.
+        """Return whether the search has skipped steps that might let a run go on forever.
+
+        If so, a deadlock that the search has found may be an artefact of its optimisations.
         """
         return self._dropped_cut or self._idles()
 
     def _idles(self) -> bool:
         """Return whether the search has skipped a step that could repeat forever.
 
-        Such a step handles a repeatable event, such as a timer, and changes only attributes that
-        are never read again (`Model.dead`).
+        The search skips steps that change only attributes that are never read again (`Model.dead`).
+        Such a step can repeat forever if its event can, as a timer does.
         """
         repeats = {"timer", "request"}
         if self.model.network == Network.DUPLICATING:
@@ -109,11 +110,11 @@ class World(NodeTable):
         return any(space.idle & repeats for space in self.spaces)
 
     def may_hide_an_end(self, states: Iterable[State]) -> bool:
-        """Return whether the search may have missed a deadlock, because it keeps lost and ignored
-        messages in flight as if they were only delayed.
+        """Return whether the search may have missed a deadlock.
 
-        `states` are all visited states.  The result is true if one of them, without such messages,
-        would be a terminal state that the model does not expect.
+        The search treats lost and ignored messages as delayed, so a state with such a message in
+        flight never looks terminal.  The result is true if removing those messages would turn one
+        of the visited `states` into an unexpected terminal state.
         """
         if not self._only_late or self.model.ends or not (self.model.lossy or self._ignored):
             return False
@@ -131,8 +132,9 @@ class World(NodeTable):
     def doubt_ends(self, all_end: bool) -> None:
         """Request that the search be repeated without the optimisations that can hide a deadlock.
 
-        This is unnecessary, and not requested, if all runs are finite (`all_end`) and the
-        optimisations have skipped no steps.
+        The call has no effect if all runs are finite (`all_end`) and the optimisations have skipped
+        no steps.  In that case the model simply terminates, and no terminal state counts as a
+        deadlock.
         """
         self._hid_an_end = not all_end or self._lacks_steps()
 
@@ -224,8 +226,9 @@ class World(NodeTable):
     def openings(self) -> list[RunPrefix]:
         """Return the run prefixes that lead to the initial states of the search.
 
-        Each consists of the starts of the nodes and the model's prologue, for one outcome of their
-        random choices.  Raises NoSuchStep if a line of the prologue matches no step.
+        In each prefix, all nodes start, and then the scripted steps of `Model.prologue` run.  There
+        is one prefix for each outcome of the nodes' random choices.  Raises NoSuchStep if a
+        scripted step is not possible.
         """
         lines = self.model.prologue
         fates = [line[1] for line in lines]
@@ -309,10 +312,10 @@ class World(NodeTable):
         )
 
     def _end(self, state: State) -> None:
-        """Check the terminal `state`, in which no step other than a fault is enabled.
+        """Check whether a run may end in `state`, in which only faults could still occur.
 
-        If the model does not expect a run to end there, record it as a possible deadlock.  Raises
-        Violation if the model's `ends` predicate is false.
+        If the model does not expect a run to end there, the state is recorded as a possible
+        deadlock.  Raises Violation if the model has an `ends` predicate that is false in `state`.
         """
         cut = not self.model.final and any(
             self._cuts[index][seat] for index, seat in enumerate(self.seats(state))
@@ -428,7 +431,10 @@ class World(NodeTable):
         return [state + more for more in self._spare.get(state >> self._budget_shift, ())]
 
     def holds(self, property: Callable[[Mapping[NodeId, Any]], bool], state: State) -> bool:
-        """Evaluate `property` on the nodes of `state`; cached, as many states share their nodes."""
+        """Return whether `property` holds for the nodes in `state`.
+
+        The result is cached, because many states differ only in their messages in flight.
+        """
         asked: tuple[int, ...] = (id(property),)
         for memo, shift in zip(self._value_ids, self._shifts, strict=False):
             asked += (memo[state >> shift & MASK],)
@@ -462,10 +468,12 @@ class World(NodeTable):
 
 
 def _spare(model: Model, shift: int) -> Mapping[int, list[int]]:
-    """Return a lookup table for finding the states that subsume a given one.
+    """Return a lookup table for finding the states that equal a given state, but have a larger
+    fault budget.
 
-    A key is a fault budget: the remaining crashes and stops, packed into an integer.  Its value
-    lists the integers to add to a packed state to get the same state with each larger budget.
+    A fault budget is the number of crashes and stops that may still occur, packed into an integer.
+    The table maps each budget to a list of offsets.  Adding an offset to a packed state gives the
+    same state with a larger budget.
     """
     budgets = [
         (crashes, stops) for crashes in range(model.crashes + 1) for stops in range(model.stops + 1)
@@ -481,8 +489,9 @@ def _spare(model: Model, shift: int) -> Mapping[int, list[int]]:
 
 
 def _fairness_action(node: NodeId, event: NodeEvent) -> object:
-    """Return the action that weak fairness applies to; None for crashes, stops and losses.
+    """Return a key that identifies `event` at `node` as an action for weak fairness.
 
-    Fairness requires the event to occur, but no particular outcome of its random choices.
+    The key omits the node's random choices, so fairness forces the event to occur, but not a
+    particular outcome.  Crashes, stops and message losses are never forced, and return None.
     """
     return None if event.kind in ("crash", "stop", "lose") else (node, event[:2])

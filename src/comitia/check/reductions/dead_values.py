@@ -1,15 +1,15 @@
 """Dead-value reduction: resets attributes that no step will read again, to merge states.
 
-Leftovers of an earlier role, or a counter that the model never compares, multiply the local states.
-A model may declare such attributes (`Model.dead`), and the search verifies the claim.  When a step
-leads to a node with dead values, the search continues with its *twin*, a copy in which they are
-reset, and it repeats every step of the twin on the original node.  Both must have the same outputs
-and lead to the same twin.
+Some attributes multiply a node's states without affecting its behaviour, such as a vote count left
+over from an earlier election.  A model may declare such attributes dead (`Model.dead`).  After each
+step, the search continues with the node's *twin*, a copy in which the dead attributes are reset.
+To verify the declaration, it repeats every step of the twin on the original node.  Both must
+produce the same outputs and lead to the same next twin.
 
-Soundness: by induction over the steps, all nodes that one twin represents have the same steps and
-outputs forever.  Invariants see the twin, so they must not read dead attributes.  The twin also
-does not show whether steps that change only dead attributes terminate; see
-`comitia.check.search.deadlocks`.
+Soundness: by induction over the steps, all nodes with the same twin have the same steps and outputs
+forever.  Invariants see only the twin, so they must not read dead attributes.  A step that changes
+only dead attributes is invisible in the twin, even if it can repeat forever;
+`comitia.check.search.deadlocks` deals with that.
 """
 
 from __future__ import annotations
@@ -29,17 +29,19 @@ class NotDead(WrongModel):
 
 
 class DeadValueCheck:
-    """Verifies that resetting dead attributes does not change a node's behaviour.
+    """Verifies that resetting a node's dead (supposedly never read) attributes does not change
+    its behaviour.
 
-    It tracks the local states that each *twin* (a state with dead attributes reset) represents, and
-    the steps that must still be compared between the two.
+    The search replaces each local state by its *twin*, a copy with these attributes reset.  This
+    class remembers the original states of each twin, and queues the events whose results must be
+    compared between original and twin.
     """
 
     def __init__(self, crashes: int) -> None:
         """`crashes` is the maximum number of crashes in a run.
 
-        Without this limit, an attribute that counts restarts would give the check endless states to
-        compare.
+        The check follows no run with more crashes.  Otherwise it would never finish for a node that
+        counts its restarts, since each crash would give a new state.
         """
         self._most, self._crashes = crashes, 0
         # For each twin: the local states that it represents, each with the fewest crashes needed.
@@ -51,8 +53,9 @@ class DeadValueCheck:
         """Record that resetting the dead (never read) attributes of the local state `local` gives
         the state `twin`.
 
-        `crashes` is added to the number of crashes in the run being checked.  Return whether the
-        pair is new, or was reached with fewer crashes than before.
+        The pair is stored with the number of crashes that it takes to reach `local`: those of the
+        current run plus `crashes`.  Return whether the pair is new, or now takes fewer crashes than
+        before.
         """
         known, crashes = self._stands_for.setdefault(twin, {}), self._crashes + crashes
         if crashes >= known.get(local, self._most + 1):
@@ -62,19 +65,21 @@ class DeadValueCheck:
         return True
 
     def pairs(self) -> list[tuple[int, int, int]]:
-        """Return (original, normalized, crashes) for each local state that the search has
-        normalized by resetting its dead attributes.
+        """Return (original, normalized, crashes) for each local state of a node that the search
+        has normalized.
 
-        `crashes` is the fewest crashes with which a run reaches the original state.
+        Normalizing resets the attributes that will never be read again.  `crashes` is the smallest
+        number of crashes in any run that reaches the original state.
         """
         known = self._stands_for.items()
         return [(local, twin, n) for twin, locals in known for local, n in locals.items()]
 
     def made(self, twin: int, event: NodeEvent) -> None:
-        """Record that the search has executed `event` in the normalized local state `twin`.
+        """Record that the search has executed `event` in `twin`, a local state whose unused
+        attributes (`Model.dead`) were reset.
 
-        The event is queued to be repeated in each original state that was normalized to `twin`, so
-        that the results can be compared.
+        This queues the same event for each original state from before the reset, so that the
+        results can be compared.
         """
         self._made.setdefault(twin, []).append(event)
         self._waiting += [(local, twin, event) for local in self._stands_for.get(twin, ())]
@@ -98,8 +103,8 @@ class DeadValueCheck:
         """Raise NotDead if the result of `event` depends on an attribute that the model declares
         dead (never read again).
 
-        `step` is the result in the original state.  `known` is the result in `twin`, the same state
-        with the dead attributes reset.
+        `twin` is a local state of a node with the dead attributes reset, and `known` is the result
+        of `event` in it.  `step` is the result of the same event without the reset.
         """
         if step._replace(real=known.real) == known or (step.error and known.error):
             return

@@ -1,22 +1,29 @@
 """Partial-order reduction with sleep sets: independent steps are explored in one order only.
 
 Two independent steps lead to the same state in both orders.  Sleep sets (Godefroid, "Partial-Order
-Methods for the Verification of Concurrent Systems", 1996, chapter 5) skip the second order.  An
-action that was already tried in a state *sleeps* in the successors by independent actions, until a
-dependent action occurs.  Every state is still visited, at its true depth; the search only saves
-transitions.
+Methods for the Verification of Concurrent Systems", 1996, chapter 5) skip the second order.  Once
+an action has been explored from a state, it *sleeps* (is skipped) along the other branches from
+that state, until a step occurs that is not independent of it.  Every state is still visited, at its
+true depth; the search only saves transitions.
 
-Two steps are independent if different nodes take them, at most one is visible to invariants (so an
-invariant must not depend on attributes outside its `watch`), at most one uses the fault budget, and
-neither sends the same message that the other receives, since a copy merges with one in flight.  On
-a FIFO network, where a crash loses the messages in flight, neither may send to a node that the
-other crashes.  Then each step leaves the other enabled, with the same result.
+Two steps are independent, so that neither disables the other or changes its result, if all of the
+following hold:
+
+- Different nodes take them.
+- At most one is visible to invariants.  An invariant must therefore list in `watch` all attributes
+  that it reads.
+- At most one is a crash or stop, since those share a budget.
+- Neither sends a copy of the message that the other receives, since a copy merges with an equal
+  message in flight.
+- On a FIFO network, neither sends to a node that the other crashes, since a crash there loses the
+  messages in flight.
 
 When the search reaches a state again with a smaller sleep set, it tries the actions that have woken
 up.
 
-Local steps are cached, so maintaining the sets costs more than it saves: a third of the transitions
-takes twice the time.  It pays only where steps are expensive; `breadth_first` is the default.
+The steps of nodes are cached and cheap, so maintaining sleep sets usually costs more than it saves:
+the search explores a third of the transitions, but takes twice as long.  It pays off only where
+steps are expensive; `breadth_first` is the default.
 """
 
 from __future__ import annotations
@@ -56,8 +63,11 @@ class SleepSets(BreadthFirst):
     def __init__(
         self, world: World, limits: Limits | None = None, on_progress: OnProgress | None = None
     ) -> None:
-        """Raises ValueError if `world` uses symmetry reduction: a sleep set names nodes, and would
-        be wrong for a state in which the nodes are permuted."""
+        """Raises ValueError if `world` uses symmetry reduction.
+
+        A sleep set refers to nodes by their IDs, so it would become wrong when symmetry reduction
+        permutes the nodes.
+        """
         if world.symmetric:
             raise ValueError("sleep sets and symmetry do not go together; make it symmetric=False")
         super().__init__(world, limits, on_progress)
@@ -154,7 +164,9 @@ class SleepSets(BreadthFirst):
 
 
 def _loses(crash: ActionFootprint, other: ActionFootprint) -> bool:
-    """Return whether `crash` is a crash or stop of a node to which `other` sends a message."""
+    """Return whether the action `crash` crashes or stops a node to which the action `other`
+    sends a message.
+    """
     return crash.spends_fault and any(to == crash.node for to, _ in other.sends)
 
 

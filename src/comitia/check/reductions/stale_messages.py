@@ -6,10 +6,10 @@ the search is optimistic: it drops a message that the receiver would ignore now.
 drop against all later local states that it finds.  If one of them would react to the message, the
 assumption was wrong, and the search starts a new pass with what it has learned.
 
-Soundness: in a pass without a wrong assumption, each state also stands for itself plus any dropped
-messages, whose delivery is a no-op in every reached state; so both have the same runs, up to
-no-ops.  A wrong pass only loses behaviours, as if a message were delayed forever, so a violation
-that it finds is real, though its counterexample may not be the shortest.
+Soundness: if no assumption was wrong, delivering a dropped message is a no-op in every reachable
+state.  A state therefore has the same runs with and without that message, apart from no-ops.  A
+wrong assumption only removes runs, as if a message were delayed forever.  A violation that is found
+under a wrong assumption is thus still real, though its counterexample may not be the shortest.
 
 With symmetry reduction, a run may continue with the nodes permuted, so every assumption about one
 node, and every successor found for it, applies to all symmetric nodes.
@@ -38,7 +38,9 @@ class StaleMessageFilter:
     """
 
     def __init__(self, has_effect: Callable[[int, int, int], bool]) -> None:
-        """`has_effect(index, local, envelope)` returns whether that delivery changes anything."""
+        """`has_effect(node index, local state ID, message ID)` returns whether delivering the
+        message to the node in that state changes anything.
+        """
         self._has_effect = has_effect
         self.mirror: Mirror | None = None
         """With symmetry: maps a node's local states and envelopes to images at other nodes."""
@@ -70,7 +72,8 @@ class StaleMessageFilter:
         """Record that node `index` has a transition from the local state `local` to the local state
         `after`.
 
-        A message that has an effect in `after` must then not be dropped in `local`.
+        The filter drops only messages that the node will ignore in all later states.  So if a
+        message has an effect in `after`, it must not be dropped in `local` either.
         """
         if local == after or (index, after) in self._after.setdefault((index, local), set()):
             return

@@ -81,10 +81,11 @@ class SymmetryGroup:
             yield targets[index], images, tuple(self._envelopes[change][e] for e in envelopes)
 
     def compare_twins(self) -> None:
-        """Verify the attributes that the model declares dead (never read) for all symmetric
-        variants of the visited states, too.
+        """Check that no step reads an attribute that the model declares unused (`Model.dead`);
+        raise NotDead if one does.
 
-        Raises NotDead if a step depends on one of these attributes.
+        With symmetry reduction, the search visits only one of several symmetric states.  This
+        method extends the check to the others.
         """
         spaces, news = self._table.spaces, True
         while news:
@@ -190,11 +191,13 @@ class SymmetryGroup:
 
 
 def check_symmetry(world: Space, group: SymmetryGroup, states: int = 300) -> None:
-    """Raise NotSymmetric if `group` is no symmetry of `world` on a sample of its states.
+    """Test that the node permutations in `group` are symmetries of `world`; raise NotSymmetric
+    if not.
 
-    The sample has the first `states` states and as many from random walks, since an omission in a
-    model may show only later.  A state and its image must have successors that are images of each
-    other.  `world` must neither use the symmetry nor drop stale messages.
+    Permuting a state and then taking a step must give the same states as taking a step and then
+    permuting.  The test covers only a sample: the first `states` reachable states, and as many
+    states from random walks, which reach deeper.  `world` must have been built without the symmetry
+    and stale-message reductions.
     """
     seen = set(world.initial())
     waiting = sorted(seen)
@@ -212,8 +215,9 @@ def check_symmetry(world: Space, group: SymmetryGroup, states: int = 300) -> Non
 def _compared(world: Space, group: SymmetryGroup, state: State) -> list[State]:
     """Check the symmetry at one `state`, and return its successors.
 
-    Raises NotSymmetric unless permuting the nodes of `state` permutes its successors in the same
-    way.  The list is empty if a step violates an invariant, which the search itself will report.
+    Raises NotSymmetric unless permuting the nodes and then taking a step gives the same states as
+    taking a step and then permuting.  If a step from `state` violates an invariant, the result is
+    an empty list; the main search reports that violation.
     """
     successors = _expanded(world, state)
     images = [group.images(after) for after in successors or ()]

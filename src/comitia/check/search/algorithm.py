@@ -102,9 +102,10 @@ class Search(ABC):
         return bool(self.cut)
 
     def end(self) -> Report:
-        """Return the report of a pass that found no safety violation.
+        """Return the report of a search that has found no safety violation.
 
-        A complete pass still fails if some `sometimes` property was true in no state.
+        A search that has visited all states still reports a failure if a `sometimes` (reachability)
+        property was true in none of them.
         """
         if self.cut:
             return self.report(Outcome.CUT)
@@ -122,11 +123,14 @@ class Search(ABC):
         return self.reached()
 
     def goes_on(self, budget: int | None) -> bool | None:
-        """Return whether an infinite run exists; None if `budget` states do not decide it."""
+        """Return whether the model has an infinite run.
+
+        Return None if that is still unknown after exploring `budget` states.
+        """
         return has_infinite_run(self.space, budget)
 
     def _doubt_ends(self) -> None:
-        """Ask the state space for a repeated search if one of its optimisations may have hidden a
+        """Mark the search for repetition if an optimisation of the state space may have hidden a
         deadlock.
 
         `comitia.check.search.deadlocks` lists these optimisations.
@@ -191,8 +195,8 @@ class Search(ABC):
     def _never(self, name: str, path: list[State], due: int, loop: list[State]) -> Report:
         """Return the report that a fair run violates the liveness property `name`.
 
-        The run follows `path` and then repeats `loop`, or ends if `loop` is empty.  The property is
-        required from step `due` on.
+        The run follows `path` and then repeats `loop` forever; if `loop` is empty, the run ends.
+        The property should have become true at or after step number `due`, but never does.
         """
         how = f"goes round from step {len(path) - 1} on" if loop else "ends"
         when = f", due since step {due}" if due else ""

@@ -102,10 +102,11 @@ class BreadthFirst(Search):
         return fresh
 
     def made(self, successors: list[State]) -> int:
-        """Return how many states count as generated when one state's expansion yields `successors`.
+        """Return the amount to add to the "states generated" statistic when a state has these
+        `successors`.
 
-        By default that is their number.  The TLA+ checker adds states that it has computed but
-        discarded.
+        By default this is `len(successors)`.  The TLA+ checker overrides it to also count the
+        successors that it has computed but discarded.
         """
         return len(successors)
 

@@ -1,21 +1,23 @@
 """Deadlock detection: decides whether a state without enabled steps is an expected end.
 
-A model may say which ends it expects (`ends`).  If it does not, an end in which a `sometimes`
-property holds counts as the goal of the model.  Any other end is a deadlock if some other run is
-infinite: philosophers who can eat forever must not starve, while a counter that counts to three may
-stop there.  If all runs are finite, the search cannot decide, so the report says that all runs end
-and suggests defining `ends`.
+A model may define the predicate `ends`, which says in which states a run may end.  Without it, a
+terminal state is expected if a `sometimes` property holds in it.  Any other terminal state is a
+deadlock if the model also has an infinite run: dining philosophers who could eat forever must not
+get stuck, whereas a counter that counts to three may stop there.  If all runs are finite, the
+search cannot decide, so the report says that all runs end and suggests defining `ends`.
 
-A `World` takes three shortcuts that cannot affect invariants, but can affect ends.  Most models
-never come near an unexpected end.  For the others, the search is repeated without the shortcut:
+A `World` has three optimisations that are sound for invariants, but not for deadlocks.  If one of
+them may have changed the verdict, which is rare, the search is repeated without it:
 
-- It drops a message whose delivery would leave the bound, though a run with that message in flight
-  has not ended.
-- It omits a step that changes only dead attributes, though such steps may repeat forever.
-- It treats a lost or ignored message as delayed, though the receiver may wait for it in vain.
+- It drops a message whose delivery would exceed the model's bound.  Yet a run with that message in
+  flight has not ended.
+- It omits a step that changes only attributes that are never read again.  Yet such steps may repeat
+  forever.
+- It treats a lost or ignored message as delayed.  Yet the receiver may wait for it forever.
 
-The first two only add ends and shorten runs, so they matter once a run ends unexpectedly.  The last
-only hides ends, namely states in which only such messages could still arrive.
+The first two can only produce false terminal states or make infinite runs finite, so they matter
+only after a run has ended unexpectedly.  The third can only hide terminal states: those in which
+nothing but a lost or ignored message could still arrive.
 """
 
 from __future__ import annotations
@@ -50,9 +52,11 @@ def has_liveness_properties(what: RunProperties) -> bool:
 
 
 def is_expected(what: RunProperties, state: Any) -> bool:
-    """Return whether the model `what` expects a run to end in `state`.
+    """Return whether `state`, which has no successors, is a legitimate end of a run of the model
+    `what`.
 
-    Raises Violation if the model has an `ends` predicate, and it is false.
+    If the model has an `ends` predicate and that is false in `state`, raise Violation instead of
+    returning False.
     """
     if what.ends is None:
         # With liveness properties, the liveness check finds a run that ends too early.

@@ -1,11 +1,11 @@
 """Liveness checking: finds a fair run that never satisfies an `eventually` or `leads_to` property.
 
-On a finite graph, a run that never reaches a state with the property either stops in a state
-without steps, or stays forever in a strongly connected component.  Under weak fairness, no action
-stays enabled forever without being taken.  So a component has a fair run iff each action is
-disabled in one of its states or taken by one of its steps; a cycle through the whole component is
-then the counterexample.  It suffices to check the maximal components among the states that are
-reachable without satisfying the property.
+On a finite graph, a run that never satisfies the property either stops in a state without steps, or
+stays forever in a strongly connected component.  Weak fairness forbids that an action stays enabled
+forever without being taken.  A component therefore contains a fair run if and only if every action
+is either disabled somewhere in the component, or taken within it.  A cycle through the whole
+component is then the counterexample.  It suffices to check the maximal components among the states
+that are reachable without satisfying the property.
 """
 
 from __future__ import annotations
@@ -24,12 +24,12 @@ def find_fair_counterexample(
 ) -> tuple[list[State], int, list[State]] | None:
     """Search for a fair run that never satisfies `property`; return None if no such run exists.
 
-    The result is (path, due, loop): the run follows `path`, and then repeats `loop` or, if that is
-    empty, ends.  The property is required from `path[due]` on: from the start or, if `since` is
-    given, from a state that satisfies `since`.
+    The result is (path, due, loop).  The run follows `path` and then repeats `loop` forever; if
+    `loop` is empty, the run ends.  `property` is false in `path[due]` and in all later states.
+    `due` is 0 unless `since` is given; then `path[due]` is a state that satisfies `since`.
 
-    `states` are all reachable states.  A run cannot end in a state that has a step beyond the
-    model's bound, since it might continue there.
+    `states` are all reachable states.  A state with a step that exceeds the model's bound does not
+    count as the end of a run.
     """
     parents: dict[State, State | None] = {}
     level: list[State] = []
@@ -53,7 +53,8 @@ def _escape(
     parents: dict[State, State | None],
     level: list[State],
 ) -> tuple[list[State], list[State]] | None:
-    """Search from the states `level` for a fair run on which `property` never holds.
+    """Search for a fair run on which `property` never holds, starting from any state in the list
+    `level`.
 
     Return (path, loop), where `loop` repeats forever or is empty if the run ends.  Return None if
     there is no such run.

@@ -1,9 +1,10 @@
 """Breadth-first search on all cores, with the same results as on one.
 
-Each large frontier is cut into slices.  A child process is forked for each slice, so it inherits
-all caches and only reads them.  If a state needs a value or a local step that is not cached, the
-child leaves it to the parent, which then has it for the next level.  So only one process numbers
-values, and predecessors, counts and counterexamples are those of a sequential search.
+Each large frontier is cut into slices, and a forked child process expands each slice.  A child
+inherits the parent's caches, but may not intern new values.  If expanding a state would require
+that, the child leaves the state to the parent, whose caches then serve the children of the next
+level.  Since only the parent interns values, the counts and counterexamples are the same as in a
+sequential search.
 """
 
 from __future__ import annotations
@@ -40,9 +41,9 @@ class ForkPolicy:
     """Decides whether to expand states in forked child processes, by timing the search with and
     without them.
 
-    Which is faster depends on the model, the process's memory and the machine's load, so the slower
-    mode is timed again now and then.  It gets only one in `PROBE_RATIO` states, and the interval
-    between these trials doubles.
+    Which mode is faster depends on the model, the process's memory and the machine's load, and can
+    change during a search.  The slower mode is therefore tried again from time to time, on about
+    one in `PROBE_RATIO` states.  The interval between these trials doubles each time.
     """
 
     def __init__(self) -> None:
@@ -52,8 +53,11 @@ class ForkPolicy:
         self._done = 0
 
     def choose(self, waiting: int, jobs: int) -> tuple[bool, int]:
-        """Return whether to fork for the next batch of the `waiting` states, and the batch's
-        size."""
+        """Plan the next batch of states to expand; return (whether to fork child processes for
+        it, batch size).
+
+        `waiting` is the number of states that remain to be expanded.
+        """
         for forks in (False, True):
             if forks not in self._seconds:
                 return forks, min(waiting, MIN_FORK_STATES)
@@ -144,8 +148,11 @@ class ParallelBreadthFirst(BreadthFirst):
     def _work(self, part: list[State]) -> Iterator[bytes]:
         """Expand the states `part` in a child process, and yield three byte strings for the parent.
 
-        The first has the number of successors of each state, and the second the number of those
-        that are unvisited.  The third has the unvisited successors themselves.
+        The byte strings hold, in this order:
+
+        - for each state, the number of its successors;
+        - for each state, the number of its unvisited successors;
+        - the unvisited successors themselves, encoded.
         """
         expand, inspect, known = self.space.expand, self.space.inspect, self.parents
         generated, counts = array("q"), array("q")

@@ -23,10 +23,10 @@ NOT_EXECUTABLE, NO_COMMAND = 126, 127
 
 
 class WrapperCommand(click.Command):
-    """A click command that runs another program.
+    """A click command that runs another program, as in `NAME -- PROGRAM ARGS`.
 
-    If the arguments contain any option, they must also contain `--`, which marks where the
-    program's command line begins.
+    The separator `--` is required if any argument starts with a dash, so that it is clear whose
+    option that is.
     """
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:

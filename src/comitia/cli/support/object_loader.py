@@ -42,8 +42,8 @@ def protocol_named(name: str) -> Protocol:
 def with_refinement(protocol: Any, file: str, in_model: bool = False) -> Protocol:
     """Return `protocol` with the added invariant that it refines a TLA+ specification.
 
-    An empty `file` stands for the protocol's own specification.  `in_model` is set for the model
-    checker, which alone supports specifications that inspect messages.  Raises UsageError.
+    If `file` is empty, the protocol's own specification is used.  Set `in_model` if the result is
+    for the model checker; only then may the specification refer to messages.  Raises UsageError.
     """
     from comitia.kernel import Protocol
     from comitia.tla import SpecError

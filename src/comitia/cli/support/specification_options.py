@@ -78,8 +78,9 @@ def specification_settings(
 
 
 class LimitReached(click.ClickException):
-    """The model checker cannot evaluate the TLA+ specification, which may well be correct (exit
-    code 3).
+    """Exit code 3: the TLA+ specification exceeds what the model checker can evaluate.
+
+    This does not mean that the specification is wrong.
     """
 
     exit_code = 3

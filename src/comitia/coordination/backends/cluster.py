@@ -179,9 +179,10 @@ class ClusterBackend(LockBackend):
         await self._abandon(session)
 
     async def _abandon(self, session: ClusterSession) -> None:
-        """Close on the cluster a session that this client already considers expired.
+        """Tell the cluster to close a session that this client already considers expired.
 
-        The cluster does not expire sessions during an outage, so this one may still hold its locks.
+        The cluster does not expire sessions during an outage.  Without this call, the session could
+        therefore keep holding its locks after the outage.
         """
         # Give holders as much time to stop as they get when the cluster expires a session.
         await asyncio.sleep(session.lease.deadline_s + self._ttl_s / 8 - elapsed_s())
@@ -209,10 +210,10 @@ class ClusterBackend(LockBackend):
     # -- waiting for grants and changes --
 
     async def _await_number(self, session: ClusterSession, request: int, above: int = 0) -> int:
-        """Wait until the cluster reports a numeric result greater than `above` for the request with
-        the ID `request`, and return that result.
+        """Wait for the result of the request with the ID `request`, and return it.
 
-        For a lock request, the result is the fencing token.
+        The result is a number, such as the fencing token of a lock.  Results up to and including
+        `above` are ignored.
         """
         if (number := session.numbers.get(request, 0)) > above:
             return number  # the number arrived before anybody here waited for it
@@ -260,10 +261,12 @@ class ClusterBackend(LockBackend):
     async def _claim(
         self, session: ClusterSession, word: str, request: int, *args: str | int
     ) -> Any:
-        """Send a request that the cluster keeps until it is dropped, and return the reply.
+        """Send a request to hold a lock or to wait for something, and return the cluster's
+        reply.
 
-        `word` is HOLD (for a lock), WATCH (for a change of holders) or MEET (for a barrier).  The
-        caller must call `_drop` later, whatever the outcome.
+        `word` is HOLD (take a lock), WATCH (wait for a change of holders) or MEET (wait at a
+        barrier).  The cluster remembers the request until it is cancelled, so the caller must call
+        `_drop` later, even if this call fails.
         """
         number = refusal = None
         try:
@@ -308,8 +311,8 @@ class ClusterBackend(LockBackend):
         """Release the lock that `request` holds, or cancel the request if it still waits.
 
         If the request was sent more than once, a delayed copy could take the lock again after the
-        DROP command.  So DROP is repeated until the cluster finds nothing to drop; from then on it
-        rejects such copies.
+        DROP command.  DROP is therefore repeated until the cluster answers that there was nothing
+        to drop.  After giving that answer, the cluster rejects all further copies of the request.
         """
         if request in session.refused:
             session.refused.remove(request)

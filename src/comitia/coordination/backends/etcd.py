@@ -3,12 +3,13 @@
 Needs `pip install 'comitia[etcd]'`.  Restoring a backup makes revisions go backwards, unless it is
 restored with `etcdutl snapshot restore --bump-revision`.
 
-**Renewals.** etcd's leader answers a keep-alive without a quorum.  If its disk hangs, it keeps
-answering even after the others have replaced it and revoked the lease.  A renewal therefore counts
-only if a subsequent quorum read reports the same term, which is that of the last entry that the
-answering member has applied.  This proves that the leader that renewed the lease still led
-afterwards.  Finding the lease or one of its keys would prove less: a new leader keeps both until
-the lease expires, however little time the holder may still rely on.
+**Renewals.** etcd's leader answers a keep-alive without asking a quorum.  A leader whose disk hangs
+keeps answering, even after the other members have replaced it and revoked the lease.  The client
+therefore follows each renewal with a quorum read, and accepts the renewal only if both replies
+carry the same Raft term.  (A reply carries the term of the last entry that its sender has applied.)
+Equal terms prove that the leader was still in office after the renewal.  It would not be enough to
+check that the lease or its keys still exist: a new leader keeps them until the lease expires, even
+if the renewal never reached it.
 """
 
 from __future__ import annotations

@@ -85,9 +85,10 @@ class LockBackend:
         raise NotImplementedError
 
     async def release(self, claim: Claim) -> None:
-        """Release `claim`, even if it is still waiting or has never reached the servers.
+        """Release or cancel the lock request `claim`.
 
-        Raises Unreachable, after which the caller retries.
+        This must also work if the request is still waiting, or has never reached the servers.
+        Raises Unreachable if the servers do not answer; the caller then retries.
         """
         raise NotImplementedError
 
@@ -117,9 +118,11 @@ class LockBackend:
         """Release all claims and disconnect."""
 
     def exit_cleanup(self) -> Callable[[], object] | None:
-        """Return a picklable function that releases all claims after this program has exited.
+        """Return a picklable function with which another process can release this session's
+        locks, once this process has exited.
 
-        Return None if no other program can release them.  See `comitia.coordination.shutdown`.
+        Return None if the backend cannot do that.  `comitia.coordination.shutdown` uses the
+        function.
         """
         return None
 

@@ -52,12 +52,13 @@ class QueueSession(Protocol):
         """Append an entry called `name` to the queue `place`, unless it is already there."""
 
     def poll(self, place: str, name: str, size: int, notify: Callable[..., object]) -> int:
-        """Return the fencing token if the entry `name` holds the lock `place`, and otherwise 0.
+        """Return the fencing token if the queue entry `name` holds the lock `place`; return 0 if
+        it must still wait.
 
-        The first `size` entries of the lock's queue are its holders.  After a result of 0, a
-        backend that supports watches calls `notify`, from any thread, when the queue changes.  The
-        number of requests does not depend on the number of waiters.  Raises Lost if the entry is
-        gone.
+        The first `size` entries in the lock's queue hold the lock.  If the entry must wait and the
+        backend supports watches, `notify` is called when the queue changes, possibly from another
+        thread.  A poll takes the same number of requests however long the queue is.  Raises Lost if
+        the entry no longer exists.
         """
 
     def entries(self, place: str) -> Sequence[QueueEntry]:
@@ -70,7 +71,9 @@ class QueueSession(Protocol):
         """End the session, which deletes its entries."""
 
     def exit_cleanup(self) -> Callable[[], object]:
-        """Return a picklable function that ends the session after this program has exited."""
+        """Return a picklable function with which another process can end this session, once this
+        process has exited.
+        """
 
 
 class LeasedSession:
@@ -83,8 +86,8 @@ class LeasedSession:
 class ThreadPool:
     """A pool of threads for blocking calls.
 
-    asyncio's executor refuses work once the main thread has ended, but other threads may still hold
-    locks then.
+    It replaces asyncio's default executor, which refuses work once the main thread has ended.
+    Other threads may still hold distributed locks then, and need to renew and release them.
     """
 
     def __init__(self) -> None:
@@ -165,7 +168,11 @@ class QueueBackend(LockBackend):
         task.add_done_callback(self._tasks.discard)
 
     async def _retry(self, call: Callable[[], R]) -> R:
-        """Run `call` in a thread; retry it for up to one time to live while it is Unreachable."""
+        """Run `call` in a thread, and return its result.
+
+        If it raises Unreachable, retry for as long as the session's time to live, and then let the
+        error propagate.
+        """
         until_s = elapsed_s() + self._ttl_s
         while True:
             try:
@@ -239,5 +246,8 @@ class QueueBackend(LockBackend):
 
 
 async def _end_session(session: QueueSession) -> None:
-    """End `session` in a new thread, because asyncio's executor is gone at interpreter exit."""
+    """End `session`, running the blocking call in a thread of its own.
+
+    This may happen during interpreter exit, when asyncio's default executor no longer accepts work.
+    """
     await IOThread("session end").run_async(session.end)

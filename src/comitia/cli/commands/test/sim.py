@@ -263,7 +263,10 @@ class _CampaignRunner:
     def run_on_workers(
         self, on: str, jobs: int | None, out: str | None, timeout: float | None
     ) -> int:
-        """Run the seeds on the engine `on`; return the exit code to use if no seed has failed."""
+        """Simulate the seeds in parallel on the executor that `on` names, and print a summary.
+
+        Return the exit code that applies unless a seed has failed.
+        """
         from comitia.campaigns import seeds
 
         def run() -> None:
@@ -322,8 +325,8 @@ class _CampaignRunner:
         return sum(map(len, self.results.done.gaps(self._span)))
 
     def _record(self, results: Results, line: ResultBatch) -> None:
-        """Store `results`, the totals so far, and print the failed seeds of the newest batch,
-        `line`.
+        """Store the cumulative `results`, and print the failed seeds in `line`, the newest batch
+        of results.
         """
         self.results = results
         if self._new.failed < MAX_PRINTED_FAILURES:
@@ -380,7 +383,8 @@ def _print_counterexamples(
 ) -> None:
     """Shrink and print one counterexample for each violated invariant, and write its trace.
 
-    If a single `seed` has passed, write its trace only if `trace` asks for it.
+    If only one `seed` was simulated and it passed, there is no counterexample.  The trace of that
+    run is then written only if the path `trace` is given.
     """
     from comitia.sim.replay.failure_report import explain, record
 
