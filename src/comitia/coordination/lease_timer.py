@@ -31,10 +31,10 @@ def wall_clock_offset_s() -> float:
 
 
 async def with_timeout(coroutine: Coroutine[Any, Any, R], seconds: float | None) -> R:
-    """Return the result of `coroutine`; raise TimeoutError after `seconds`, even if it runs on.
+    """Return the result of `coroutine`, or raise TimeoutError as soon as `seconds` have passed.
 
-    `asyncio.timeout` waits for the end of the coroutine that it has cancelled.  A client library
-    that is just connecting may mistake the cancellation for a failed connection, and go on.
+    Unlike `asyncio.timeout`, this does not wait for the cancelled coroutine to end.  That could
+    take long: a client library may mistake the cancellation for a failed connection, and retry.
     """
     task = asyncio.ensure_future(coroutine)
     try:
@@ -68,7 +68,7 @@ async def wait_done(task: asyncio.Future[Any]) -> None:
 class SingleFlight(Generic[R]):
     """Lets concurrent callers share one call of a coroutine function.
 
-    The call continues when its callers are cancelled, so that the next one need not start again.
+    Cancelling a caller does not cancel the shared call, so a later caller can still get its result.
     """
 
     def __init__(self, call: Callable[[], Coroutine[Any, Any, R]]) -> None:
@@ -97,13 +97,14 @@ _cancellations: set[asyncio.Future[None]] = set()
 class Lease:
     """The client's lease: valid for `ttl_s` from the *start* of the last confirmed renewal.
 
-    Servers count from the arrival of the renewal, which is later.  A holder therefore learns that
-    its lock may be lost before any other program can acquire it, even if no server answers.
+    The servers start counting later, when the renewal arrives.  A holder therefore learns that its
+    lock may be lost before any other program can acquire it, even if no server answers.
 
-    After the deadline the lease is *in doubt*: the servers may have ended the session, or may only
-    be unavailable.  If the program checks its lock then, or has a callback for its loss, the lock
-    is reported as lost and the lease ends.  Otherwise a `resumable` lease becomes valid again with
-    the next confirmed renewal, which proves that the session and all its locks have survived.
+    After its deadline the lease is *in doubt*: the servers may have ended the session, or may just
+    be unreachable.  A lease in doubt ends, and its locks are reported as lost, if the program
+    checks a lock or has registered a callback for the loss.  If neither happens, a `resumable`
+    lease becomes valid again with the next confirmed renewal.  That renewal proves that the session
+    and all its locks have survived.
     """
 
     def __init__(self, ttl_s: float, since_s: float, resumable: bool = False) -> None:
@@ -129,7 +130,8 @@ class Lease:
     def ended(self) -> bool:
         """Whether the lease has ended.
 
-        Reading this has a side effect: a lease whose renewal is overdue ends for good.
+        Reading this property has a side effect.  If the lease's deadline has passed, the lease is
+        marked as ended, and a late renewal can no longer revive it.
         """
         if self.in_doubt:
             problem = f": {self.last_error}" if self.last_error else ""
@@ -155,9 +157,10 @@ class Lease:
             callback()
 
     def on_end(self, key: object, callback: Callable[[], object], urgent: bool = False) -> None:
-        """Run `callback` in the session's loop when the lease ends, or now if it has ended.
+        """Run `callback` in the session's event loop when the lease ends, or now if it has ended.
 
-        While an `urgent` callback is registered, the lease ends as soon as it is in doubt.
+        Normally a lease whose renewal is overdue may still recover.  While an `urgent` callback is
+        registered, the lease ends as soon as its deadline passes.
         """
         if self.end_reason or (urgent and self.ended):
             callback()
@@ -172,13 +175,12 @@ class Lease:
         self._urgent.discard(key)
 
     async def keep_alive(self, renew: Callable[[], Coroutine[Any, Any, None]]) -> None:
-        """Call `renew` three times per time to live, until the lease ends.
+        """Call `renew` every third of the lease's time to live, until the lease ends.
 
-        `renew` raises Lost if the servers say that it has ended.
+        `renew` must raise Lost if the servers say that the lease has ended.
 
-        A virtual machine's monotonic clock does not show how long the hypervisor has paused it.
-        But its wall clock is often corrected soon afterwards, so a jump of that clock triggers a
-        renewal.
+        A forward jump of the wall clock triggers a renewal at once.  It may be the only sign that a
+        hypervisor has paused this virtual machine, because the monotonic clock skips such pauses.
         """
         pause_s = self.ttl_s / 3
         while True:

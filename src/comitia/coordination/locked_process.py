@@ -104,7 +104,10 @@ class LockedProcess:
                 self._process.send_signal(number)
 
     def _track_descendants(self) -> None:
-        """Prepare for shutdown: from now on `run` also waits for the command's descendants."""
+        """Record the child process and its descendants, before they are terminated.
+
+        From now on, `run` returns only when the descendants have exited too.
+        """
         assert self._process is not None
         _prctl(_ADOPT_ORPHANS, 1)
         process = self._process.pid

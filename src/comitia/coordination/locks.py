@@ -50,8 +50,9 @@ class LockOptions(NamedTuple):
     def rejoins(self) -> bool:
         """Whether a lost group membership is reacquired automatically.
 
-        It is, unless `on_lost` is given.  That is safe because a membership, unlike a lock,
-        protects nothing.  For locks, elections and semaphores this is always false.
+        This is true for a group membership without an `on_lost` callback.  Rejoining silently is
+        safe, because a membership gives no exclusive access to anything.  For locks, elections and
+        semaphores this is always false.
         """
         return self.kind == "member" and self.on_lost is None
 
@@ -165,9 +166,9 @@ class HeldLock:
             task.cancel()
 
     def _is_blocked_by(self, thread: int, task: object) -> bool:
-        """Return whether waiting for this lock would deadlock, because the waiter holds it.
+        """Return whether a caller holds this lock itself, so that waiting for it would deadlock.
 
-        The waiter is the asyncio `task`, or the whole `thread` if `task` is None.
+        The caller is the asyncio `task` in `thread`, or `thread` itself if `task` is None.
         """
         mine, own = self._holder
         return mine == thread and not self.forked and (task is None or own in (None, task))
@@ -240,10 +241,11 @@ class DistributedLock:
     acquire = DualMethod(_acquire, _acquire_aio)
 
     def _release(self) -> None:
-        """Release the lock that this object has acquired, in any thread or task of this process.
+        """Release the lock.  Any thread or task may do so, not only the one that acquired it.
 
-        Raises `Lost` if the lock was lost while it was held, and RuntimeError if it is not held.
-        In asyncio, write `await lock.release.aio()`.
+        The lock must have been acquired through this object.  Raises `Lost` if the lock was lost
+        while it was held, and RuntimeError if it is not held.  In asyncio, write `await
+        lock.release.aio()`.
         """
         self._find_held(None).__exit__(None, None, None)
 
@@ -254,9 +256,10 @@ class DistributedLock:
 
     @property
     def run(self) -> LockRunner:
-        """`run(work)` calls `work(held)` under the lock, and again each time the lock is lost.
+        """A callable: `lock.run(work)` acquires the lock and calls `work` with the `HeldLock`.
 
-        In asyncio, write `await lock.run.aio(work)`.  See `LockRunner`.
+        If the lock is lost meanwhile, it is reacquired and `work` is called again.  In asyncio,
+        write `await lock.run.aio(work)`.  See `LockRunner`.
         """
         return LockRunner(self)
 
@@ -323,7 +326,11 @@ class DistributedLock:
         )
 
     def _begin(self, task: object) -> HeldLock:
-        """Prepare an acquisition.  Raises RuntimeError if the caller would wait for itself."""
+        """Return a new `HeldLock`, not yet acquired, for the calling thread or the asyncio `task`.
+
+        Raises RuntimeError if the caller holds the lock already and would deadlock by waiting for
+        it.
+        """
         install_signal_handlers()
         held = HeldLock(self, self._claim(), task)
         place, size = held._claim.place, held._claim.size
@@ -352,10 +359,11 @@ class DistributedLock:
         held._lease.on_end(held._claim, lambda: _notify(callback), urgent)
 
     def _find_held(self, task: object) -> HeldLock:
-        """Return the `HeldLock` to release: the caller's latest, or else anyone's latest.
+        """Return the `HeldLock` that `release` should release; raise RuntimeError if none exists.
 
-        The caller is `task`, or the current thread.  Only acquisitions through this object count.
-        Raises RuntimeError if there is none.
+        Only locks acquired through this object count.  The result is the one most recently acquired
+        by `task`, or by the current thread if `task` is None.  If that caller holds none, it is the
+        most recent one of any thread or task.
         """
         here: list[HeldLock] = [each for each in list(self._runtime.held) if each._lock is self]
         if not here:
@@ -490,18 +498,21 @@ def _notify(callback: Callable[[], object]) -> None:
 
 
 class LockRunner:
-    """Runs a function under a lock, and restarts it after each loss: the type of `lock.run`."""
+    """The callable `lock.run`: calls a function while holding the lock.
+
+    Whenever the lock is lost, it reacquires the lock and calls the function again.
+    """
 
     def __init__(self, lock: DistributedLock) -> None:
         self._lock = lock
 
     def __call__(self, work: Callable[[HeldLock], R]) -> R:
-        """Return `work(held)`; if it ends with a lost lock, reacquire the lock and call it again.
+        """Acquire the lock and return the result of `work(held)`; start over if the lock is lost.
 
-        A leader thus becomes a candidate again automatically.  Each call gets a new token, and
-        starts only after the previous one has ended.  A thread cannot be cancelled, so `work` must
-        return when `held.lost` is true, or let `held.check()` raise `Lost`.  The lock's `wait`
-        applies to each acquisition separately.
+        In an election, a deposed leader thus becomes a candidate again.  Each call of `work` gets a
+        new fencing token, and starts only after the previous call has ended.  A thread cannot be
+        cancelled, so `work` must return when `held.lost` is true, or let `held.check()` raise
+        `Lost`.  The lock's timeout `wait` applies to each acquisition separately.
         """
         begun = False
         while True:

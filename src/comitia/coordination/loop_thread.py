@@ -23,10 +23,10 @@ R = TypeVar("R")
 
 
 class DialerLoop(asyncio.SelectorEventLoop):
-    """An event loop that connects through `comitia.node.transport.dialer`.
+    """An event loop whose outgoing connections try all IP addresses of a host name.
 
-    Third-party client libraries run in this loop.  Without the dialer, they would keep connecting
-    to the first IP address of a host name that has several.
+    Third-party client libraries run in this loop.  In an ordinary loop they would keep connecting
+    to the first address only.  `comitia.node.transport.dialer` chooses the address.
     """
 
     def __init__(self) -> None:
@@ -72,8 +72,9 @@ class LoopThread:
     def wait(self, coroutine: Coroutine[Any, Any, R]) -> R:
         """Run `coroutine` in this loop, and block until it returns its result.
 
-        This avoids `Future.result`: a signal handler that raises in there can leave the future's
-        mutex locked.  The loop would then block on that mutex and stop renewing leases.
+        This deliberately avoids `Future.result`.  An exception from a signal handler, such as
+        KeyboardInterrupt, can leave a future's mutex locked.  The event loop would then hang on
+        that mutex and stop renewing leases.
         """
         begun: list[asyncio.Task[R]] = []
         finished: SimpleQueue[asyncio.Task[R]] = SimpleQueue()

@@ -42,11 +42,11 @@ class SessionRuntime:
 
     @property
     def _mutex(self) -> threading.RLock:
-        """The session's mutex, of which each process has its own.
+        """The mutex that protects this session in the current process.
 
-        A forked child cannot use its parent's, which may have been locked at the time of the fork.
-        The mutex is reentrant, because a signal handler may interrupt its holder and close the
-        session.
+        A forked child gets a new mutex, because the parent's may have been locked during the fork.
+        The mutex is reentrant, because a signal handler may close the session while the interrupted
+        code holds the mutex.
         """
         return self._mutexes.setdefault(os.getpid(), threading.RLock())
 
@@ -117,8 +117,9 @@ class SessionRuntime:
         return any(thread in others for thread in list(self.held.values()))
 
     def exit_cleanup(self) -> Callable[[], object] | None:
-        """Return a picklable function that releases the session's locks after `exec`.
+        """Return a picklable function that releases this session's locks, or None.
 
-        The backend supplies it.  Return None if it has none, or if it was never started.
+        On a fatal signal, the process may `exec` a small program that calls this function.  The
+        result is None if the lock backend was never started or offers no such function.
         """
         return None if self._started is None else self._started[1].exit_cleanup()

@@ -77,9 +77,10 @@ def unregister_owner(owner: LockOwner) -> None:
 
 
 def install_signal_handlers() -> None:
-    """Make those `SIGNALS` that have no handler release all locks before they end the process.
+    """Install handlers for `SIGNALS` that release all locks and then terminate the process.
 
-    Python lets only the main thread install handlers; in other threads nothing changes.
+    A signal that already has a handler is left alone.  Outside the main thread this does nothing,
+    because Python allows only that thread to install handlers.
     """
     if threading.current_thread() is threading.main_thread():
         for number in SIGNALS:
@@ -117,9 +118,10 @@ def _die(number: int) -> NoReturn:
 
 
 def _exec_cleanup(cleanups: list[Callable[[], object]], number: int) -> None:
-    """Replace this program with one that runs `cleanups`; return if that is impossible.
+    """Use `exec` to start a program that runs `cleanups` and then dies of the signal `number`.
 
-    They are passed through a pipe, because they may contain passwords.
+    This returns only if `exec` is impossible.  The pickled `cleanups` may contain passwords, so
+    they are passed through a pipe and not on the command line.
     """
     data = pickle.dumps(cleanups)
     if not sys.executable or len(data) > PIPE_BYTES:
@@ -134,7 +136,11 @@ def _exec_cleanup(cleanups: list[Callable[[], object]], number: int) -> None:
 
 
 def run_cleanups(pipe: int, number: int) -> None:
-    """After `exec`: run the cleanup functions read from `pipe`, then die of signal `number`."""
+    """Run the pickled cleanup functions from `pipe`, then terminate with the signal `number`.
+
+    This is the main function of the program that a dying process starts with `exec`, to release its
+    locks.
+    """
     with os.fdopen(pipe, "rb") as file:
         cleanups = pickle.load(file)  # noqa: S301 - from this very process
     working = [threading.Thread(target=cleanup, daemon=True) for cleanup in cleanups]

@@ -40,7 +40,7 @@ S = TypeVar("S")
 
 
 class DualMethod(Generic[S, P, R]):
-    """A descriptor that combines a blocking method and its async twin into a `BoundDualMethod`."""
+    """A descriptor for a method with two forms: `obj.method()` and `await obj.method.aio()`."""
 
     def __init__(
         self,
@@ -93,10 +93,11 @@ def dual_method(
 
 
 def forbid_in_event_loop(instead: str) -> None:
-    """Raise RuntimeError, which suggests `instead`, if blocking here would stall an event loop.
+    """Raise RuntimeError if the caller, which is about to block, runs inside an event loop.
 
-    The awaited result may depend on that loop, which would be a deadlock.  Notebook cells may
-    block: they run in a loop, but nothing else does.
+    Blocking would stall the loop, and would deadlock if the result depends on that loop.  The error
+    message recommends the code `instead`.  Top-level code in a notebook cell is exempt: it runs in
+    an event loop, but has that loop to itself.
     """
     try:
         asyncio.get_running_loop()

@@ -41,10 +41,10 @@ class AppliedIndex:
             _RECORD.pack_into(self._map, 0, slot, log[slot].term)
 
     def replay(self, host: Host, alone: bool) -> None:
-        """After a restart, reapply the log up to the last entry that was applied before it.
+        """After a restart, reapply the log entries that this member had applied before it stopped.
 
-        Call this after `host` has loaded its snapshot.  If the member is `alone` in its cluster,
-        its whole log is committed and is applied.
+        Call this after `host` has loaded its snapshot.  `alone` means that the cluster has no other
+        member.  The whole log is then known to be committed, and all of it is applied.
         """
         node = host.node
         assert isinstance(node, Raft)

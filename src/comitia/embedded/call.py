@@ -33,8 +33,9 @@ class CallTimeout(TimeoutError):
 class PendingCall:
     """A call in flight: its command, its deadline and, eventually, its reply.
 
-    This is not a `Future`, because a signal handler that raises inside `Future.result` can leave
-    the future's mutex locked.  The member would block on it, and so would all other callers.
+    This is deliberately not a `Future`.  An exception from a signal handler, such as
+    KeyboardInterrupt, can leave a future's mutex locked.  The member's thread would then hang when
+    it delivers the reply, and could serve no other caller.
     """
 
     __slots__ = (
@@ -88,7 +89,10 @@ class PendingCall:
             self.timed_out = not self._answered.acquire(timeout=self.left_s + GRACE_S)
 
     def wait(self) -> Reply:
-        """Block for the outcome, and return or raise it; call this once.  Raises CallTimeout."""
+        """Block until the call completes, and return its reply or raise its error.
+
+        Raises CallTimeout if no answer arrives in time.  Call this method only once.
+        """
         if not self.done:
             self.block()
             if self.timed_out:
@@ -114,7 +118,10 @@ class PendingCall:
 
 
 async def await_reply(submit: Callable[[OnReply], PendingCall]) -> Reply:
-    """Start a call with `submit` and await its reply.  Raises like `PendingCall.wait`."""
+    """Start a call with `submit`, and await and return its reply.
+
+    Raises the call's error if it fails, and CallTimeout if the member does not answer in time.
+    """
     loop = asyncio.get_running_loop()
     inbox: ReplyInbox | None = getattr(_thread, "inbox", None)
     if inbox is None or inbox.loop is not loop:

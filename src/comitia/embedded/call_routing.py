@@ -46,7 +46,8 @@ class OpenOptions:
 def open_access(options: OpenOptions) -> MemberAccess:
     """Return this process's `MemberAccess` for the data directory in `options`, or create one.
 
-    An existing one is restarted if its options differ.  Raises the errors of `EmbeddedMember`.
+    If one exists with different options, it is reopened with `options`.  Errors from starting the
+    cluster member, such as a port in use, are raised to the caller.
     """
     for access in list(_all):
         if access.options.config.data == options.config.data:
@@ -97,9 +98,9 @@ class MemberAccess:
     def submit(
         self, kind: CallKind, command: Command, within_s: float, on_reply: OnReply | None = None
     ) -> PendingCall:
-        """Submit `command` and return the pending call.
+        """Submit `command` to the cluster member, and return a `PendingCall` for its outcome.
 
-        The call completes with a reply of `ObjectMachine`, NotExecuted or OutcomeUnknown.
+        The outcome is the state machine's reply, or else the error NotExecuted or OutcomeUnknown.
         """
         self._detect_fork()
         call = PendingCall(kind, command, within_s, on_reply)
@@ -115,7 +116,8 @@ class MemberAccess:
     def timeout_error(self, call: PendingCall) -> Exception:
         """Return the exception to raise for a call that the member has not answered in time.
 
-        That is OutcomeUnknown for a command that may have reached it, and otherwise NotExecuted.
+        That is OutcomeUnknown for a write that the member may have received.  For a query, or a
+        call that was never sent, it is NotExecuted.
         """
         with self._mutex:
             if call in self._waiting:  # no member was asked yet, or ever will be
@@ -209,7 +211,10 @@ class MemberAccess:
         return failure
 
     def _hand_over(self) -> None:
-        """Submit the queued calls if the cluster member is available; fail them after a close."""
+        """Submit the queued calls to the cluster member, if it is available by now.
+
+        If this `MemberAccess` has been closed, fail the calls with NotExecuted instead.
+        """
         with self._mutex:
             target, closed = self._target, self._closed
             if target is None and not closed:
@@ -255,7 +260,10 @@ class MemberAccess:
                     self.reset_after_fork()
 
     def reset_after_fork(self) -> None:
-        """Reset the access in a forked child, which must not use the parent's member or sockets."""
+        """In a forked child, drop the cluster member or the connection inherited from the parent.
+
+        The child connects anew when it makes its next call.
+        """
         target = self._target
         if target is not None:
             target.close_inherited()

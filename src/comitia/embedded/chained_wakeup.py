@@ -59,7 +59,8 @@ class ReplyChain:
     def wait(self, call: PendingCall) -> None:
         """Block until `call` is done or has timed out.
 
-        First deliver one queued reply, which wakes another thread to run while this one sleeps.
+        Before blocking, deliver one reply that is queued for another thread.  That thread then runs
+        while this one sleeps.
         """
         self.wake_next()
         call.block()

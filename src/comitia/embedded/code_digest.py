@@ -34,18 +34,20 @@ def _digest(function: Callable[..., Any]) -> str:
 
 @cache
 def code_signature(method: ReplicatedMethod[..., Any], level: int) -> bytes:
-    """Return a fingerprint of the code that implements `method` in class version `level`.
+    """Return a fingerprint of the code of `method`, as of version `level` of the user's class.
 
-    It consists of the Python version, the class version that introduced the code, and its digest.
+    It has three parts: the Python version, the class version that introduced this code, and a hash
+    of the bytecode.
     """
     since, body = next((s, b) for s, b in method.bodies if s <= max(1, level))
     return f"{PYTHON} {since} {_digest(body)}".encode()
 
 
 def signatures_differ(one: bytes, other: bytes) -> bool:
-    """Return whether two code signatures prove that members run different code for a method.
+    """Return whether two members' fingerprints of a method show that its code differs.
 
-    Signatures from different versions of Python, or of the method, prove nothing.
+    Fingerprints from different Python versions, or from different declared versions of the method,
+    cannot be compared.  The result is then False.
     """
     (*like, mine), (*alike, theirs) = one.split(), other.split()
     return like == alike and mine != theirs

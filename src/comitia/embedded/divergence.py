@@ -162,10 +162,11 @@ class DivergenceCheck:
                 )
 
     def answer(self, host: HostAPI, question: list[bytes]) -> bytes:
-        """Return this member's ID, checkpoint number and object digest, encoded for the leader.
+        """Answer the leader's divergence check with this member's ID and the digest of its object.
 
-        If the leader's `question` selects this member's object as the correct one, also write that
-        object into the log, so that diverged members adopt it.
+        The encoded answer also has the number of the checkpoint at which the digest was taken.  The
+        leader's `question` may name this member as having the correct object.  This member then
+        also writes its object into the log, for diverged members to adopt.
         """
         checkpoint = self._machine.checkpoint
         if checkpoint is None or b"%d" % checkpoint.number != question[1]:
@@ -215,10 +216,12 @@ class DivergenceCheck:
 
 
 def apply_part(machine: ObjectMachine, command: Command, replay: Callable[..., None]) -> None:
-    """Apply an OBJECT command, which carries one chunk of an object that repairs divergence.
+    """Apply one OBJECT log command, as part of repairing members whose objects have diverged.
 
-    Once all chunks have arrived, that object replaces the state machine's.  It dates from the last
-    checkpoint, so `replay` is then called for each command that was applied since.
+    Each such command carries a chunk of the correct object.  Once all chunks have arrived, that
+    object replaces the one in `machine`.  The new object is the state as of the last checkpoint.
+    To bring it up to date, `replay` is called for each command that was applied after the
+    checkpoint.
     """
     checkpoint, (_, number, index, count, part) = machine.checkpoint, command
     if checkpoint is None or checkpoint.number != int(number):

@@ -19,9 +19,10 @@ _HEAD = struct.Struct("<?Q")  # whether it succeeded, and the length of the data
 
 
 def run_in_fork(work: Callable[[], bytes]) -> Iterator[bytes]:
-    """Run `work` in a forked child, and return an iterator over the pieces of its result.
+    """Run `work` in a forked child, and return an iterator over chunks of the bytes it returns.
 
-    An empty piece means that the next is not ready yet.  Raises OSError, as may the iterator.
+    The iterator never blocks: it yields an empty chunk while the next one is not ready.  Both this
+    function and the iterator may raise OSError.
     """
     child, fd = forked(lambda child_fd: _send_result(child_fd, work))
     if sys.platform == "linux":

@@ -69,9 +69,10 @@ def open(
 
 
 def reopen(make: Callable[[], T], data: str, name: str, given: dict[str, Any]) -> T:
-    """Unpickle a proxy: open the same object in this process, or reuse an open proxy.
+    """Unpickle the proxy of a replicated object, by opening the data directory `data`.
 
-    Raises FileNotFoundError on another machine, which does not have the data.
+    A proxy that was unpickled earlier in this process is reused.  Raises FileNotFoundError if
+    `data` does not hold the object, for example because this is another host.
     """
     passed = make, data, name, given
     found = _reopened.get(data)

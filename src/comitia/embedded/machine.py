@@ -226,7 +226,11 @@ class ObjectMachine:
     def arguments(
         self, command: Command, usage: SchemaUsage | None = None
     ) -> tuple[Sequence[Any], Mapping[str, Any]]:
-        """Deserialize a call's arguments, and record their types in `usage`.  Raises UNREADABLE."""
+        """Deserialize a method call's arguments, and return them as (args, kwargs).
+
+        If `usage` is given, the classes and fields that occur are recorded there.  Raises one of
+        the exceptions in `UNREADABLE` if this program cannot deserialize them.
+        """
         args = self.serializer.unpack(command[1], usage)
         kwargs = self.serializer.unpack(command[2], usage) or {}
         if usage is not None:
@@ -290,7 +294,10 @@ class ObjectMachine:
         return [command[0], *packed, *command[3:]]
 
     def _check_signature(self, method: ReplicatedMethod[..., Any], command: Command) -> None:
-        """Log an error, once, if the method's code here differs from that of the proposer."""
+        """Log an error, once, if this member's code for `method` differs from the calling member's.
+
+        The calling member has put a fingerprint of its code into `command`.
+        """
         name, own = method.function.__qualname__, code_signature(method, self.level)
         self._signatures[command[0]] = command[4]
         if signatures_differ(own, command[4]):
@@ -301,10 +308,13 @@ class ObjectMachine:
             )
 
     def _raise_level(self, level: int, shape: int, begin: bytes) -> None:
-        """Apply the LEVEL command, which switches all members to class version `level`.
+        """Apply the LEVEL command: switch all members to version `level` of the user's class.
 
-        This enables that version's methods, and calls the object's `upgrade` if it is older.  The
-        first LEVEL also installs the initial object: `begin`, serialized by class version `shape`.
+        This enables the methods of that version.  If the object's data is from an older version,
+        the object's `upgrade` method is called.
+
+        The first LEVEL command also installs the initial object.  `begin` is that object,
+        serialized, and `shape` is the class version that created it.
         """
         if level > self.supported_level:
             raise OutdatedCode(self._too_new_message(level))

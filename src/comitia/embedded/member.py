@@ -99,7 +99,7 @@ class ObjectService(ReplicatedService):
     def is_distant(self) -> bool:
         """Return whether the other members are so far away that the network dominates latency.
 
-        That is so if a round trip takes more than half of a batch's latency.
+        That is so if a network round trip takes more than half of the time to commit a batch.
         """
         return 2 * self.host.round_trip_ms / 1000 > self._coalescing.latency_s
 
@@ -208,10 +208,11 @@ class EmbeddedMember:
             self._thread.join(CLOSE_S)
 
     def close_inherited(self) -> None:
-        """In a forked child, close the inherited directory lock, listeners and connections.
+        """In a forked child, close the inherited sockets and the lock file of the data directory.
 
-        Otherwise they would stay in use as long as the child lives.  The descriptors are redirected
-        to /dev/null, so that the objects that own them cannot close a reused number.
+        Otherwise the ports and the lock would stay in use as long as the child lives.  The file
+        descriptors are not freed but redirected to /dev/null.  Inherited Python objects may still
+        close them, and must not hit an unrelated file that has reused the number.
         """
         if self._host is None or self._ended is not None:
             return
@@ -353,7 +354,10 @@ class EmbeddedMember:
             await asyncio.sleep(0.001)
 
     async def _final_snapshot(self, host: Host) -> None:
-        """Take a snapshot, so that the next start, perhaps with other code, replays no commands."""
+        """Take a snapshot at shutdown, so that the next start need not replay any commands.
+
+        The program's code may have changed by then, and a replay could give different results.
+        """
         if host.waiting is not None:
             return  # the node has not started
         slot, until_s = host.applied, self._loop.time() + SNAPSHOT_S

@@ -47,9 +47,10 @@ class SchemaCheck:
         resubmit: Callable[[PendingCall], None],
         refuse: Callable[[PendingCall, Exception], None],
     ) -> None:
-        """Set the callbacks: `resubmit` gets a call that may be submitted again after its check.
+        """Create the check of whether other members can deserialize a call, with two callbacks.
 
-        `refuse` gets a call that another member cannot deserialize, together with the error.
+        `resubmit` receives each call that may proceed after the check.  `refuse` receives each call
+        that another member cannot deserialize, together with the error.
         """
         self._machine, self._service = machine, service
         self._resubmit, self._refuse = resubmit, refuse
@@ -102,10 +103,10 @@ class SchemaCheck:
         return _encode((self._host.id, refusal, usage.unknown_fields))
 
     def _on_answers(self, names: SchemaNames, own: set[Field], answers: list[bytes]) -> None:
-        """Handle the other members' `answers` on whether they can deserialize some held calls.
+        """Handle the other members' `answers` on whether they can deserialize the waiting calls.
 
-        Fail the calls if a member cannot, and otherwise resubmit them.  A member with an older
-        version of Comitia sends an empty answer.
+        Fail these calls if any member cannot.  Otherwise resubmit them.  Empty answers come from
+        members with an older version of Comitia, and count as no objection.
         """
         replies = [_decode_answer(answer) for answer in answers if answer]
         waiting = self._waiting.pop(names)

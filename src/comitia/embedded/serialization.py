@@ -74,10 +74,10 @@ class Serializer:
     """Serializes and deserializes the state, arguments and results of one replicated class."""
 
     def __init__(self, root: type) -> None:
-        """`root` is the replicated class.
+        """Create the serializer for the replicated class `root`.
 
-        Neither its name nor its module is stored, because the class may be renamed, and the
-        module's name may differ between processes, as `__main__` does.
+        The serialized data contains neither the name of `root` nor the name of its module.  So the
+        class can be renamed, and one process may know the module as `__main__`.
         """
         self._root, self._home = root, root.__module__
         self._inner: dict[str, type] = {}  # exceptions defined in functions, as in tests
@@ -91,9 +91,10 @@ class Serializer:
     ) -> bytes:
         """Serialize `value`.  Raises SerializationError if that is impossible.
 
-        Raises TooManyEntries if `value` contains more than `entries` items in all.  The fields in
-        `without` are omitted, and must have their default values.  With `by_value`, equal values
-        give equal bytes, even if only one of them was restored from a snapshot.
+        `entries` limits the total number of items in `value`; above it, TooManyEntries is raised.
+        The fields in `without` are omitted, and must have their default values.  With `by_value`,
+        the encoding is canonical: equal values give equal bytes, even if one of them was restored
+        from a snapshot.
         """
         ways = entries, without, by_value
         as_is = type(value) in _PLAIN
@@ -103,10 +104,11 @@ class Serializer:
             return _encode(_Encoder(self, *ways, careful=True).plain(value))
 
     def unpack(self, data: bytes, usage: SchemaUsage | None = None) -> Any:
-        """Deserialize `data`.
+        """Deserialize `data` and return the value.
 
-        Raises `UNREADABLE` if this program lacks a class or a field.  If `usage` is given, an
-        unknown field is recorded there instead of raising.
+        If `data` uses a class or field that this program lacks, one of the exceptions in
+        `UNREADABLE` is raised.  If `usage` is given, unknown fields are recorded there and raise
+        nothing.
         """
         plain = _decode(data)
         return _Decoder(self, usage).value(plain) if type(plain) is list else plain
@@ -145,7 +147,11 @@ class Serializer:
         return found
 
     def may_call(self, kind: type) -> bool:
-        """Return whether it is safe to call the class `kind` while deserializing a value."""
+        """Return whether deserialization may instantiate the class `kind`.
+
+        Only the program's own classes, enums, msgspec structs and some standard value types are
+        allowed.
+        """
         module = kind.__module__
         return (
             (module == "builtins" and kind.__name__ in _BUILTINS)
@@ -168,8 +174,8 @@ class _Encoder:
     ) -> None:
         """Prepare to encode one value, with the options of `Serializer.pack`.
 
-        With `careful`, integers and strings that MessagePack cannot represent are escaped, which is
-        slower.
+        MessagePack cannot represent huge integers or invalid Unicode.  With `careful`, such values
+        get a special encoding, at the cost of speed.
         """
         self._serializer, self._left, self._without = serializer, entries, without
         self._by_value = by_value
@@ -233,7 +239,8 @@ class _Encoder:
     def _same_class(self, kind: type, values: Any) -> list[Any]:
         """Encode `values`, all instances of the class `kind`.
 
-        This is a fast path: it gives the result of the method `plain` for each, in half the time.
+        This is a fast path.  It returns the same as `[self.plain(v) for v in values]`, in half the
+        time.
         """
         refs, held, shapes, as_is = self._refs, self._held, self._shapes, self._as_is
         found = []
@@ -323,8 +330,8 @@ class _Encoder:
     def _row(self, value: Any, row: Sequence[Any]) -> tuple[tuple[str, ...], list[Any]]:
         """Return the field names and the field values to serialize for `value`.
 
-        `row` has the values of all its fields, in the order of declaration.  The result leaves out
-        the fields that `Serializer.pack` was told to omit.
+        `row` has the values of all fields of `value`, in the order of declaration.  The result
+        leaves out the fields named in the argument `without` of `Serializer.pack`.
         """
         kind: Any = type(value)
         kept = self._kept(value, dict(zip(fields(kind), row, strict=True)))
@@ -333,8 +340,9 @@ class _Encoder:
     def _encode_names(self, names: tuple[str, ...]) -> Any:
         """Encode the field `names` of a class that stores fields by position, like NamedTuple.
 
-        Older versions of Comitia expect the object's list items here, and no names.  The names are
-        therefore encoded as `deque(names, maxlen=0)`, which those versions read as an empty list.
+        The names take the place in the encoding where older versions of Comitia expect the object's
+        list items.  To stay compatible, they are encoded as `deque(names, maxlen=0)`, which those
+        versions decode as an empty sequence.
         """
         if (place := self._notes.get(names)) is not None:
             return [_REF, place]
@@ -359,9 +367,10 @@ class _Encoder:
         return kept
 
     def _kept_state(self, value: Any, state: Any) -> Any:
-        """Return the pickle `state` of `value`, minus the fields that `Serializer.pack` is to omit.
+        """Return the pickle `state` of `value`, without the fields that the caller wants omitted.
 
-        This handles the state of attrs and pydantic classes, and of classes with slots.
+        Those fields are the argument `without` of `Serializer.pack`.  This method understands the
+        pickle state of attrs classes, pydantic classes, and classes with slots.
         """
         if not self._without:
             return state
@@ -516,9 +525,10 @@ class _Decoder:
     ) -> dict[str, Any]:
         """Return the deserialized fields `given`, migrated to the current definition of `kind`.
 
-        If the class does not declare some of them, its `__upgrade__` is applied.  Fields that
-        remain unknown are kept if `keeps` is set.  Otherwise they raise LookupError, except during
-        a schema check, which records and drops them.
+        If `given` has fields that the class does not declare, the class's `__upgrade__` hook
+        converts them.  Fields that are still unknown after that are kept if `keeps` is true, and
+        otherwise raise LookupError.  When the value is only being checked for compatibility with
+        this member's code, unknown fields are recorded and raise nothing.
         """
         declared = fields(kind)
         if given.keys() <= declared.keys():

@@ -19,9 +19,11 @@ NAMES = ("members", "node", "peer", "advertise", "http", "tls", "unprotected")
 def settings(name: str, directory: Path, given: Mapping[str, object]) -> tuple[Config, bool]:
     """Build the member's configuration from the `given` arguments and the environment.
 
-    Return it, and whether `http` was set, which enables the operators' commands.  Without the
-    setting `members`, the cluster has one member.  Raises ConfigError, and ValueError if
-    `directory` holds the data of another object or member.
+    Return the configuration, and whether it has an `http` address for tools such as `comitia
+    status`.  If `members` is not set, the cluster has one member.
+
+    Raises ConfigError for an invalid setting.  Raises ValueError if `directory` holds the data of
+    another object or member.
     """
     chosen = {key: value for key in NAMES if (value := _chosen(key, given)) is not None}
     members = chosen.get("members")

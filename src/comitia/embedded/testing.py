@@ -45,7 +45,10 @@ class ManualClock:
 
 
 class DivergenceError(AssertionError):
-    """Replicas would diverge, or a method breaks a rule; the message names the cause."""
+    """A test failure: replicas of the object would diverge, or a method misbehaves.
+
+    An example is a query that changes the object.  The message names the cause.
+    """
 
 
 class InMemoryCluster:
@@ -176,7 +179,10 @@ class Replicas:
         return [cast(T, ObjectProxy(cast(Any, cluster), cluster.kind)) for _ in range(members)]
 
     def finish(self) -> None:
-        """Replay all commands in a process with another hash seed.  Raises DivergenceError."""
+        """Check determinism: replay all commands in a process with another PYTHONHASHSEED.
+
+        Raises DivergenceError if the replay gives a different result.
+        """
         for cluster in self._clusters:
             if (difference := replay_difference(cluster)) is not None:
                 raise DivergenceError(difference)

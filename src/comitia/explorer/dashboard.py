@@ -57,9 +57,10 @@ class Dashboard:
         redis: str = "",
         chaos: Mapping[str, FaultInjector] | None = None,
     ) -> None:
-        """`nodes` are HTTP addresses; `redis` overrides the Redis addresses that they report.
+        """Create the dashboard for the cluster whose nodes have the HTTP addresses `nodes`.
 
-        `chaos` has the faults that the page may inject, by name; without it the page is read-only.
+        `redis`, if given, replaces the Redis addresses that the nodes report.  `chaos` maps names
+        to the faults that the user may inject from the page; without it the page is read-only.
         """
         self.monitor = ClusterMonitor(nodes)
         self._redis, self._chaos = redis, dict(chaos or {})

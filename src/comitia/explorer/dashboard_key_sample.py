@@ -47,7 +47,7 @@ class ClusterContents(Excerpt, kw_only=True):
 
 
 class CountingClient:
-    """A Redis client that counts its commands, so that they can be subtracted from the load."""
+    """A Redis client that counts its commands, so that the dashboard can ignore its own load."""
 
     def __init__(self, client: RedisConnection, count: Callable[[int], None]) -> None:
         self._client, self._count = client, count
@@ -63,10 +63,10 @@ class CountingClient:
 async def contents(
     addresses: Iterable[str], prefix: str, count: Callable[[int], None] = lambda commands: None
 ) -> ClusterContents:
-    """Return a sample of the Redis keys with `prefix`, and all locks, from the first live node.
+    """Fetch a sample of the Redis keys with `prefix`, and all locks, from the first live node.
 
-    `count` is called with the number of commands sent, and with minus the number that were refused,
-    so that the dashboard can subtract its own load from the statistics.
+    The callback `count` lets the dashboard exclude its own commands from the load statistics.  It
+    gets +n when n commands are sent, and -n when n of them are refused.
     """
     error = "no node serves clients"
     for at in addresses:

@@ -81,10 +81,10 @@ class Lesson:
         return actions, moments[0]
 
     def solution(self) -> tuple[list[Action], list[int]]:
-        """Solve the lesson by its hints; return the actions, and when each task was completed.
+        """Solve the lesson automatically, by performing the actions that its hints suggest.
 
-        The times are step numbers ("moments") of the simulation: first the one at which the lesson
-        begins, then one for each task.
+        Return these actions, and a list of simulation step numbers.  The first number is the step
+        at which the lesson begins.  Each further number is the step at which a task is completed.
         """
         return self._follow(len(self.tasks))
 

@@ -160,9 +160,10 @@ class ManualSimulation(TracingCluster, Simulation):
         self.arriving = None
 
     def guard(self, act: Callable[[], object]) -> None:
-        """Call `act`; if a node raises or an invariant fails, end the run as `broken`.
+        """Call `act`; if a node raises an exception or an invariant fails, end the simulation.
 
-        The exception is recorded in the trace as a violation, and is not propagated.
+        The failure is stored in `broken` and recorded in the trace as a violation.  It is not
+        propagated.
         """
         try:
             act()
@@ -284,7 +285,10 @@ class ManualSimulation(TracingCluster, Simulation):
         raise ImpossibleAction(f"no message {message} is in flight")
 
     def deliver_now(self, message: int) -> None:
-        """Deliver a message in flight now; `message` is the trace number of its send event."""
+        """Deliver a message in flight now.
+
+        `message` is the number of the trace event that sent it.
+        """
         event = self.find_in_flight(message)
         if self._is_blocked(event):
             raise ImpossibleAction(f"n{event[3].id} is paused")
@@ -293,7 +297,8 @@ class ManualSimulation(TracingCluster, Simulation):
     def fire_now(self, host: Host, timer: str) -> None:
         """Fire the `timer` of `host` as the next event.
 
-        The clock jumps to the timer's deadline, and the other events are postponed by that jump.
+        The simulated clock jumps to the timer's deadline.  All other scheduled events are postponed
+        by the same amount of time.
         """
         entry = host.timers.get(timer)
         for event in self.heap:
@@ -341,7 +346,10 @@ class ManualSimulation(TracingCluster, Simulation):
         self.record("drop", event[3].id, peer=src, what=_body(message), cause=sent, text=text)
 
     def repeat(self, message: int) -> None:
-        """Duplicate a message in flight; `message` is the trace number of its send event."""
+        """Duplicate a message in flight.
+
+        `message` is the number of the trace event that sent it.
+        """
         event = self.find_in_flight(message)
         self.at(event[0] - self.time + self.least, *event[2:])
         self.sends[self.number] = message
@@ -412,10 +420,10 @@ class ManualSimulation(TracingCluster, Simulation):
         self.record("note", None, what="links", text=text or "every link is fine")
 
     def _apply_link_fault(self, src: NodeId, to: NodeId, before: int, sent: int) -> None:
-        """Delay, duplicate or drop the message just sent on the faulty link from `src` to `to`.
+        """Delay, duplicate or drop the message that `src` has just sent to `to` over a faulty link.
 
-        `before` is the last sequence number in the event heap before the send, so later entries are
-        this message's deliveries.  `sent` is the number of the send event in the trace.
+        The message's deliveries are the scheduled events whose sequence numbers exceed `before`.
+        `sent` is the number of the trace event that recorded the send.
         """
         how = self.degraded[src, to]
         self.carried[src, to] += 1

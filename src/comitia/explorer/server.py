@@ -106,7 +106,10 @@ class Explorer:
         return await handle_json(request, RunRequest, partial(self._ask, _choices))
 
     async def lesson(self, request: Request) -> Response:
-        """Return the scenario, actions and step number that open a lesson or show its solution."""
+        """Handle the browser's request to open a lesson, or to show the lesson's solution.
+
+        The response has the scenario to simulate, the user actions, and the step number to show.
+        """
         return await handle_json(request, LessonRequest, _open_lesson)
 
     async def follow(self, request: Request) -> Response:
@@ -228,9 +231,9 @@ def listen_on(port: int | None) -> socket.socket:
 
 
 def listen_with_default(port: int | None, usual: int) -> socket.socket:
-    """Return a socket that listens on `port`; for None, on `usual` or else any free port.
+    """Return a socket that listens on `port`.  Raises OSError if that port is taken.
 
-    Raises OSError if another program uses `port`.
+    If `port` is None, use the port `usual`, or any free port if `usual` is taken.
     """
     try:
         return listen_on(port or usual)

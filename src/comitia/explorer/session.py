@@ -74,7 +74,10 @@ class Session:
     """
 
     def __init__(self, scenario: Scenario, protocol: Protocol | None = None) -> None:
-        """`protocol` overrides the scenario's.  Raises ValueError for an invalid scenario."""
+        """Start a session that simulates `scenario`.  Raises ValueError if the scenario is invalid.
+
+        `protocol`, if given, is simulated instead of the protocol that the scenario names.
+        """
         self.scenario = scenario
         try:
             self.protocol = protocol or protocols.load(scenario.protocol)
@@ -150,8 +153,8 @@ class Session:
     def _nearest(self, moment: int, actions: tuple[Action, ...]) -> ManualSimulation:
         """Return the best cached simulation from which to reach step `moment` with `actions`.
 
-        That is the latest one, up to that step, whose past actions match.  The caller may modify
-        it.
+        That is the most advanced one that has not passed step `moment`, and whose user actions so
+        far agree with `actions`.  The caller may modify the returned simulation.
         """
 
         def leads(reached: int, done: tuple[Action, ...]) -> bool:

@@ -54,7 +54,10 @@ class ClusterState:
             self.attributes.setdefault(event.node, {}).update(event.patch)
 
     def next_task(self) -> None:
-        """Start the lesson's next task: save the current state as the baseline for its goal."""
+        """Start the lesson's next task, and remember the current time and node states.
+
+        The task's goal can then test what has changed since the task began.
+        """
         self.began = {id: dict(view) for id, view in self.views.items()}
         self.since, self.done = self.time, []
 

@@ -53,9 +53,10 @@ class SpecificationPage:
     """The HTTP application that serves the page of one specification."""
 
     def __init__(self, recording: step_navigation.SavedBehaviour, spec: Spec) -> None:
-        """Serve the TLA+ specification `spec`.
+        """Create the web page for stepping through the TLA+ specification `spec`.
 
-        `recording` names its source, and the behaviour (sequence of steps) that is shown first.
+        `recording` says where the specification comes from, and holds the sequence of steps that
+        the page shows when it opens.
         """
         self._recording, self.spec = recording, spec
         self._specs: OrderedDict[bytes, Spec] = OrderedDict()
@@ -96,10 +97,10 @@ class SpecificationPage:
         return self._specs[key]
 
     def describe_run(self, where: WalkRequest) -> dict[str, Any]:
-        """Follow the steps in `where` through the specification; return the result for the browser.
+        """Replay `where.steps` in the TLA+ specification, and return JSON data for the browser.
 
-        It has each state with the invariants that it violates, and the steps enabled in the
-        selected state.
+        The data lists each state reached, and the invariants that the state violates.  It also
+        lists the steps that are enabled in the state that the user has selected.
         """
         with self._lock:
             spec = self._spec(where.constants)
@@ -189,8 +190,8 @@ def _check_invariant(spec: Spec, test: Callable[[Any], Any], state: Any) -> bool
 def _evaluator(spec: Spec, text: str) -> Callable[[Any], str]:
     """Return a function that evaluates the expression `text` in a state and formats the result.
 
-    Expressions can arrive in a shared link, so one with side effects, such as writing a file, is
-    refused.
+    An expression with side effects, such as writing a file, is refused.  It could come from a link
+    that someone else has sent to the user.
     """
     try:
         if spec.analysis.dependencies(spec.named(text).node, spec.scope) & IMPURE:

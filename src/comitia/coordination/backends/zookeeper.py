@@ -67,9 +67,10 @@ class KazooLogFilter(logging.Filter):
         self.connection_error = ""
 
     def filter(self, record: logging.LogRecord) -> bool:
-        """Note the session timeout or connection error in `record`; let only errors be logged.
+        """Extract the session timeout or connection error from kazoo's log `record`, if it has one.
 
-        Callers learn of lesser problems through exceptions.
+        Return True, which lets the record be logged, only for the level ERROR and above.  Warnings
+        are dropped, because the program learns of these problems through exceptions.
         """
         if isinstance(record.args, tuple) and str(record.msg).startswith("Session created"):
             self.ms = int(str(record.args[2]))
@@ -97,7 +98,11 @@ class ShortTimeoutHandler(SequentialThreadingHandler):  # type: ignore[misc]
         return super().create_connection(*args, timeout=min(timeout, self._min_timeout_s), **kwargs)
 
     def select(self, reading: Any, writing: Any, failing: Any, timeout: float) -> Any:
-        """Wait for sockets like `select`, with a short timeout when kazoo awaits a single reply."""
+        """Wait for sockets like `select.select`, but with a shorter timeout for a lone read.
+
+        A lone read (one socket to read, none to write) means that kazoo is awaiting a server's
+        reply.
+        """
         if len(reading) != 1 or writing:
             return super().select(reading, writing, failing, timeout)
         found = super().select(reading, writing, failing, min(timeout, self._timeout_s))
@@ -150,7 +155,11 @@ class ZooKeeperSession:
             return None
 
     def _result(self, pending: Any, timeout_s: float = 0) -> Any:
-        """Wait for a reply with a timeout: kazoo itself would wait while it is disconnected."""
+        """Wait for kazoo's asynchronous result `pending`, and return it.
+
+        Raises Unreachable after a timeout.  Without one, kazoo would wait for as long as it is
+        disconnected.
+        """
         timeout_s = timeout_s or self._timeout_s
         try:
             found = pending.get(timeout=timeout_s)
@@ -202,7 +211,10 @@ class ZooKeeperSession:
             self._wait("ensure_path", parent)
 
     def _children(self, parent: str, notify: Callable[..., object] | None = None) -> list[str]:
-        """Return the children of `parent`, oldest first, even if their numbers wrap around."""
+        """Return the children of the znode `parent`, oldest first by their sequence numbers.
+
+        The order is correct even if ZooKeeper's sequence counter has wrapped around.
+        """
         found = self._wait("get_children", parent, watch=notify) or ()
         numbers = {child: int(child.rpartition("_")[2]) for child in found}
         middle = next(iter(numbers.values()), 0) - SEQUENCE_NUMBERS // 2

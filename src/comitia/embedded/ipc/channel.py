@@ -94,8 +94,9 @@ class ThreadChannel(Channel):
     def receive(self, call: PendingCall, number: int) -> bool:
         """Block until the reply with the request `number` arrives, and complete `call` with it.
 
-        Return True after the reply or a timeout, and False if the member has stopped.  If the
-        member is known not to have accepted the call, `call.submitted` is reset to allow a retry.
+        Return True if the reply arrived or the call timed out.  Return False if the cluster member
+        has stopped.  If the member announced its shutdown without having accepted the call, also
+        clear `call.submitted`, which marks the call as safe to retry.
         """
         while True:
             left_s = call.left_s + GRACE_S
@@ -141,9 +142,10 @@ class LoopChannel(Channel):
         loop: asyncio.AbstractEventLoop,
         unanswered: Callable[[list[PendingCall]], None],
     ) -> None:
-        """`unanswered` receives the calls that could not be sent or will get no reply.
+        """Connect the event `loop` to the member's Unix socket in `directory`.
 
-        Raises OSError like `Channel`, and NotImplementedError if `loop` cannot watch a socket.
+        The callback `unanswered` receives the calls that could not be sent or will get no reply.
+        Raises OSError if connecting fails, and NotImplementedError if `loop` has no `add_reader`.
         """
         super().__init__(directory)
         self._unanswered = unanswered

@@ -57,18 +57,20 @@ _decode = msgspec.msgpack.Decoder(ReplyFrame).decode
 class IPCClient:
     """Sends method calls over a Unix socket to the process that runs the cluster member.
 
-    Sending never blocks a caller: the other process may be paused, callers may be coroutines, and a
-    signal handler may interrupt them or make a call itself.  A caller therefore sends only what the
-    kernel accepts at once and completely, and a writer thread sends the rest.
+    Sending never blocks the caller.  The receiving process may be paused, the caller may be a
+    coroutine, and a signal handler may interrupt the caller or make a call itself.  So a caller
+    sends a request only if the kernel accepts all of it at once.  A writer thread sends the other
+    requests.
 
-    Each event loop has a dedicated connection (a `Channel`), and so has a thread while no other
-    thread is calling.  Concurrent threads share the main connection.  Threads whose replies arrived
-    together send their next calls in one write.  Threads that call in a tight loop are woken one at
-    a time by a `ReplyChain`.
+    Each event loop has a dedicated connection (a `Channel`).  A thread gets one too, as long as no
+    other thread is making calls.  Concurrent threads share the main connection, and their requests
+    are batched into one write.  Threads that call in a tight loop are woken one at a time by a
+    `ReplyChain`, to avoid a thundering herd.
 
-    If the member stops, a call that was not sent may be retried once another process runs the
-    member.  A command that was sent may not, unless the member says that it has not accepted it.
-    While a caller is sending a call, no other thread decides its outcome: see `_fail_pending`.
+    If the member stops, calls that were not sent can be retried once another process runs the
+    member.  A command that was sent is retried only if the member reported that it had not accepted
+    the command.  A call that is still being sent is failed or retried only by the sending thread:
+    see `_fail_pending`.
     """
 
     def __init__(self, directory: Path, lost: Callable[[Collection[PendingCall]], None]) -> None:
@@ -119,10 +121,10 @@ class IPCClient:
             channel.submit(call)
 
     def submit_blocking(self, call: PendingCall) -> None:
-        """Send `call` on behalf of a thread that will block until it has the reply.
+        """Send `call` for a synchronous caller, and usually block until the reply arrives.
 
-        In most cases this method does the waiting too.  If the call is only queued for the writer
-        thread, it returns at once.
+        If the request has to be queued for the writer thread, this returns at once, and the caller
+        must wait on `call` itself.
         """
         request = self._encode(call)
         number, _, data = request
@@ -318,8 +320,8 @@ class IPCClient:
     def _fail_pending(self) -> None:
         """After a disconnect, fail the pending calls that are not safe to retry.
 
-        The others are passed to the callback `lost`.  A request that another thread is still
-        sending is skipped; that thread calls this method again afterwards.
+        The retryable calls are passed to the callback `lost`.  A call that another thread is still
+        sending is skipped: that thread runs this method again when it has finished sending.
         """
         again = []
         for number in list(self._pending):

@@ -22,9 +22,9 @@ def written_by_two(state: ClusterState) -> bool:
 
 
 def uncommitted(state: ClusterState) -> bool:
-    """Return whether the only running node has a log entry that it cannot commit.
+    """Return whether only one node is running, and it has an uncommitted log entry.
 
-    This is false during the first 300 ms of the lesson's current task.
+    The result is always false during the first 300 ms of the lesson's current task.
     """
     alone = len(state.views) == 1 and state.time - state.since > 300_000
     return alone and any(view["last"] > view["committed"] for view in state.views.values())
@@ -36,9 +36,9 @@ def two_lead(state: ClusterState) -> bool:
 
 
 def entry_that_waits(state: ClusterState) -> bool:
-    """Return whether the old one of two leaders is stuck with an uncommitted entry.
+    """Return whether two nodes claim to lead, and the stale leader has an uncommitted entry.
 
-    A write must also have been acknowledged during the lesson's current task.
+    The result is also false until a write has been acknowledged during the lesson's current task.
     """
     stale = state.views[state.leaders()[-1]] if two_lead(state) else {}
     return written(state) and stale.get("last", 0) > stale.get("committed", 0)

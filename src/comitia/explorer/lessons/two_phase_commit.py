@@ -21,7 +21,7 @@ def prepared(state: ClusterState) -> bool:
 def stuck(state: ClusterState) -> bool:
     """Return whether two-phase commit is blocked by the crash of the coordinator.
 
-    That is so when a timer fires while it is down and the participants n1 and n2 are prepared.
+    That is so when a timer fires while the coordinator is down and both participants are prepared.
     """
     return prepared(state) and 3 not in state.views and state.event.kind == "timer"
 

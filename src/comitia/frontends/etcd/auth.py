@@ -57,8 +57,8 @@ class AuthService:
     async def _grant(self, call: RpcCall, request: Values) -> Any:
         """Serve RoleGrantPermission, and refuse a permission whose key range is empty.
 
-        The state machine cannot do this check itself, because old logs may contain such
-        permissions.
+        The check is made here and not in the state machine.  Old logs may contain such permissions,
+        and the state machine must still accept those when it replays the log.
         """
         if (permission := request.get("perm")) is not None:
             key, end = permission.get("key", b""), permission.get("range_end", b"")

@@ -141,8 +141,9 @@ class RpcCall:
     def _may_decode(self, size: int) -> bool:
         """Return whether a request of `size` bytes may be decoded now.
 
-        A large request is not decoded while this member rejects its credentials.  The member may
-        only be lagging and not know the user yet, so it catches up with the log and checks again.
+        The answer is False for a large request whose credentials look invalid.  This member may
+        just be lagging and not know the user yet.  It therefore catches up with the log, and then
+        checks the credentials again.
         """
         if size > MAX_UNCHECKED_BYTES and self.client.checker.refusal(self.credentials) is not None:
             self._checking = True  # this member may not know the user yet
@@ -184,10 +185,10 @@ class RpcCall:
     # -- long responses --
 
     async def send_parts(self, parts: Iterable[bytes], size: int) -> None:
-        """Like `send`, but encode a response of `size` bytes only as fast as the client reads.
+        """Send one response of `size` bytes, taking its `parts` only as fast as the client reads.
 
-        Each part must consist of whole protobuf fields.  Nothing else may be sent on the call
-        meanwhile, and the caller must cancel the task if the call ends.
+        Each part must consist of whole protobuf fields.  Nothing else may be sent on this RPC
+        meanwhile.  If the RPC ends early, the caller must cancel the task that runs this method.
         """
         written = 0
         for data in self._framed(parts, size):

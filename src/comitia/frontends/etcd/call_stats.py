@@ -28,7 +28,11 @@ _LABELS = ["grpc_service", "grpc_method", "grpc_type"]
 
 
 class CallStats:
-    """Counts each call once, when it ends; calls in progress are added when metrics are read."""
+    """Counts etcd calls by method and status code, for metrics.
+
+    A call is counted when it ends.  Calls still in progress are added only when the metrics are
+    read.
+    """
 
     def __init__(self) -> None:
         self.ended: defaultdict[bytes, defaultdict[int, int]] = defaultdict(

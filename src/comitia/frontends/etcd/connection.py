@@ -117,7 +117,10 @@ class RequestHandler(Protocol):
 
 
 class EtcdConnection(ClientConnection):
-    """Batches the commands of one client's calls, and applies backpressure and timeouts."""
+    """The connection of one etcd client; batches its requests for the backend.
+
+    It also applies backpressure and enforces timeouts.
+    """
 
     __slots__ = (
         "_batches",
@@ -302,8 +305,8 @@ class EtcdConnection(ClientConnection):
     def submit(self, call: RpcCall, command: Command, size: int, writes: int) -> None:
         """Add `command` to a batch that `submit_batches` will pass to the backend.
 
-        Its reply becomes the response to `call`.  Reads, writes and lease renewals are batched
-        separately: `writes` is False, True or `RENEWAL_BATCH`, respectively.
+        The command's reply becomes the response to `call`.  `writes` selects one of three batches:
+        False for reads, True for writes, and `RENEWAL_BATCH` for lease renewals.
         """
         call.pending += 1
         if writes in self._batches:
@@ -364,7 +367,7 @@ class EtcdConnection(ClientConnection):
 
     @property
     def input_held(self) -> bool:
-        """Return whether the client has sent input that this member is not processing yet.
+        """Return whether this member has received input from the client but put off processing it.
 
         Request timeouts do not run meanwhile, because the delay is not the client's fault.
         """

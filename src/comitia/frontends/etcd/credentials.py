@@ -45,7 +45,10 @@ def host_of(client: Peer) -> str:
 
 
 class CredentialChecker:
-    """Turns tokens and certificates into the credentials that commands carry, and checks them."""
+    """Authenticates etcd clients by their auth tokens or TLS certificates.
+
+    It produces the credentials that each command carries into the log, and can check them locally.
+    """
 
     def __init__(self, backend: MachineBackend, machine: Etcd) -> None:
         self._backend, self._machine = backend, machine
@@ -54,7 +57,11 @@ class CredentialChecker:
         backend.guard.follow_users(self._review)
 
     def credentials(self, client: Peer, token: bytes) -> bytes:
-        """Return the credentials for a call of `client` with this `token`, which may be empty."""
+        """Return the encoded identity that a request of `client` carries to the state machine.
+
+        It is derived from the client's TLS certificate or from the auth `token`, which may be
+        empty.
+        """
         if client.common_name and not token:
             return CERTIFIED + client.common_name
         token, guard = token.removeprefix(b"Bearer "), self._backend.guard
@@ -79,9 +86,9 @@ class CredentialChecker:
     def user_of(self, client: Peer, token: bytes, anew: bool = False) -> str | None:
         """Verify the user name and password encoded in `token`; return the user's name, or None.
 
-        This is for the cluster's own users, not those of etcd's Auth service.  The result is cached
-        for each connection; `anew` bypasses the cache.  Raises TooManyAttempts, or ValueError for a
-        malformed token.
+        The user must be one of Comitia's cluster-wide users, not a user of etcd's Auth service.  A
+        successful check is cached per connection; `anew` bypasses the cache.  Raises
+        TooManyAttempts after too many wrong passwords, and ValueError for a malformed token.
         """
         if not anew and (known := self._logins.get(client, {}).get(token)) is not None:
             return known

@@ -93,7 +93,10 @@ class RejectedStream(Http2Stream):
         self._session.end(self, HEADERS + _trailers(self._status))
 
     def check(self, now_s: float) -> float:
-        """Send the error without waiting for the request's body; no later check is needed."""
+        """Handle the periodic timeout check: send the call's error now, even if no body arrived.
+
+        Return the time of the next check, which is infinity (never).
+        """
         self.received(b"", False)
         return inf
 

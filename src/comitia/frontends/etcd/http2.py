@@ -119,7 +119,7 @@ class Http2Transport:
         return unwritten
 
     def _take_lone_call(self, id: int, headers: dict[bytes, bytes], body: bytes) -> bool:
-        """Serve a complete request that arrived with no other input on the connection.
+        """Serve a complete HTTP/2 request that is the only input pending on the connection.
 
         An unauthenticated Put or Range of one key takes the fast path, straight to the backend.
         Return whether there may be output to flush.

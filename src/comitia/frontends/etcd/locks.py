@@ -116,9 +116,9 @@ class LockService:
     ) -> None:
         """Delete a contender's key after its Lock or Campaign call was cancelled or has failed.
 
-        The key is deleted only if this call created it and its mod_revision is unchanged.  The
-        client may have retried meanwhile, perhaps at another member.  That retry has written the
-        key again, and so keeps its place in the queue.
+        The key is deleted only if this call created it and nobody has written it since.  A later
+        write means that the client has retried, perhaps at another member, and the retry must keep
+        its place in the queue.
         """
         with contextlib.suppress(EtcdError):  # then the key ends with its lease
             revision, created = await queueing
@@ -127,7 +127,11 @@ class LockService:
                 await self._if(call, unchanged, {"request_delete_range": {"key": key}})
 
     async def _wait(self, call: RpcCall, prefix: bytes, key: bytes, created: int) -> int:
-        """Wait until a linearizable read finds `key` first under `prefix`; return that revision."""
+        """Wait until the contender `key` holds the lock `prefix`; return the store's revision then.
+
+        The holder is the oldest key under `prefix`, as confirmed by a linearizable read.  `created`
+        is the create_revision of `key`.  Raises EtcdError if `key` is deleted meanwhile.
+        """
         earlier = {"sort_order": DESCEND, "max_create_revision": created - 1 or -1}
         while self._exists(key, created):
             _, ahead = await self._first(call, prefix, serializable=True, **earlier)

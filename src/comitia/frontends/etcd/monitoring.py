@@ -42,9 +42,10 @@ def alarm_name(kind: int) -> str:
 
 
 def alarms(cluster: ClusterInfo, machine: Etcd) -> list[tuple[int, int]]:
-    """Return the active alarms as pairs of member and kind.
+    """Return the active etcd alarms, as (member ID, alarm type) pairs.
 
-    A full disk adds NOSPACE.  That alarm cannot be written to the log, and clears by itself.
+    A member whose disk is full is listed with NOSPACE.  Unlike other alarms, this one is not stored
+    in the log, and it disappears when the disk has space again.
     """
     member = cluster.full_disk
     return sorted(machine.alarms | (set() if member is None else {(member, NOSPACE)}))
@@ -61,7 +62,10 @@ def add_to_summary(summary: Summary, machine: Etcd, watches: int) -> None:
 def metrics(
     cluster: ClusterInfo, backend: MachineBackend, store: MvccStore, watches: int
 ) -> Iterator[Metric]:
-    """Yield those of etcd's metrics that apply here and that the node does not export itself."""
+    """Yield Prometheus metrics under etcd's names, such as the number of keys and the revision.
+
+    Metrics that make no sense for Comitia, or that the node exports elsewhere, are left out.
+    """
     quota = backend.quota
     learns = cluster.id in cluster.view.learners
     for name, text, value in (
@@ -90,8 +94,9 @@ def metrics(
 def excerpt(machine: Etcd, prefix: bytes, protected: bool) -> Excerpt:
     """Return a sample of the keys under `prefix`, and the held locks, for the dashboard.
 
-    `protected` says whether operators must log in with the cluster's password.  If they need not,
-    but etcd's authentication is enabled, return an error, so that no keys leak.
+    `protected` means that the cluster has a password, so the dashboard's user has logged in.  If
+    the cluster has no password but etcd's own authentication is enabled, the result holds only an
+    error.  That keeps the keys from anonymous users.
     """
     try:
         machine.users.require_root(OPERATOR if protected else b"")
@@ -104,7 +109,10 @@ def excerpt(machine: Etcd, prefix: bytes, protected: bool) -> Excerpt:
 
 
 def _locks(store: MvccStore) -> list[HeldLock]:
-    """Return the locks and elections, recognised by keys that end in the ID of their lease."""
+    """Return the etcd locks and elections that are currently held, for monitoring.
+
+    A key is taken to belong to one if its name ends in the ID of the key's own lease.
+    """
     queues: dict[bytes, list[bytes]] = {}
     leased = ((lease, key) for lease, keys in store.attached.items() for key in keys)
     for lease, key in islice(leased, EXAMINED):

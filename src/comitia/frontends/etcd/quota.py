@@ -79,10 +79,10 @@ class QuotaEnforcer:
     async def _serve(
         self, commands: Sequence[Command], needy: list[bool], size: int, done: ReplyCallback
     ) -> None:
-        """Execute `commands`, but check the quota first for those flagged in `needy`.
+        """Execute `commands`; those flagged in `needy` need space and wait for a quota check.
 
-        The other commands need no space, and do not wait for the check.  Calls are independent, so
-        a lease renewal may overtake an earlier put.
+        The other commands do not wait for that check.  A lease renewal may therefore overtake an
+        earlier put, which is allowed because concurrent etcd calls have no defined order.
         """
         parts = await asyncio.gather(
             self._execute([*compress(commands, map(not_, needy))]),

@@ -108,10 +108,11 @@ class ReadService:
     async def finish_range(
         self, call: RpcCall, revision: int, last: bytes, records: list[Record], missing: int
     ) -> None:
-        """Encode and send a long Range response, from the `records` that the state machine found.
+        """Encode and send a long Range response that consists of the key-value `records`.
 
-        `last` has the encoded protobuf fields that follow the records.  If the state machine has
-        left some records out (`missing`), the Range is run again, in time slices.
+        `last` holds the encoded protobuf fields that follow the records.  If `missing` is not 0,
+        the range was too long to read in one go and `records` is incomplete.  The Range request is
+        then executed again, in time slices.
         """
         if missing:  # the range has grown since `_is_long` judged it
             await self._long_range(call)

@@ -72,8 +72,9 @@ class RequestLimits:
     def _counted(self, txn: Values) -> Values:
         """Return `txn`, or raise EtcdError if it has more operations than this member allows.
 
-        If it exceeds etcd's default limit, this member's higher limit is stored in it as `max_ops`,
-        so that all members accept it when they apply it.
+        This member's limit may be higher than etcd's default.  If `txn` exceeds the default, the
+        higher limit is stored in `txn["max_ops"]`.  All members then accept the transaction,
+        whatever their own limits are.
         """
         count = _operations(txn)
         if count > self.txn_ops:

@@ -34,9 +34,10 @@ def prefix_end(prefix: bytes) -> bytes:
 
 
 def _stem(key: bytes, end: bytes) -> bytes:
-    """Return the longest prefix that all keys in the range from `key` to `end` share.
+    """Return a common prefix of all keys in the range from `key` to `end`.
 
-    `WatchIndex` uses it as the index key of a range watch.  At most 256 bytes are compared.
+    `WatchIndex` looks up range watches by this prefix.  It is the longest one, except that the
+    search for it stops after 256 bytes.
     """
     if not end or end == prefix_end(key):
         return key
@@ -108,9 +109,10 @@ class EventBatch:
         self._events.append(event)
 
     def _page(self, first: int, end: int, most: int) -> list[bytes]:
-        """Encode as many events from index `first` up to `end` as fit into `most` bytes.
+        """Encode the events from index `first` up to `end`, within a limit of `most` bytes.
 
-        The result has at most `PAGE` events, and at least one even if that is too large.
+        Return one byte string per event.  At most `PAGE` events are encoded.  The first event is
+        always included, even if it alone exceeds `most`.
         """
         parts: list[bytes] = []
         for _, record, before in self._events[first : end if end < first + PAGE else first + PAGE]:
@@ -132,10 +134,10 @@ class EventBatch:
             yield first, b"".join(parts)
 
     def response(self, first: int) -> tuple[int, bytes]:
-        """Encode as many whole revisions as fit into one WatchResponse, from event `first` on.
+        """Encode the events from index `first` on, as many as fit into one WatchResponse.
 
-        Return the index after the last encoded event, and the bytes.  The bytes are empty if even
-        the first revision has too many events or bytes.
+        The events of one revision are never split.  Return the index after the last encoded event,
+        and the encoded bytes.  These are empty if the first revision alone is too large.
         """
         if first != self._first:
             revisions = self.revisions
@@ -157,10 +159,10 @@ EventsByGroup = dict[WatchGroup, EventBatch]
 class WatchIndex:
     """Finds the watches that match a key, without examining every watch.
 
-    Watches of a single key take one look-up.  Watches of a range are indexed by the range's *stem*,
-    the common prefix of its keys, and take one look-up for each length of stem in use.  Ranges with
-    the same stem overlap unless they differ in the byte after it, so `find` examines few ranges
-    that do not match.
+    Watches of a single key are found by one dict look-up.  A range watch is indexed by its *stem*,
+    the common prefix of all keys in the range.  `find` looks up one prefix of the key for each stem
+    length in use, and then tests the ranges found.  Few of these fail to match: two ranges with the
+    same stem are disjoint only if they differ in the very next byte.
     """
 
     def __init__(self) -> None:

@@ -55,8 +55,8 @@ Steps = Iterator[int]
 def _advance(steps: Steps, for_s: float) -> Steps | None:
     """Advance the generator `steps` for about `for_s` seconds.
 
-    Return the generator if it has more work, and None if it has finished.  Each step yields its
-    cost, and the clock is checked only after each `PAGE` units of cost.
+    Return the generator if it has more work, and None if it has finished.  The generator yields
+    estimates of the work done.  The clock is read only each time these add up to `PAGE`.
     """
     until_s, cost = perf_counter() + for_s, 0
     for step in steps:
@@ -160,12 +160,14 @@ class WatchStream:
         return self.sending is not None or self.call.congested
 
     def send_events(self, watch: Watch, events: EventBatch, until: int) -> int:
-        """Send `events` to `watch`, which brings it up to date with the revision `until`.
+        """Send `events`, the changes up to the revision `until`, to `watch`.
 
-        Return a measure of the work done, for time slicing: about one unit per event and per
-        kilobyte.  If the stream is congested, sending stops and the watch has to catch up from the
-        history later.  All events of a revision go into one response, unless the watch has asked
-        for fragments.
+        If the client reads too slowly, sending stops, and the watch later catches up from the
+        history.  All events of a revision go into one response, unless the watch has asked for
+        fragments.
+
+        Return an estimate of the work done, so that the caller can limit its time slice.  It is
+        about one unit per event plus one per kilobyte.
         """
         revisions, cost = events.revisions, 1
         at = bisect_left(revisions, watch.next)
@@ -407,10 +409,10 @@ class WatchService:
                 yield 2
 
     def _read(self, begin: int, until: int) -> Generator[int, None, int]:
-        """Read a limited run of revisions after `begin`, and send their events to lagging watches.
+        """Read the next few revisions after `begin`, and send their events to the lagging watches.
 
-        Return the last revision that was read, which is at most `until`.  This generator yields the
-        cost of its work, for time slicing.
+        Return the last revision that was read, which is at most `until`.  Meanwhile this generator
+        yields estimates of the work done, so that its caller can pause it after a time slice.
         """
         machine, index = self.machine, self._in_pass
         found: EventsByGroup = {}

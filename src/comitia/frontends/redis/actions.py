@@ -36,7 +36,10 @@ class BackendCommand:
 
 
 class BlockingCommand(BackendCommand):
-    """A command such as BLPOP, which blocks for up to `ms`: see `blocked_clients.py`."""
+    """A Redis command such as BLPOP, which waits for up to `ms` milliseconds for an element.
+
+    `blocked_clients.py` implements the waiting.
+    """
 
     __slots__ = ("command", "ms")
 

@@ -129,7 +129,8 @@ class BlockedClients:
     def __len__(self) -> int:
         """Return the number of blocked clients.
 
-        A client counts only once the cluster has confirmed that its keys have no element for it.
+        A client is counted only after a linearizable read has confirmed that the keys it waits for
+        are empty.
         """
         return sum([waiter.confirmed_empty for waiter in self._waiters])
 
@@ -162,8 +163,9 @@ class BlockedClients:
     def end(self, waiter: BlockedClient, reply: Replies) -> None:
         """Unblock the client `waiter` with `reply`, for example because it has timed out.
 
-        Local state may be stale.  So unless the cluster has already confirmed that the client's
-        keys are empty, it is asked first, and the client gets an element instead if there is one.
+        First make sure, by a linearizable read, that the keys the client waits for are empty,
+        unless that was confirmed earlier.  If the read finds an element, the client gets the
+        element instead of `reply`.
         """
         waiter.end = reply
         if waiter.confirmed_empty and not waiter.busy:
@@ -210,10 +212,11 @@ class BlockedClients:
             self._mark(place for place in queues if place[0] in news.replaced)
 
     def _check(self) -> None:
-        """Check on the blocked clients, and schedule the next check while there are any.
+        """Run the periodic check for blocked clients, and reschedule it while there are any.
 
-        If the backend reports no key changes, this polls all keys that clients wait for.  Otherwise
-        it makes one linearizable read, to notice if this member is cut off from the cluster.
+        If the backend cannot notify this member of key changes, the check polls all keys that
+        clients wait for.  Otherwise it makes one linearizable read, to notice if this member is cut
+        off from the cluster.
         """
         self._checking = bool(self._waiters)
         if not self._checking:
@@ -246,7 +249,10 @@ class BlockedClients:
             self._ask(waiter)
 
     def _serve(self, queue: dict[BlockedClient, None]) -> None:
-        """Retry the commands of the clients in `queue`, one client per available element."""
+        """Retry the commands of the blocked clients in `queue`, which all wait for the same key.
+
+        Only as many clients are retried as there are elements available.
+        """
         trying = 0
         refused: list[tuple[BlockedClient, Failure]] = []
         for waiter in queue:
@@ -346,10 +352,11 @@ class BlockedClients:
         act([command], sum(map(len, command)), partial(done, waiter))
 
     def _ask_later(self, waiter: BlockedClient, replies: Replies) -> None:
-        """Retry later the read that checks a blocked client's keys, after a temporary failure.
+        """Schedule a retry of the linearizable read that checks a blocked client's keys.
 
-        Such a failure is, for example, a missing leader.  There is no retry if the client's wait is
-        over.  If reads have failed for `CUT_OFF_S`, all blocked clients are disconnected.
+        The read has failed temporarily, for example during an election.  If the client's wait has
+        ended, it is unblocked instead.  If reads have been failing for `CUT_OFF_S`, all blocked
+        clients are disconnected.
         """
         if self._unanswered_s is None:
             self._unanswered_s = monotonic()
@@ -363,7 +370,10 @@ class BlockedClients:
             asyncio.get_running_loop().call_later(RETRY_S, self._ask, waiter)
 
     def _on_empty(self, waiter: BlockedClient) -> None:
-        """Record that the blocked client's keys are confirmed empty; unblock it if it timed out."""
+        """Record that a linearizable read has found no element for the blocked client `waiter`.
+
+        If the client's wait has ended meanwhile, for example by a timeout, send its reply now.
+        """
         waiter.confirmed_empty, self._unanswered_s = True, None
         if waiter.end is not None:
             self._finish(waiter, waiter.end)

@@ -178,10 +178,11 @@ class TrackingTable:
     # -- readers of keys --
 
     def sent(self, connection: TrackingClient, args: Sequence[bytes], answer: Action) -> None:
-        """Record which keys a tracking client is about to read with the command `args`.
+        """Record the keys that a client with CLIENT TRACKING will read with the command `args`.
 
-        A change to them during the read is then not missed.  Nothing is recorded unless `answer`,
-        the action chosen for the command, sends it to the backend.
+        They are recorded before the read, so that a concurrent change still causes an invalidation.
+        `answer` says how the command is handled; keys are recorded only if it is a
+        `BackendCommand`.
         """
         options, name = connection.tracking, args[0].upper()
         assert options is not None

@@ -19,7 +19,10 @@ if TYPE_CHECKING:
 
 
 class ClientState(ClientConnection):
-    """A client's user, database, transaction and modes; `RedisConnection` adds input and output."""
+    """The state of one Redis client, such as its user, database and open transaction.
+
+    The subclass `RedisConnection` adds network input and output.
+    """
 
     __slots__ = (
         "_refusing",

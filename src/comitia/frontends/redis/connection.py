@@ -91,7 +91,7 @@ class RedisConnection(ClientState):
     def left(self) -> None:
         """Handle the client's disconnect: cancel its blocking command, if it has one.
 
-        Otherwise a command such as BLPOP could still pop an element that nobody receives.
+        A BLPOP that stayed active could pop an element that nobody receives.
         """
         if self.waiter is not None:
             self.server.blocked.leave(self.waiter)
@@ -167,8 +167,8 @@ class RedisConnection(ClientState):
     def _submit_plain(self, commands: list[list[bytes]], size: int) -> bool:
         """Submit `commands` on the fast path if possible; return whether they were submitted.
 
-        All of them must be in `self.plain`, the table of commands that need no check but that of
-        their name and number of arguments.
+        That requires every command to be in the table `self.plain`.  It lists the commands for
+        which only the name and the number of arguments have to be checked.
         """
         if size > LARGE_PAYLOAD_BYTES and any(
             args[0] in LARGE_PAYLOAD_COMMANDS for args in commands
@@ -329,10 +329,10 @@ class RedisConnection(ClientState):
         self._write(replies)
 
     def _send_refusals(self) -> None:
-        """Send the buffered error replies of an aborted pipeline, once the client falls silent.
+        """Send the error replies that were held back when the client's pipeline was aborted.
 
-        If the client is still sending after `ABORT_TIMEOUT_S`, send them anyway and close the
-        connection.
+        They are sent once the client has stopped sending commands.  If it is still sending after
+        `ABORT_TIMEOUT_S`, they are sent anyway and the connection is closed.
         """
         if self._refusing is None or self._transport is None:
             return

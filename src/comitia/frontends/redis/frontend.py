@@ -40,7 +40,10 @@ def redis_listener(
 
 
 class AclUsers:
-    """Presents Redis' ACL users as a `UserSource`; a user with all permissions is an operator."""
+    """Makes Redis' ACL users available to the other front ends, as a `UserSource`.
+
+    A user with all Redis permissions counts as an operator (administrator) of the cluster.
+    """
 
     def __init__(self, access: AccessControl) -> None:
         self._access = access

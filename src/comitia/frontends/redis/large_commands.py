@@ -35,8 +35,9 @@ class MultipartWrite:
     ) -> None:
         """Prepare to execute each of `parts` as a transaction, and then the command `last`.
 
-        `callback` gets the reply to `last`, or the error that kept it from being sent.  `check` is
-        an optional pair of a command and its expected reply: `last` is sent only if they match.
+        `callback` gets the reply to `last`, or the error that prevented sending `last`.  `check` is
+        an optional precondition (command, expected reply): `last` is sent only if that command
+        returns the expected reply.
         """
         self._backend, self._parts, self._last, self._callback = backend, parts, last, callback
         self._check = check

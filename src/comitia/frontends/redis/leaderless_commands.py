@@ -33,9 +33,9 @@ from comitia.protocols.caspaxos.node import CasPaxos
 class Cell(msgspec.Struct, array_like=True, frozen=True, gc=False):
     """The content of one Redis key's register: its value and its expiry time (0: never).
 
-    For a key that can expire, `time_ms` is the latest clock reading of any command on it.  The
-    members' clocks differ slightly, so commands never use an earlier time than that.  A key that
-    one member saw as expired thus never reappears at another.
+    For a key that can expire, `time_ms` is the highest clock reading that any command on the key
+    has had.  A command from a member with a slower clock uses `time_ms` as its time.  So a key that
+    one member has seen expire never reappears at another.
     """
 
     value: bytes
@@ -139,14 +139,15 @@ class CasPaxosRegisters:
     def usable(self, known: int) -> int:
         """Return the feature level, which decides which newer Redis commands are allowed.
 
-        That is `known`, the level that all members support, or a higher one that is already in use.
+        `known` is the level that all members are known to support.  The result is higher if the
+        stored data shows that a higher level is in use already.
         """
         return max(self.level, known)
 
     def expired(self, node: Node, now_ms: int, most: int) -> list[Command]:
-        """Return up to `most` commands that delete expired keys from this member's registers.
+        """Return up to `most` GET commands, one for each expired key that this member stores.
 
-        They are GETs, because any command on an expired key deletes it as a side effect.
+        Executing them deletes these keys, because any command on an expired key deletes it.
         """
         assert isinstance(node, CasPaxos)
         _, new = node.registers.difference(self._seen)
@@ -212,10 +213,11 @@ class AbdRegisters:
     level = 0
 
     def usable(self, known: int) -> int:
-        """Return the newest feature level, so that no command is refused as too new.
+        """Return the newest feature level, whichever level (`known`) the members support.
 
-        ABD supports only GET and SET anyway.  Other commands should fail with that reason, and not
-        with a misleading error about members that run an old version.
+        ABD supports only GET and SET.  With the newest level, any other command fails as
+        unsupported by ABD.  With a lower level, its error would wrongly blame members that run an
+        old version.
         """
         return LEVEL
 

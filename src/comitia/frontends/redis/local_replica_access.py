@@ -59,9 +59,10 @@ class DatabaseEvents:
 
     @property
     def senders(self) -> Sequence[object]:
-        """Return the client connections of the unanswered commands that are being applied now.
+        """Return the client connection that sent each command of the batch now being applied.
 
-        There is one for each command.  The result is empty if another member proposed the commands.
+        Only commands that still await their replies are included.  The result is empty if the batch
+        comes from another member's clients.
         """
         return self._service.askers
 

@@ -52,8 +52,8 @@ class MemoryLimiter:
     ) -> None:
         """Create the limiter, without starting its periodic memory checks.
 
-        Each check calls `refuse_more(True)` if commands that need memory must be refused, and
-        otherwise `refuse_more(False)`.
+        Each check calls `refuse_more(True)` if memory is full and writes that need more must be
+        refused.  Otherwise it calls `refuse_more(False)`.
         """
         self._service, self._refuse_more, self._quotas = service, refuse_more, quotas
         self._databases = databases_of(service)
@@ -115,11 +115,11 @@ class MemoryLimiter:
         self._refuse_more(over > 0 and (late or not removes))
 
     def _check_free_memory(self, busy_s: float) -> None:
-        """Without `maxmemory`: refuse writes if memory is low and the Redis data are the cause.
+        """Refuse writes if the host is low on memory and the Redis data is the cause.
 
-        Measuring the data takes up to `busy_s` seconds.  The decision uses their size, not only
-        that of the process.  So deleting keys allows writes again, even if the process cannot
-        return memory to the system.
+        This check applies when `maxmemory` is not set.  It spends up to `busy_s` seconds on
+        measuring the data.  Deleting keys lifts the refusal, even if the process does not shrink,
+        because the decision depends on the size of the data.
         """
         self._spare = self._quotas.spare()
         if self._spare < 0:
@@ -137,8 +137,8 @@ class MemoryLimiter:
     def _measure_some(self, busy_s: float) -> int:
         """Update `stored`, the estimated size of the data, and return the number of keys.
 
-        The estimate is incremental: each call spends about `busy_s` seconds on measuring the next
-        part of the key space.
+        Each call measures only the next few shards of the key space, for about `busy_s` seconds.
+        The estimate also uses the shards that earlier calls have measured.
         """
         until_s = perf_counter() + busy_s
         for _ in range(GROUPS):
@@ -153,9 +153,9 @@ class MemoryLimiter:
         return count
 
     def _remove(self, count: int) -> bool:
-        """Propose to evict about `count` keys; return whether any key can be evicted.
+        """Choose about `count` keys to evict, and return whether any evictable key was found.
 
-        Only the leader proposes the eviction, but any member gets the result.
+        If this member is the leader, also propose the eviction of these keys.
         """
         shard = random.randrange(SHARDS)
         asked = [b"VICTIMS", b"%d" % min(count + 1, MAX_EVICTIONS), b"%d" % shard]

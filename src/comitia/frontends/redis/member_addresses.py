@@ -86,9 +86,9 @@ class ReplicationView:
     def replication(self, alone: bool = False) -> dict[str, object]:
         """Return the Replication section of INFO.
 
-        `alone` means that the client asked for this section by name; every member then claims to be
-        the master.  Such a client wants to know where it can write, and would not write to a
-        replica even if it knew no other address.
+        `alone` means that the client sent `INFO replication`.  Clients do that to find a server to
+        write to, and refuse to write to a replica.  Every member accepts writes, so with `alone`
+        every member reports itself as the master.
         """
         leads = self.leads or alone
         facts: dict[str, object] = {"role": "master" if leads else "slave"}

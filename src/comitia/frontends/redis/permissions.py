@@ -122,7 +122,10 @@ class AccessControl:
         self._throttle = LoginThrottle()
 
     def set_password(self, *passwords: bytes) -> None:
-        """Require one of `passwords` for the user `default`, until ACL changes that user."""
+        """Set the configured `passwords` with which a client can log in as the user `default`.
+
+        They apply only until an ACL SETUSER changes that user.
+        """
         self._default = apply_rules(
             DEFAULT_USER, [b"#" + hash_password(password) for password in passwords]
         )
@@ -147,10 +150,11 @@ class AccessControl:
         return dict(sorted({DEFAULT: self._default, **self.users}.items()))
 
     def first_rules(self, name: bytes) -> list[bytes]:
-        """Return the ACL rules to insert before the client's own in an ACL SETUSER for `name`.
+        """Return the ACL rules to prepend to a client's ACL SETUSER command for the user `name`.
 
-        There are none, except in the first change of the user `default`.  That change must carry
-        the passwords from the member's configuration, because they are not in the log yet.
+        The list is empty, except when the user `default` is changed for the first time.  The rules
+        then add the passwords from this member's configuration, which would otherwise be lost
+        because the log does not have them yet.
         """
         if name in self.users or name != DEFAULT:
             return []
@@ -262,11 +266,11 @@ class AccessControl:
 
 
 def plain_commands(level: int, tight: bool = False) -> dict[bytes, tuple[bool, int, int]]:
-    """Return the table of fast-path commands, which need only their argument count checked.
+    """Return the Redis commands that may take the fast path, where only their arity is checked.
 
-    It maps each name to (is a write, minimum arguments, maximum arguments).  It omits commands that
-    need a higher feature level than `level`.  If memory is full (`tight`), it also omits scripts
-    and commands that need memory.
+    The result maps each name to (is a write, minimum arguments, maximum arguments).  It omits
+    commands that the cluster's feature `level` does not allow yet.  `tight` means that memory is
+    full: scripts and commands that need more memory are then omitted too.
     """
     return {
         name: (command.writes, abs(command.arity), command.arity if command.arity >= 0 else 1 << 30)

@@ -63,11 +63,11 @@ class CommandBatch:
                 return
 
     def _answer(self, connection: ClientState, args: list[bytes]) -> tuple[Action] | None:
-        """Check one command and return its action in a 1-tuple, or None to defer it.
+        """Check one Redis command, and decide whether to reject it, answer it here, or submit it.
 
-        A deferred command waits for the next batch.  The checks run in order, and the first that
-        applies decides.  For speed they are inlined, each behind a cheap condition, so that an
-        ordinary command causes no extra function calls.
+        Return that action in a 1-tuple, or None if the command must wait for the next batch.  The
+        first check that applies decides.  The checks are inlined for speed, so that an ordinary
+        command causes no extra function calls.
         """
         server = connection.server
 
@@ -185,9 +185,10 @@ def _timeout_ms(command: Command, args: Sequence[bytes]) -> int | None:
 def for_log(connection: ClientState, command: Command, args: Sequence[bytes]) -> list[bytes]:
     """Return the command in the form in which it is written to the replicated log.
 
-    It is prefixed with the client's database number.  A script of a user with ACL restrictions is
-    also prefixed with the user's name.  A script that may write while memory is full gets the
-    prefix TIGHT, which passes that condition to the state machine.
+    The command is prefixed with the client's database number.  A Lua script can get two more
+    prefixes.  If its user has ACL restrictions, it gets the user's name.  If it may write and this
+    member's memory is full, it gets the word TIGHT, which tells the state machine that memory is
+    full.
     """
     addressed = with_database(connection.database, args)
     if command.group != "scripting":

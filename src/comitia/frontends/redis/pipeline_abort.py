@@ -43,8 +43,8 @@ _RESEND_US = struct.Struct("8xI")  # tcpi_rto of Linux's tcp_info: the retransmi
 def silence_s(transport: asyncio.Transport) -> float:
     """Return how long a client must be silent before its pipeline is assumed to have ended.
 
-    The result is in seconds, and a little longer than TCP's retransmission timeout.  That covers a
-    lost packet, and also the pause of one round trip between two bursts of a distant client.
+    The result is in seconds, and a little longer than TCP's retransmission timeout.  So neither a
+    lost packet nor a pause of one network round trip is mistaken for the end of the pipeline.
     """
     connection = transport.get_extra_info("socket")
     if sys.platform != "linux" or connection is None or connection.family == socket.AF_UNIX:

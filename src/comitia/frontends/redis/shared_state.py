@@ -31,7 +31,10 @@ from comitia.system.operator_statistics import Reporter, Summary
 
 
 class ServerState(Listener[ClientState]):
-    """The backend, clients and subsystems of a listener; `RedisListener` adds the commands."""
+    """The state that all connections of a Redis listener share, such as the backend and clients.
+
+    The subclass `RedisListener` adds the command table.
+    """
 
     table: CommandTable
     """Every command that clients may send."""
@@ -116,7 +119,10 @@ class ServerState(Listener[ClientState]):
         return ReplicationView(self._cluster, here)
 
     def refuse_more(self, tight: bool) -> None:
-        """Begin (if `tight`) or stop rejecting the commands that need memory with an OOM error."""
+        """Record whether memory is full (`tight`).
+
+        While it is full, commands that need more memory are rejected with an OOM error.
+        """
         if tight != self.out_of_memory:
             self.out_of_memory = tight
             self.plain = plain_commands(self.level, tight)
@@ -125,8 +131,8 @@ class ServerState(Listener[ClientState]):
     def allows(self, level: int) -> bool:
         """Return whether all members support the feature `level`.
 
-        While this member is loading, the answer is True: it cannot tell, and executes nothing
-        anyway.
+        While this member is still loading its data, it does not know the answer and returns True.
+        That is harmless, because it executes no commands until it has loaded.
         """
         backend = self._restored
         if level > self.level < backend.level:

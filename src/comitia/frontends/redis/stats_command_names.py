@@ -14,7 +14,11 @@ _DATABASES = frozenset(b"%d" % number for number in range(1, 16))
 
 
 class RedisCommandNaming(CommandNaming):
-    """Strips the prefixes of logged commands: a database number, and a script's permissions."""
+    """Recovers the client's original command from a log entry, to name it in the statistics.
+
+    It strips the prefixes added for the log, such as the database number and the user that a script
+    runs as.
+    """
 
     prefixes = _DATABASES | {b"AS", b"TIGHT"}
     bundle = b"EXEC"

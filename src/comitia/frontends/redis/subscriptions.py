@@ -265,7 +265,7 @@ class Subscriptions:
         return msgspec.msgpack.encode(self._counts(_decode(question)))
 
     def count(self, question: SubscriberQuery) -> Counter[bytes]:
-        """Return the number of subscribers at this member for each name that `question` selects."""
+        """Count this member's subscribers for each channel or pattern selected by `question`."""
         return Counter(self._counts(question))
 
     def count_all(self, question: SubscriberQuery, done: Callable[[Counter[bytes]], None]) -> None:

@@ -99,7 +99,7 @@ class Transaction:
         self.watching, self._watched = True, size
 
     def watched(self, reply: Reply) -> Reply:
-        """Inspect and return the `reply` to a WATCH; if it is an error, the next EXEC will fail."""
+        """Return the `reply` to a WATCH unchanged; if it is an error, make the next EXEC fail."""
         self.watch_failed = self.watch_failed or isinstance(reply, Failure)
         return reply
 

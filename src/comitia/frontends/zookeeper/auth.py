@@ -56,7 +56,10 @@ class ClientAuthenticator:
         return self._guard.right(SERVICE, user.decode("utf-8", "replace"))
 
     def is_operator(self, client: ClientSession) -> bool:
-        """Return whether `client` is an operator; in a cluster without a password, all are."""
+        """Return whether `client` has logged in as a user with operator (administrator) rights.
+
+        In a cluster without a password, every client has these rights.
+        """
         users = [name for scheme, name in client.identities if scheme in (LOGIN, SASL)]
         return not self._guard.protected or AccessLevel.OPERATOR in map(self._right, users)
 
@@ -78,8 +81,8 @@ class ClientAuthenticator:
     def upgraded(self) -> None:
         """Recompute each client's ACL credentials after the cluster has been upgraded.
 
-        Until then they leave out the identities of logged-in users, which older members do not
-        know.
+        Before the upgrade, the credentials omit which user a client has logged in as, because
+        members with an older version do not understand such identities.
         """
         self._old.clear()
         for client in self._clients.values():
@@ -98,8 +101,9 @@ class ClientAuthenticator:
     def digest(self, client: ClientSession, secret: bytes) -> None:
         """Handle an auth request of the `digest` scheme, whose `secret` is `user:password`.
 
-        If these are the name and password of a user that may use ZooKeeper, the client is logged
-        in.  Otherwise it only gains the digest as an identity for ACLs.
+        If the secret matches a Comitia user who may use ZooKeeper, the client is logged in as that
+        user.  Otherwise the client is not logged in, but ACLs can match the hash of the secret, as
+        in ZooKeeper.
         """
         name, _, password = secret.partition(b":")
         user = DEFAULT if name == b"super" else name

@@ -275,7 +275,10 @@ class ZooKeeperConnection(ClientSession):
             self._send_and_close(frame)
 
     def _check(self) -> None:
-        """Disconnect a new client if there is no leader, or if its handshake has timed out."""
+        """Periodically check a client that is still connecting, and disconnect it if it is stuck.
+
+        It is stuck if it waits for a cluster that has no leader, or if its handshake has timed out.
+        """
         if self.session and self.admitted:
             self._timer = None
         elif self._awaited and not self.server.backend.facts()["leader"]:
@@ -286,9 +289,9 @@ class ZooKeeperConnection(ClientSession):
             self._timer = asyncio.get_running_loop().call_later(LEADERLESS_S, self._check)
 
     def renewed(self, asked_s: float) -> None:
-        """Handle a committed renewal of this session, which was requested at time `asked_s`.
+        """Note that the cluster has confirmed the session renewal requested at time `asked_s`.
 
-        The session is now known to last longer, so output that was held back is sent.
+        Output is held back while the session may have expired.  Any such output is sent now.
         """
         self._renewed_s, self._renew_s = asked_s, asked_s + renew_after_s(self.timeout_s)
         self._may_send_until_s = max(
@@ -392,7 +395,8 @@ class ZooKeeperConnection(ClientSession):
     def _answered(self, replies: Sequence[Reply] | FailedOutcomes) -> bool:
         """Count one backend call as completed; return whether the connection is still open.
 
-        If the call failed, close the connection: ZooKeeper's protocol cannot report that otherwise.
+        If the cluster gave no result for the call, close the connection.  That is the only way in
+        which ZooKeeper's protocol can report such a failure.
         """
         self._awaited -= 1
         if type(replies) is FailedOutcomes:
@@ -430,14 +434,16 @@ class ZooKeeperConnection(ClientSession):
     def _may_wait_for_election(self) -> bool:
         """Return whether a failed read may wait for a new leader and then be retried.
 
-        It may until a fixed fraction of the session's timeout has passed since it arrived.
+        That is allowed until `TIMEOUT_FRACTION` of the session timeout has passed since the read
+        arrived.
         """
         return not self.closing and monotonic() < self._asked_s + self.timeout_s * TIMEOUT_FRACTION
 
     def _submit(self) -> None:
         """Send the client's queued writes to the log together, without waiting for replies.
 
-        Each write has its own callback, so the reads queued between them can be answered in order.
+        Each write gets a reply callback of its own.  A read that is queued between two writes is
+        answered in the callback of the first, which keeps the replies in order.
         """
         reads = 0
         prompt = len(self._requests) > 1 or self in self.server.watches.held
@@ -456,10 +462,10 @@ class ZooKeeperConnection(ClientSession):
                 return
 
     def _next_sender(self, prompt: bool) -> bytes:
-        """Return the header (session and serial number) for this client's next write to the log.
+        """Count one more write of this client as in flight, and return its log entry's header.
 
-        The write counts as in flight from now on.  `prompt` asks the state machine to deliver its
-        reply before it executes the following write.
+        The header has the client's session ID and the write's serial number.  With `prompt`, it
+        also asks the state machine to deliver this write's reply before executing the next write.
         """
         sender = SENDER.pack(self.session, self._attachment, self._serial, False, prompt)
         self._serial += 1
@@ -478,8 +484,8 @@ class ZooKeeperConnection(ClientSession):
     def _written(self, replies: Sequence[Reply] | FailedOutcomes) -> None:
         """Send the reply to a write, and answer the reads that are queued right behind it.
 
-        If the write had the `prompt` flag (see the module's docstring), the state machine has
-        executed nothing after it yet, so these reads see the tree as the write left it.
+        Pipelined writes ask the state machine to deliver each reply before it executes the next
+        write.  So these reads see the tree exactly as this write has left it.
         """
         if not self._answered(replies):
             return

@@ -64,7 +64,10 @@ _UNITS = {b"": 1, b"b": 1} | {
 
 
 class LocalSetting(NamedTuple):
-    """A numeric CONFIG parameter that is not replicated or persisted: its accessors and range."""
+    """A numeric CONFIG parameter of one member: its getter, its setter and its valid range.
+
+    Its value is neither replicated nor persisted.
+    """
 
     get: Callable[[ServerState], int | None]
     set: Callable[[ServerState, int], None]

@@ -77,10 +77,11 @@ def restore_in_parts(backend: Backend, database: int, args: Sequence[bytes]) -> 
 
 
 def _final_reply(reply: Reply, past: bool) -> Reply:
-    """Return the client's reply to a multipart RESTORE, given the `reply` to its last step.
+    """Return the client's reply to a RESTORE whose value was written in several log entries.
 
-    That step is the transaction that renames the temporary key.  `past` is true if the key's expiry
-    time had already passed.
+    The value is built under a temporary key, which a final transaction renames.  `reply` is the
+    result of that transaction.  `past` means that the requested expiry time had already passed; a
+    failed rename then counts as success.
     """
     failure = failure_in(reply)
     if failure is not None:  # a key whose deadline is `past` expires before it is renamed

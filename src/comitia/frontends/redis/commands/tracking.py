@@ -66,7 +66,10 @@ def _options(connection: ClientState, args: Args) -> TrackingOptions:
 
 
 def _check_no_overlap(known: Sequence[bytes], prefixes: Sequence[bytes]) -> None:
-    """Raise an error if any of `prefixes` overlaps another, or one of the `known` ones."""
+    """Raise CommandError if a new tracking prefix overlaps another new one or a `known` one.
+
+    Two prefixes overlap if one begins with the other.
+    """
     text = (
         "ERR Prefix '{}' overlaps with {} prefix '{}'. "
         "Prefixes for a single client must not overlap."
