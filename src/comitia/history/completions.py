@@ -1,10 +1,12 @@
 """Normalizes the outputs in a history, and tells real outputs from copies of the argument.
 
-Jepsen writes every `ok` with the argument of its call, unless there is a result: `add 5` is
-completed by `add 5`.  That is an *echo*, which shows only that the operation took place.  But a
-client that records its server's replies writes the same line for a counter that has reached 5.  So
-the decision is made per function, from all its outputs: they are echoes if each one repeats its
-argument, and if either the file has Jepsen's format or one of them is not a valid output.
+If an operation has no result, Jepsen repeats its argument in the `ok` event: the call `add 5`
+completes as `add 5`.  Such an output, an *echo*, shows only that the operation took place.  But the
+same line could also mean that the server replied with a counter value of 5.
+
+So each function is judged by all its outputs.  They can be echoes only if every one equals its
+argument.  They are then treated as echoes if the file has Jepsen's format, or if one of them would
+be invalid as a real result.
 """
 
 from __future__ import annotations
@@ -121,9 +123,11 @@ def normalize_history(
 ) -> tuple[Operation, ...]:
     """Return the operations with their recorded outputs converted to the form `model` expects.
 
-    Raises HistoryError for a function that the model lacks, or an invalid output.  A user-defined
-    model gets all outputs as recorded.  Pass `whole=False` for a part of a history: values are then
-    always compared strictly (True differs from 1), since the rest may mix such types.
+    Raises HistoryError for a function that the model lacks, or an invalid output.  Outputs for a
+    user-defined model are not converted.
+
+    Normally True is distinguished from 1 only if the history contains both booleans and numbers.
+    Pass `whole=False` if `operations` are only part of a history, to always distinguish them.
     """
     history = tuple(operations)
     table = _OUTPUT_PARSERS.get(type(model))
@@ -183,7 +187,10 @@ def echoing_functions(operations: Sequence[Operation]) -> set[str]:
 def without_echoes(
     operations: Iterable[Operation], functions: Collection[str]
 ) -> tuple[Operation, ...]:
-    """Return the operations, with None for outputs of `functions` that repeat the argument."""
+    """Return the operations, with each output that equals its argument replaced by None.
+
+    Only operations whose function is in `functions` are changed.
+    """
     return tuple(
         [
             replace(o, output=None) if o.f in functions and o.output == o.value else o
@@ -195,8 +202,9 @@ def without_echoes(
 def resolve_jepsen_echoes(operations: Iterable[Operation]) -> list[Operation]:
     """Return the operations without the outputs that Jepsen merely copied from the arguments.
 
-    Jepsen repeats a call's argument in its `ok` event.  If a write was called without a value, the
-    value in its `ok` becomes the argument: the client may have chosen it at random.
+    Jepsen repeats a call's argument in its `ok` event.  One case is special: if a write was called
+    without an argument, the value in its `ok` event is taken as the argument, since the client may
+    have chosen the value only after the call.
     """
     named = [
         replace(o, value=o.output) if o.f in _PUT_IN and o.value is None and _has_output(o) else o
@@ -208,9 +216,10 @@ def resolve_jepsen_echoes(operations: Iterable[Operation]) -> list[Operation]:
 def ambiguous_function(operations: Sequence[Operation], model: Model) -> str | None:
     """Return a function whose outputs may be real results or mere copies of its arguments.
 
-    Returns None if no function is ambiguous.  Two sums, tokens or booleans that each equal their
-    argument are unlikely to be chance.  But a server that loses data can produce them, so the
-    checker must not assume that they are copies (echoes).
+    Return None if no function is ambiguous.  A function is ambiguous if it has at least two
+    outputs, each of which equals its argument and is also a valid result (a sum, token or
+    boolean).  These are probably copies, but a server that loses data could really have returned
+    them, so the checker must not guess.
     """
     table = _OUTPUT_PARSERS.get(type(model), {})
     for f in sorted(echoing_functions(operations)):
@@ -226,11 +235,11 @@ def ambiguous_function(operations: Sequence[Operation], model: Model) -> str | N
 def resolve_echoes(
     operations: list[Operation], model: Model, echoes: bool, told: bool | None
 ) -> list[Operation]:
-    """Return the operations without the outputs that only repeat their argument (echoes).
+    """Return the operations, with each output removed that is only a copy of the argument.
 
-    `echoes` says that the file has Jepsen's format, which writes such outputs.  `told` is the
-    user's `--echo` or `--no-echo`, which takes precedence.  Raises HistoryError if it is unclear
-    whether the outputs are echoes or real results.
+    Jepsen writes such copies (echoes), so they are removed if `echoes` says that the file has
+    Jepsen's format.  `told` overrides that if the user has passed `--echo` or `--no-echo`.  Raises
+    HistoryError if it is unclear whether the outputs are copies or real results.
     """
     if echoes if told is None else told:
         return resolve_jepsen_echoes(operations)
@@ -243,10 +252,11 @@ def resolve_echoes(
 
 
 def kind_of(operation: Operation, model: Model) -> tuple[object, ...]:
-    """Return a key that groups the operations whose outputs are parsed alike.
+    """Return a grouping key that is equal for operations whose outputs are parsed in the same way.
 
-    It consists of the function and facts such as whether the output equals the argument.  A sample
-    with two operations per key is normalized in the same way as the whole history.
+    The key consists of the operation's function, and facts such as whether its output equals its
+    argument.  It serves to sample a history: two operations from each group are enough to decide
+    how the outputs of the whole history are parsed.
     """
     f, value, output = operation.f, operation.value, operation.output
     if not _has_output(operation):

@@ -1,6 +1,7 @@
-"""Numbers all calls and returns of a history in order; the engines compare these *ranks*.
+"""Numbers all calls and returns of a history in time order; these numbers are called *ranks*.
 
-If a call and a return have the same number, the call comes first: such operations overlap.
+If a call and a return have the same timestamp, the call is numbered first, so that the two
+operations count as concurrent.
 """
 
 from __future__ import annotations

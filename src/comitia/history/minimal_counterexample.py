@@ -1,10 +1,10 @@
 """Shrinks a history that is not linearizable to a minimal set of contradicting operations.
 
 To *relax* an operation is to forget that it returned: it may have taken effect at any time after
-its call, or never, with any output; one that only observes is left out.  Relaxing makes a history
-easier to explain, never harder.  So there are minimal sets of operations that no order explains
-though all others are relaxed, and Junker's QuickXplain (2004) finds one with few checks.
-Operations that are not relaxed are called *hard*.
+its call, or never, with any output.  A relaxed read is simply left out.  Relaxing can only make a
+history easier to linearize.  The goal is to relax as many operations as possible while the history
+stays non-linearizable.  Junker's QuickXplain (2004) does that with few checks.  Operations that are
+not relaxed are called *hard*.
 """
 
 from __future__ import annotations
@@ -112,9 +112,10 @@ def minimize_contradiction(
 def contradicts(
     moves: RegisterHistory, stuck: DeadEnd, events: int, expired: Expired = never
 ) -> bool:
-    """Return whether the operations just before a failed search's end are not linearizable.
+    """Return whether a short excerpt of the history `moves` is provably not linearizable.
 
-    `stuck` is where the search failed.  Only the last `events` calls and returns before it count.
+    The excerpt consists of the `events` calls and returns that precede `stuck`, the point at which
+    a search for a linearization has failed.
     """
     window = Window(moves, stuck, events, expired)
     return window.broken(window.items)
@@ -131,9 +132,10 @@ class Window:
     def __init__(
         self, moves: RegisterHistory, stuck: DeadEnd, events: int, expired: Expired = never
     ) -> None:
-        """Cut out the window of `events` calls and returns that leads up to `stuck`.
+        """Select the excerpt of a register's history that precedes a failure of the search.
 
-        `stuck` is the point at which the search for a linearization of `moves` failed.
+        `stuck` is the point at which the search for a linearization of the history `moves` failed.
+        The excerpt begins `events` calls and returns before that point.
         """
         self.events, self._expired = events, expired
         self._moves = moves
@@ -203,11 +205,12 @@ def _add_relaxed(less: RegisterHistory, moves: RegisterHistory, which: Iterable[
 
 
 def _that_matter(moves: RegisterHistory, hard: Sequence[int], others: Iterable[int]) -> list[int]:
-    """Return the writes and compare-and-sets in `others` that could help to linearize `hard`.
+    """Return the optional writes and compare-and-sets that could help to linearize `hard`.
 
-    Both hold indexes into `moves`; the `others` are optional operations.  One of them can help only
-    if it leads to a value that an operation in `hard` must observe.  Of identical ones, only the
-    oldest `len(hard)` are kept, since each operation in `hard` needs at most one.
+    `hard` has the operations that must be linearized, and `others` the optional ones; both are
+    indexes into the history `moves`.  An optional operation can help only if it leads to a value
+    that an operation in `hard` observes.  Each operation in `hard` needs at most one of several
+    identical operations, so only the oldest `len(hard)` of these are kept.
     """
     matters = {moves.old[i] for i in hard if moves.kind[i] != WRITE}
     anything = any(moves.kind[i] == OTHER for i in hard)

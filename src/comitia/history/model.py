@@ -63,10 +63,10 @@ class Model:
 
 
 class Nondeterministic(Model):
-    """An object with several possible next states: define `starts` and `steps`, not `initial` and
-    `step`.
+    """The base class for models in which an operation can lead to several possible states.
 
-    For the engines its state is the set of all states that it may be in.
+    Define `starts` and `steps` instead of `initial` and `step`.  The checkers then track the set of
+    all states that the object may be in.
     """
 
     def starts(self, key: Any) -> Iterable[Any]:
@@ -86,7 +86,10 @@ class Nondeterministic(Model):
 
 
 class Machine(Model):
-    """A model of a deterministic object: define `apply`, which computes outputs, not `step`."""
+    """The base class for models of deterministic objects.
+
+    Define `apply`, which computes an operation's next state and output.  `step` is inherited.
+    """
 
     def apply(self, state: Any, input: tuple[str, Any]) -> tuple[Any, Any]:
         """Return the state after `input` (function, argument), and the correct output."""

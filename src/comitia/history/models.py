@@ -1,8 +1,8 @@
 """The built-in models (register, queue, set, lock and others), listed by name in `MODELS`.
 
-Functions have the names that histories use: `read` and `get` are one function, so are `write`,
-`put` and `set`, `enqueue` and `enq`, and so on.  An output of None is always correct, even for a
-function that could answer more (such as an `add` that does not say whether the member was new).
+The models accept the usual synonyms for an operation's function: `read` or `get`; `write`, `put` or
+`set`; `enqueue` or `enq`; and so on.  An update may omit its result: for example, an `add` to a set
+may return None instead of saying whether the member was new.
 """
 
 from __future__ import annotations
@@ -136,13 +136,16 @@ def _fits(output: Any, truth: bool) -> bool:
 
 
 class _Container(Model):
-    """Items go in one by one and come out in a fixed order; an empty container returns None."""
+    """The base class of the queue and stack models, which differ in the order of removal.
+
+    A removal from an empty container returns None.
+    """
 
     def initial(self, key: Any) -> Any:
         return ()
 
     def insert(self, state: tuple[Any, ...], value: Any) -> tuple[Any, ...]:
-        """Return the container's items with `value` added, in the order in which they leave."""
+        """Return the items of `state` plus `value`, in the order in which they will be removed."""
         raise NotImplementedError
 
     def step(self, state: Any, input: tuple[str, Any], output: Any) -> Any:
@@ -220,7 +223,7 @@ class PriorityQueue(_Container):
 class Counter(Model):
     """A counter with `read`, and `add` of an amount (default 1), which may return the new sum.
 
-    A missing counter reads as nothing, and counts as 0.
+    A read that returns None, as for a counter that does not exist yet, counts as 0.
     """
 
     name = "counter"
@@ -243,11 +246,14 @@ class Counter(Model):
 
 
 class Lock(Model):
-    """Mutual exclusion with fencing: acquire and release by an owner (the process, or `value`).
+    """The model of a lock with fencing tokens; its functions are `acquire` and `release`.
 
-    `acquire` answers with its fencing token, an integer greater than all earlier tokens; with True
-    or None if there are no tokens; with False if another owner holds the lock.  `release` answers
-    False if the caller does not hold it.  State: (owner, last token known).
+    The owner is the operation's `value` if it has one, and otherwise its process.  A successful
+    `acquire` returns a fencing token, an integer greater than all earlier tokens; a lock without
+    tokens returns True or None instead.  `acquire` returns False if another owner holds the lock,
+    and `release` returns False if the caller does not hold it.
+
+    The state is (owner, last known token).
     """
 
     name = "lock"

@@ -140,10 +140,10 @@ class Online:
         return found.contradiction
 
     def _after(self, found: _ObjectState, busy: Sequence[Operation]) -> set[State]:
-        """Return all states that one object can be in after its new operations `busy`.
+        """Return all states that one object can be in after the operations in `busy`.
 
-        `found` holds the object's possible states before them, and its operations of unknown
-        outcome.
+        `found` describes the object before these operations: its possible states, and the earlier
+        operations whose outcome is unknown.
         """
         search = Search([*found.lost, *busy], self._model, self._expired)
         bits = {operation: 1 << n for n, operation in enumerate(search.pending)}

@@ -151,7 +151,11 @@ class Recorder:
 
     @contextmanager
     def _called(self, process: Any, f: str, key: Any, value: Any) -> Iterator[OpenOperation]:
-        """Record one operation; concurrent calls of one caller get different process names."""
+        """Record one operation of `process`, as a context manager.
+
+        A process in a history has one call in flight at a time.  So if `process` is busy, the
+        operation is recorded under a name with a suffix, such as `#2`.
+        """
         names = itertools.chain((process,), (f"{process}#{n}" for n in itertools.count(2)))
         call = object()
         name = next(name for name in names if self._busy.setdefault(name, call) is call)

@@ -2,10 +2,10 @@
 
 Wing and Gong, "Testing and verifying concurrent objects" (1993); Lowe, "Testing for
 linearizability" (2017).  A configuration consists of the operations linearized so far and the
-resulting state.  These operations form a window: all those before the first one not linearized, and
-a bit mask of the linearized ones after it, an exact Python integer.  The window is as wide as
-operations overlap, so a configuration stays small however long the history, and at a quiescent
-moment it is a state alone: nothing before such a moment is searched twice from the same state.
+resulting state.  The set of linearized operations is stored as the index of the first operation
+that is missing, plus a bit mask for the operations after it.  The mask spans only concurrent
+operations, so it stays small however long the history is.  When no operation is in flight, the mask
+is empty, and all paths that reach the same state merge.
 
 Three rules prune the search without losing a linearization:
 
@@ -104,9 +104,10 @@ class Search:
     def ends(self, starts: Sequence[tuple[Any, int]]) -> set[tuple[Any, int]]:
         """Return every model state in which the history can end if it begins in one of `starts`.
 
-        Each state is paired with a bit mask that says which of the operations that never returned
-        have taken effect.  The search applies one of these only if a completed operation needs it,
-        so the others remain available to the caller.
+        Each state is paired with a bit mask of the unfinished operations (those that never
+        returned) that have taken effect.  The search lets an unfinished operation take effect only
+        if a completed one requires that.  The others may still take effect in a later part of the
+        history.
         """
         found: set[tuple[int, int]] = set()
         roots = [(0, 0, used, self._intern_state(state)) for state, used in starts]

@@ -24,11 +24,11 @@ def witnessed(
     *,
     expired: Expired = never,
 ) -> Verdict:
-    """Check linearizability, first trying the order in which the servers say they executed.
+    """Check linearizability, first trying the order of execution that the servers reported.
 
-    If that order fails, fall back to the full search of `check`.  `position` returns an operation's
-    log position, or None if it never returned and is not known to have taken effect.  A read at the
-    same position as a write goes after it.
+    If that order is not a linearization, fall back to a full search.  `position` returns an
+    operation's log position, or None if the operation never returned and is not known to have taken
+    effect.  A read is ordered after a write with the same position.
     """
     history = tuple(operations)
     parts = []

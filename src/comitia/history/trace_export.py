@@ -14,7 +14,8 @@ SHIVIZ_PARSER = r"(?<host>\S*) (?<clock>{.*})\n(?<event>.*)"
 def to_shiviz(events: Iterable[TraceEvent]) -> Iterator[str]:
     """Yield the lines of a ShiViz log: every event of a node with its vector clock.
 
-    The clocks follow from the order of events on each node, and from the send that each recv names.
+    The vector clocks are computed from the order of events on each node, and from the link between
+    each received message and the event that sent it.
     """
     clocks: dict[str, dict[str, int]] = {}
     at: dict[int, dict[str, int]] = {}
@@ -33,9 +34,10 @@ def to_shiviz(events: Iterable[TraceEvent]) -> Iterator[str]:
 
 
 def to_mermaid(header: Header, events: Sequence[TraceEvent]) -> Iterator[str]:
-    """Yield the lines of a Mermaid sequence diagram; a message that never arrived ends in a cross.
+    """Yield the lines of a Mermaid sequence diagram of the trace.
 
-    Mermaid draws an arrow at one moment: that of its arrival.
+    A Mermaid arrow cannot span time, so each message is drawn at the moment of its arrival.  A
+    message that never arrived is drawn as an arrow that ends in a cross.
     """
     received = {event.cause for event in events if event.kind == "recv"}
     yield "sequenceDiagram"

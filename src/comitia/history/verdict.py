@@ -51,7 +51,10 @@ class Contradiction:
 
     @property
     def reasons(self) -> list[str]:
-        """The explanation `why` as a list of shortened lines; excess lines become "and N more"."""
+        """The explanation of this contradiction, split into a few lines of limited width.
+
+        If there are too many reasons, the last line is "and N more".
+        """
         told = self.why.split("; ")
         more = [f"and {len(told) - _MAX_REASONS} more"] if len(told) > _MAX_REASONS else []
         return [cut(reason, _MAX_REASON_WIDTH) for reason in told[:_MAX_REASONS]] + more
@@ -187,9 +190,10 @@ def _when(found: Contradiction) -> str:
 
 
 def _unnamed(found: Contradiction) -> str:
-    """Format the operations of a contradiction that its explanation does not name, one per line.
+    """Format the operations of the contradiction `found`, one per line, for an error report.
 
-    Only the first few are listed.  Transactions are skipped, because the explanation shows them.
+    Operations that the contradiction's explanation already mentions are skipped, which includes all
+    transactions.  Only the first few of the others are listed.
     """
     unnamed = [o for o in found.operations if o.f != "txn"]
     if len(unnamed) <= _MAX_REASONS:

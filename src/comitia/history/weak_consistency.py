@@ -129,9 +129,10 @@ class _SequentialSearch:
     def _choices(
         self, at: tuple[int, ...], states: tuple[Any, ...]
     ) -> Iterator[tuple[Operation, tuple[tuple[int, ...], tuple[Any, ...]]]]:
-        """Yield each operation that can come next, earliest call first, with the resulting state.
+        """Yield (operation, new search state) for each operation that can come next in the order.
 
-        If a read can come next, only that read is yielded.
+        Operations that were called earlier come first.  If a read can come next, only that read is
+        yielded: it changes nothing, so there is no need to try alternatives.
         """
         found = []
         for p, program in enumerate(self._programs):
@@ -201,9 +202,10 @@ def _guarantee(key: Any, operations: list[Operation], guarantee: str, first: Any
 
 
 def _together(key: Any, operations: list[Operation], first: Any) -> Iterator[Part]:
-    """Check all session guarantees together on one key; yield a failed result if they conflict.
+    """Check that a single order of the writes to `key` satisfies all session guarantees at once.
 
-    Each guarantee may hold alone although no single order of the key's writes satisfies them all.
+    Yield a failed result if there is no such order.  That can happen even if each guarantee holds
+    separately, each with a different order.
     """
     graph, _ = _versions(key, operations, tuple(ASSUMED), first)
     found = _version_cycle(key, graph, "each guarantee alone, and not all of them at once")
@@ -308,10 +310,10 @@ class _SessionConstraints:
     def _join(
         self, before: list[tuple[int, int, Operation]], version: int, o: Operation
     ) -> tuple[int, int, Operation]:
-        """Add a helper node to the graph, ordered after the write `version` and all in `before`.
+        """Add a helper graph node that follows the write `version` and the writes in `before`.
 
-        One edge from this node then stands for an edge from each of them.  Return (version, node,
-        o).
+        A single edge from the helper node then replaces one edge from each of these writes.  Return
+        (version, helper node, o), which the caller can append to `before`.
         """
         node, self._fresh = self._fresh, self._fresh + 1
         self._graph.add(version, node, (o, None))
@@ -322,8 +324,8 @@ class _SessionConstraints:
     def _own(self, wrote: list[tuple[int, int, Operation]], version: int, read: Operation) -> None:
         """Add the edges for read-your-writes: `read` must not see a value older than `wrote`.
 
-        `wrote` lists the earlier writes of the same process, and `version` is the write that it
-        saw.
+        `wrote` lists the earlier writes of the reading process.  `version` is the write whose value
+        `read` returned.
         """
         at = next((i for i in range(len(wrote) - 1, -1, -1) if wrote[i][0] == version), None)
         if at is None:

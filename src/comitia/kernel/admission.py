@@ -103,9 +103,10 @@ class DiskIdentity(Record):
 
 
 def without_marks(identity: DiskIdentity) -> tuple[object, ...]:
-    """Return the fields of `identity` whose changes must be on disk before any message is sent.
+    """Return the fields of `identity` that a member must save before it sends further messages.
 
-    The recorded lengths of the peers' logs are left out, because they change with every write.
+    They exclude the recorded lengths of the peers' logs, which change too often to be saved each
+    time.
     """
     known = tuple((id, disk.id) for id, disk in identity.known)
     return identity.disk, identity.cluster, identity.settled, identity.founders, known
@@ -161,9 +162,11 @@ class Admission:
     def __init__(
         self, id: NodeId, name: str, identity: DiskIdentity, founders: Collection[NodeId] = ()
     ) -> None:
-        """`founders` are the configured initial members, if this node is one of them.
+        """Create the admission state of member `id`.
 
-        Otherwise leave `founders` empty; the node then joins the first cluster that it meets.
+        If it is one of the cluster's initial members, pass the ids of all of them as `founders`.
+        Otherwise leave `founders` empty, and the member joins the first cluster that it connects
+        to.
         """
         self.id, self.name, self.identity = id, name, identity
         self.mark = 0
@@ -293,18 +296,20 @@ class Admission:
             self._settle()
 
     def outdated(self, intro: Introduction) -> None:
-        """Remember that this member's disk is an outdated copy, as a peer's handshake has shown.
+        """Record that this member's disk is an outdated copy, as a peer's handshake has shown.
 
-        The fact is stored, because after `MAX_INCARNATIONS` restarts the peers could no longer
-        detect it.
+        The record must survive restarts.  Peers detect an outdated copy from a list of this
+        member's last `MAX_INCARNATIONS` starts, so after that many restarts they would miss it.
         """
         newer = dict(intro.known)[self.id]
         known = {**dict(self.identity.known), self.id: newer}
         self.identity = replace(self.identity, known=tuple(sorted(known.items(), key=_number)))
 
     def lacks(self, known: Disk) -> bool:
-        """Return whether this member has lost data, judging by `known`, a peer's record of its
-        disk: the record shows a different disk, or a later state of this one.
+        """Return whether a peer's record shows that this member has lost data.
+
+        `known` is what the peer remembers of this member's disk.  Data is lost if the peer
+        remembers a different disk, or a later state of the current disk.
         """
         return _contradiction(self.id, self.introduction(), {self.id: known}) is not None
 
@@ -319,8 +324,9 @@ class Admission:
     def _found(self) -> None:
         """Take the next step in bootstrapping the cluster, based on the peers' latest handshakes.
 
-        This member becomes ready once all initial members report the same set of disks.  It starts
-        once all are ready, or one of them has started.
+        Bootstrap has two phases.  This member declares itself ready once all initial members report
+        the same set of disk ids.  It starts running once all of them are ready, or one of them is
+        running already.
         """
         if not self._founders:
             return
@@ -391,10 +397,10 @@ def _number(item: tuple[NodeId, Disk]) -> NodeId:
 def _contradiction(
     id: NodeId, intro: Introduction, known: Mapping[NodeId, Disk]
 ) -> PeerRefusal | None:
-    """Return a refusal if member `id` has lost data, otherwise None.
+    """Return a reason to refuse member `id` if it has lost data, otherwise None.
 
-    It has if its handshake `intro` shows another disk, or an older copy of the disk, than the one
-    recorded for it in `known`.
+    `intro` is the member's handshake, and `known` records each member's disk.  Data is lost if the
+    handshake shows a different disk than the recorded one, or an older copy of that disk.
     """
     old = known.get(id)
     if old is None or (old.id != intro.disk.id and (intro.asks or old.id in intro.after)):

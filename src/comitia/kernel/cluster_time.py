@@ -113,11 +113,12 @@ class ClusterClock(Record):
         silent: Collection[NodeId] = (),
         alone: bool = False,
     ) -> bool:
-        """Return whether this member should initialize cluster time, if no leader does that.
+        """Return whether this member should initialize cluster time, if no leader does.
 
-        Once a majority of `voters` are connected, the one with the lowest id does it.  With
-        `alone`, members do not trust each other's time, so each does it for itself.  The `silent`
-        members count towards the majority, but run a version that does not report its clocks.
+        Once a majority of `voters` are connected, the connected voter with the lowest id does it.
+        If `alone` is set, members do not trust each other's time, so each initializes its own.
+        `silent` lists members of an older version that reports no clocks; they only count towards
+        the majority.
         """
         told = {self.id, *self._fresh(elapsed_ms)}.intersection(voters)
         met = told.union(silent).intersection(voters)
@@ -130,11 +131,12 @@ class ClusterClock(Record):
         voters: Collection[NodeId],
         seen_ms: int = 0,
     ) -> ClusterClock:
-        """Return a copy of this clock with cluster time initialized, for when no member knows it.
+        """Return a copy of this clock with cluster time initialized; used when no member knows it.
 
-        Only one member calls this (the leader, if any), and the others adopt its time.  The time
-        continues from the value saved before a restart.  Without one, it is the lower median of the
-        voters' wall clocks, ignoring those behind `seen_ms`, the latest timestamp in the log.
+        Only one member calls this (the leader, if any), and the others adopt its time.  If a time
+        was saved before a restart, the clock continues from there.  Otherwise it starts at the
+        lower median of the voters' wall clocks.  Clocks that are behind `seen_ms`, the latest
+        timestamp in the log, are ignored.
         """
         if self.known:
             return self
@@ -149,9 +151,10 @@ class ClusterClock(Record):
         return self.reached(elapsed_ms, max(begin_ms, seen_ms))
 
     def looked(self, elapsed_ms: int, wall_ms: int, voters: Collection[NodeId]) -> ClusterClock:
-        """Return the clock slewed towards the wall clocks of a majority of `voters`, if they agree.
+        """Return a copy of this clock that drifts gradually towards the voters' wall-clock time.
 
-        The host calls this every `REPORT_INTERVAL_MS`.
+        It drifts only if the wall clocks of a majority of `voters` agree.  The host calls this
+        every `REPORT_INTERVAL_MS`.
         """
         if not self.known:
             return self
@@ -177,9 +180,10 @@ class ClusterClock(Record):
 
 
 def agreement(values: Sequence[int], count: int) -> int | None:
-    """Return the clock reading on which `count` of the `values` agree, or None if they do not.
+    """Return a clock reading that `count` of the readings in `values` agree on, or None.
 
-    It is the median of the `count` closest values, which must be within `AGREE_MS` of each other.
+    Readings agree if they are within `AGREE_MS` of each other.  The result is the median of the
+    `count` readings that lie closest together.
     """
     ordered = sorted(values)
     groups = [ordered[start : start + count] for start in range(len(ordered) - count + 1)]

@@ -23,7 +23,10 @@ class Codec:
     """Encodes and decodes the messages of one protocol."""
 
     def __init__(self, protocol: str, version: int, messages: Iterable[type[Message]]) -> None:
-        """List all types of `messages`; increase `version` whenever their fields change meaning."""
+        """Create a codec for `protocol`; `messages` must list all of its message classes.
+
+        Increase `version` whenever a field of a message changes its meaning.
+        """
         self.protocol, self.version = protocol, version
         self.messages = tuple(messages)
         assert self.messages, f"{protocol} declares no messages"

@@ -23,7 +23,7 @@ class Broken(Exception):
 
 
 class Invariant:
-    """A safety property, with the history that it needs.  Override the hooks that concern it.
+    """The base class of safety properties, whose hooks observe a run; override those you need.
 
     A hook raises `Broken` if the property is violated; by default it does nothing.
 

@@ -27,10 +27,9 @@ class LaggingMembers:
         """The highest slot that any peer has committed; below it, this member lags itself."""
 
     def heard(self, peer: NodeId, committed: Slot, here: Slot, now_s: float, cut: Slot = 0) -> None:
-        """Update whether `peer` lags behind, given its report of its commit index `committed`.
+        """Record that `peer` has reported the commit index `committed`, and decide whether it lags.
 
-        `here` is this member's own commit index, and `cut` the slot up to which its log is
-        compacted.
+        `here` is this member's own commit index.  This member's log is compacted up to slot `cut`.
         """
         self.furthest = max(self.furthest, committed)
         if committed < cut:  # it lags, however well it kept up before it went away

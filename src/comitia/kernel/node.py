@@ -103,10 +103,11 @@ class Out:
         raise NotImplementedError
 
     def keep(self, slot: Slot) -> None:
-        """Ask the host to snapshot the state machine after `slot`, the last delivered slot.
+        """Ask the host to snapshot the state machine at `slot`, the last delivered slot.
 
-        Protocols whose members compare snapshots use this, so that all snapshots show the same
-        slot; their hosts take no other snapshots.  A host may ignore the call, as the default does.
+        This is for protocols in which members compare their snapshots, and so must all take them at
+        the same slots.  With such a protocol, the host takes snapshots only when asked.  A host may
+        ignore the call, as the default implementation does.
         """
 
     def set_timer(self, timer: Timer, after: tuple[int, int]) -> None:
@@ -138,17 +139,19 @@ class Out:
         raise NotImplementedError
 
     def execute_tentatively(self, slot: Slot, value: bytes, vote: bytes, needed: int) -> None:
-        """Let the host execute `value` before it is decided at `slot`, the next slot.
+        """Let the host execute `value` speculatively, before it is decided.
 
-        It will be decided there unless the leader is replaced first.  The host may send the client
-        the reply together with `vote`, and the client relies on the reply once `needed` members
-        have sent the same one.  No other client sees any effect before `deliver`.  A host may
-        ignore the call, as the default does.
+        The value will be decided at `slot`, the next log slot, unless the leader is replaced
+        first.  The host may send the result to the value's client, together with `vote`.  The
+        client accepts the result once `needed` members have sent the same one.  Other clients see
+        no effect until `deliver` is called.  A host may ignore this call, as the default
+        implementation does.
         """
 
     def roll_back(self) -> None:
-        """Make the host undo the values that it has executed tentatively and that were not
-        delivered.
+        """Ask the host to undo all speculative executions of values that are not decided yet.
+
+        These are the values passed to `execute_tentatively` but not yet to `deliver`.
         """
 
     def answer(self, request: Request, result: object) -> None:

@@ -18,7 +18,10 @@ def attributes_of(node: Node) -> dict[str, Any]:
 
 @cache
 def _defaults(kind: type) -> dict[str, Any]:
-    """Return the defaults that the class declares with a type, as in `voted_for: int = 0`."""
+    """Return the default values of the annotated attributes of the class `kind`, by name.
+
+    An example is `voted_for: int = 0` in the class body.
+    """
     return {
         name: getattr(kind, name)
         for owner in reversed(kind.__mro__)

@@ -45,7 +45,10 @@ MAX_OPTIONS = (1 << 32) - 1
 
 
 def describe_mutable(value: Any) -> str:
-    """Describe the mutable part of `value` and what to use instead; "" if it is immutable."""
+    """Return error text that names the mutable part of `value` and an immutable alternative.
+
+    Return "" if `value` is immutable.
+    """
     try:
         hash(value)
     except TypeError:
@@ -75,7 +78,10 @@ def describe_mutable(value: Any) -> str:
 
 
 def check_node(node: Node) -> None:
-    """Raise LawBroken if `node` violates the contract in `node.py` even before its first step."""
+    """Check a newly created `node`; raise LawBroken if it violates the contract for nodes.
+
+    For example, it must have an id, hold only immutable values, and use no clock or rng.
+    """
     cls: Any = type(node)
     kind = cls.__name__
     if not hasattr(node, "id"):
@@ -97,17 +103,17 @@ def check_node(node: Node) -> None:
 def check_attribute_types(node: Node) -> None:
     """Raise LawBroken if an attribute of `node` has a common mutable type.
 
-    A production host calls this after every turn.  If a step appended to a stable list, the host
-    would see no change and never write it to disk.
+    A production host calls this after every batch of input.  The host detects changes only when an
+    attribute is rebound, so an append to a durable list would never be written to disk.
     """
     if not IMMUTABLE_ALTERNATIVES.keys().isdisjoint(map(type, vars(node).values())):
         ImmutabilityCheck(node)
 
 
 def check_message(codec: Codec | None, message: Message) -> None:
-    """Raise LawBroken when `message` would not arrive on a network as it was sent.
+    """Raise LawBroken if `message` holds a mutable value, or changes when encoded and decoded.
 
-    Without a codec, which models may lack, only the values in the message are checked.
+    If `codec` is None, only the first check is made.
     """
     name = type(message).__name__
     for field in getattr(message, "__struct_fields__", ()):
@@ -135,8 +141,9 @@ def check_timer_range(after: Any) -> None:
 
 
 def check_options(options: Any) -> None:
-    """Raise LawBroken unless `options` is a non-empty sequence that every runtime can
-    choose from.
+    """Validate the argument of `Out.choose`, which picks one of `options` at random.
+
+    Raises LawBroken unless it is a sequence of 1 to `MAX_OPTIONS` items.
     """
     if not isinstance(options, Sequence):  # a set has another order in each process
         kind = type(options).__name__

@@ -102,8 +102,8 @@ class Log(Generic[T]):
     def shared_until(self, other: Log[T]) -> int:
         """Return the last position up to which both logs hold the same items.
 
-        If they share none, return the position before the later of their starts.  O(1) when one was
-        made from the other by appending.
+        If they have no item in common, return `max(self.first, other.first) - 1`.  This takes O(1)
+        if one log was made from the other by appending.
         """
         first, last = max(self.first, other.first), min(self.last, other.last)
         if self._backing is other._backing and self._offset == other._offset:

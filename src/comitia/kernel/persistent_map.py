@@ -48,10 +48,10 @@ class Table(Generic[K, V]):
         return self._items
 
     def _until(self, target: Table[K, V] | None) -> tuple[dict[K, V], Table[K, V] | None]:
-        """Walk from this version of the map to the newer version `target`, or else the newest.
+        """Collect the changes between this version of the map and the newer version `target`.
 
-        Return the old values (as of this version) of all keys that changed, and the version
-        reached.
+        Return (old values of the changed keys, last version visited).  That version is `target`,
+        unless `target` does not descend from this version; then it is the newest descendant.
         """
         undo: dict[K, V] = {}
         version = self
@@ -90,9 +90,9 @@ class Table(Generic[K, V]):
         return self._successor(key, was, _ABSENT)
 
     def difference(self, old: Table[K, V]) -> tuple[tuple[K, ...], tuple[tuple[K, V], ...]]:
-        """Return the keys that only `old` has, and the new or changed items, both in order of keys.
+        """Compare this map with `old`; return (removed keys, new or changed items), sorted by key.
 
-        O(changes) when this was made from `old` and is the newest version.
+        This takes O(changes) if this map is the newest version derived from `old`.
         """
         undo, end = old._until(self)
         if end is not self:  # a sibling, an older or an unrelated version: compare everything

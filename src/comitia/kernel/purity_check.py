@@ -30,8 +30,9 @@ LOADS = ("LOAD_ATTR", "LOAD_METHOD")
 
 @cache
 def find_impure_call(kind: type) -> str:
-    """Describe a call of an rng or a clock in the methods of `kind`, with advice; "" if there is
-    none.
+    """Look for a call of an rng or a clock in the methods of the node class `kind`.
+
+    Return an error message that names the call and an alternative, or "" if there is none.
     """
     for owner in kind.__mro__:
         for name, member in vars(owner).items():

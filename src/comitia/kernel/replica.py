@@ -30,13 +30,11 @@ MAX_READS: Final = 1024
 
 
 def choose_beat(options: Record, name: str, timeout_ms: int) -> None:
-    """Set the heartbeat interval `name` in `options` to its default, unless the operator has set
-    it.
+    """Set the heartbeat interval, the attribute `name` of `options`, to a default if it is unset.
 
-    Followers that hear nothing for `timeout_ms` elect another leader.  The default is a third of
-    that, and at most 100 ms; so two heartbeats may be lost, and a lease lasts from one heartbeat to
-    the next.  More frequent heartbeats would cost idle members more, and would not reveal a dead
-    leader sooner.
+    The default is a third of the election timeout `timeout_ms`, but at most 100 ms.  This tolerates
+    two lost heartbeats, and lets a leader's lease last until the next heartbeat.  More frequent
+    heartbeats would add load on idle members without detecting a dead leader sooner.
     """
     if not getattr(options, name):
         force_setattr(cast(Any, options), name, min(100, timeout_ms // 3))
@@ -73,26 +71,27 @@ class Replica(Sections):
         """
 
     def expected(self, src: NodeId, message: Message) -> bytes | None:
-        """Return the digest that the snapshot offered by `src` with `message` must have.
+        """Decide whether to download the snapshot that `src` offers with `message`.
 
-        b"" accepts any snapshot.  None means that the node does not need it, and the host does not
-        download it.  If members may be Byzantine, the node must verify the digest first, because a
-        snapshot takes up disk space.
+        Return the digest that the snapshot must have, b"" to accept any snapshot, or None to
+        decline the offer.  If members may be Byzantine, return only a verified digest, so that a
+        faulty member cannot fill this node's disk with snapshots.
         """
         return b""
 
     def describes(self, message: Message, slot: Slot) -> bool:
-        """Return whether `message` refers to the snapshot of `slot`; a Byzantine sender may attach
-        a message to the wrong snapshot.
+        """Return whether `message` refers to the snapshot of `slot`, with which it has arrived.
+
+        The check is needed because a Byzantine sender may attach a message to the wrong snapshot.
         """
         return True
 
     def may_wait(self, message: Message) -> bool:
-        """Return whether the host may delay `message` until the node has other input.
+        """Return whether the host may delay handling `message` until the node has other input.
 
-        An idle leader mostly receives answers to its heartbeats.  If it handles them together with
-        the next heartbeat, they cause no extra wake-up.  Return true only if a timer is due soon,
-        which bounds the delay.
+        This saves wake-ups: an idle leader can handle the replies to one heartbeat when it wakes up
+        to send the next.  Return True only if one of the node's timers is due soon, which bounds
+        the delay.
         """
         return False
 
@@ -130,8 +129,8 @@ class Replica(Sections):
     def answer_questions(self, until: int, slot: Slot, out: Out) -> None:
         """Answer the queued reads up to sequence number `until` with the read index `slot`.
 
-        A read index from the leader is valid for all earlier reads too, because the leader was
-        still leading after they began.
+        `slot` is the leader's answer for the read number `until`.  It is valid for the earlier
+        reads too, because they also began before the leader confirmed its leadership.
         """
         for read in self.take_questions(until):
             out.answer(read, slot)

@@ -26,8 +26,10 @@ _Index = Annotated[int, msgspec.Meta(ge=0)]
 
 
 def stable_names(kind: type[Node]) -> tuple[str, ...]:
-    """Return `kind.stable`.  Raises LawBroken if it is a string, as `("log")` without a
-    comma is.
+    """Return the names of the attributes that the node class `kind` declares as durable.
+
+    Raises LawBroken if `kind.stable` is a string instead of a tuple: a typical mistake is to write
+    `("log")` for `("log",)`.
     """
     names: object = kind.stable
     if isinstance(names, str):
@@ -36,7 +38,10 @@ def stable_names(kind: type[Node]) -> tuple[str, ...]:
 
 
 class StableCodec:
-    """Encodes and applies differences between the stable attributes of one class of node."""
+    """Encodes the changes to a node's durable attributes as bytes, and replays such changes.
+
+    Each instance serves one node class.
+    """
 
     def __init__(self, node_type: type[Node]) -> None:
         """Raises LawBroken when a stable attribute is not annotated with its type."""
@@ -60,9 +65,9 @@ class StableCodec:
         return values
 
     def difference(self, old: Values | None, new: Values) -> bytes:
-        """Return the bytes that turn `old` into `new`; empty when nothing changed.
+        """Encode the changes from the attribute values `old` to `new`; b"" if there are none.
 
-        `old` is None for an empty disk: then everything is written.
+        If nothing is stored yet, pass None for `old`, and all values are encoded.
         """
         if old is not None and all(map(is_, old, new)):
             return b""  # most turns change no stable attribute

@@ -1,7 +1,8 @@
 """Cluster time and the feature level: the replicated state that all state machines of a log share.
 
-The multiplexer owns it.  The first releases had only the Redis state machine, so these two numbers
-are stored in the head of that machine's snapshot, and the command `LEVEL` has no prefix.
+The multiplexer owns this state.  For compatibility with the first releases, which had only the
+Redis state machine, both numbers are stored at the start of that state machine's snapshot.  For the
+same reason, the command `LEVEL` is not prefixed with the name of a state machine.
 """
 
 from __future__ import annotations

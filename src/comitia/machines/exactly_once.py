@@ -91,10 +91,10 @@ _decode_sealed = msgspec.msgpack.Decoder(RawBatch).decode
 
 
 def with_timestamp(value: bytes, time_ms: int) -> bytes:
-    """Return the batch in `value` with the time `time_ms`; a value without a batch stays unchanged.
+    """Return the log entry `value` with the timestamp of its command batch set to `time_ms`.
 
-    The leader stamps the batches that other members send, so that only one clock at a time decides
-    which data have expired.
+    An entry that holds no batch is returned unchanged.  The leader applies this to the batches that
+    other members send it, so that only the leader's clock decides which data have expired.
     """
     batch = decode_raw_batch(value)
     return value if batch is None else encode_batch(replace(batch, time_ms=time_ms))
@@ -202,9 +202,9 @@ class SessionTable:
     def encode(self, batch: Batch) -> bytes:
         """Encode `batch`, which this member proposes, as a log entry.
 
-        The batch is cached, so that this member need not decode or validate the entry when it is
-        committed.  The batch must not contain an empty command: the other members, which do
-        validate it, would ignore the batch.
+        The batch is cached, so that this member need not decode the entry when it is committed.
+        The batch must not contain an empty command: the other members would reject it when
+        decoding, while this member would execute it from the cache.
         """
         assert type(batch.commands) is Packed or all(batch.commands), "an empty command"
         value = encode_batch(batch)
@@ -259,8 +259,8 @@ class SessionTable:
     def execute(self, batch: Batch, told: OnReplies | None = None) -> Sequence[Reply]:
         """Execute `batch`, and store and return its replies.
 
-        `judge` must have found it to be its member's next batch.  The callback `told` receives the
-        replies as they become ready.
+        Call `judge` first, to confirm that this is the next batch expected from the member that
+        sent it.  The callback `told` receives the replies as they become ready.
         """
         replies = self.machine.apply(batch.commands, batch.time_ms, batch.origin, told)
         assert len(replies) == len(batch.commands), (len(replies), len(batch.commands))
@@ -303,11 +303,17 @@ class SessionTable:
         return digest.digest()
 
     def snapshot(self) -> Iterator[bytes]:
-        """Return sessions and state machine in chunks, to be read while `apply` continues."""
+        """Return a snapshot of the sessions and the state machine, as an iterator of chunks.
+
+        `apply` may be called while the chunks are being read.
+        """
         return chain((self._head(),), self.machine.snapshot())
 
     def restore(self, chunks: Iterable[bytes]) -> None:
-        """Replace sessions and state machine.  Raises DecodeError if the chunks are invalid."""
+        """Restore the sessions and the state machine from the snapshot in `chunks`.
+
+        Raises DecodeError if the snapshot is invalid.
+        """
         rest = iter(chunks)
         try:
             head = msgspec.msgpack.decode(next(rest, b""), type=_Head)

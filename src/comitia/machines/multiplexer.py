@@ -99,10 +99,11 @@ class Multiplexer:
         return self._names.isdisjoint(names)
 
     def _runs(self, commands: Sequence[Command]) -> Sequence[tuple[bytes, Sequence[Command]]]:
-        """Group consecutive `commands` by state machine; return (name, commands without the name).
+        """Split `commands` into runs of consecutive commands for the same state machine.
 
-        The primary machine has the empty name.  At least one command must be for a secondary
-        machine.
+        Return (state machine's name, commands) for each run.  The name is stripped from the front
+        of each command, and is empty for the primary state machine.  At least one command must be
+        for a secondary state machine.
         """
         if type(commands) is Packed and len(commands.names()) == 1:
             return [(commands.last, commands.inner())]
@@ -229,7 +230,10 @@ class Multiplexer:
         )
 
     def restore(self, chunks: Iterable[bytes]) -> None:
-        """Replace all states.  Raises DecodeError for invalid chunks or an unknown machine."""
+        """Restore all state machines from the snapshot in `chunks`.
+
+        Raises DecodeError if the snapshot is invalid or includes an unknown state machine.
+        """
         parts = _SnapshotSections(chunks)
         self.primary.restore(parts.next())  # each reads its chunks to the end
         found = set()
@@ -260,8 +264,8 @@ class _SnapshotSections:
     def next(self) -> Iterator[bytes]:
         """Yield the snapshot chunks that belong to the current state machine.
 
-        Afterwards `name` is the name of the next state machine in the snapshot, or empty at its
-        end.
+        Afterwards `self.name` is the name of the next state machine in the snapshot, or empty if
+        there is none.
         """
         self.name = b""
         for chunk in self._chunks:

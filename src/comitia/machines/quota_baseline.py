@@ -1,8 +1,8 @@
 """Records how many bytes each service held when the cluster first got memory quotas.
 
 Default quotas take this baseline into account: see `comitia.service.quota`.  The only command is
-`HELD service bytes`.  Only the first such command for a service has an effect, so that no restart,
-new member or backup makes a default quota grow.
+`HELD service bytes`.  Only the first such command for a service has an effect.  So the baseline
+stays the same after a restart, on a new member, and after a restore from a backup.
 """
 
 from __future__ import annotations

@@ -1,11 +1,13 @@
 """Keeps `/zookeeper/config` up to date: clients such as Curator find the members there.
 
-The node changes through the log, so it is the same at all members and can be watched.  The leader
-updates it while there are sessions, even if it has no ZooKeeper port; a cluster without ZooKeeper
-clients writes nothing.  Each member also corrects it before its first session, so that no client
-finds it empty or, after a restore, listing the members of another cluster.
+This znode is updated through the replicated log, so it is the same at all members and can be
+watched.  The leader updates it while there are sessions, even if it has no ZooKeeper port; a
+cluster without ZooKeeper clients writes nothing.  Each member also corrects it before its first
+session, so that no client finds it empty or, after a restore, listing the members of another
+cluster.
 
-At the same moments a member upgrades the tree, once all members have feature level 3.
+The same checks also propose the upgrade of the znode tree to feature level 3, once all members
+support that level.
 """
 
 from __future__ import annotations

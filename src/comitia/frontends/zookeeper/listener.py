@@ -86,7 +86,7 @@ class ZooKeeperListener(Listener["ZooKeeperConnection"]):
     async def wait(self, listen: socket.socket) -> None:
         """Start recording the tree's changes while this member replays its log at startup.
 
-        Clients that reconnect later are sent the watch events that they missed from this record.
+        When a client reconnects later, the recorded changes tell which watch events it has missed.
         """
         self._follow()
 

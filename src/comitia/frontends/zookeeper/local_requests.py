@@ -1,7 +1,8 @@
-"""The requests that a member answers without the log, other than the reads of one path.
+"""Handlers for the ZooKeeper requests that a member answers without the replicated log.
 
-Each handler returns the body of its reply, or raises one of `records.FAULTS`.  For a long request
-it returns a generator instead, which runs in slices.
+Reads of a single path are handled elsewhere.  Each handler returns the body of its reply, or raises
+one of `records.FAULTS`.  For a long request it returns a generator instead, which pauses regularly
+so that other work can run.
 """
 
 from __future__ import annotations

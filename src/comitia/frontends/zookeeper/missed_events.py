@@ -4,10 +4,10 @@ A reconnecting client names its watches and the last zxid that it has seen in a 
 ZooKeeper, a node's Stat shows whether an ordinary watch has missed its event.  For persistent
 watches, and for a node that was created and deleted again, each member keeps the latest changes.
 
-The client's zxid does not show which events it has received since.  So a persistent watch gets only
-the changes that no member can have sent it: those after the earlier connection ended, if its member
-logged that, and otherwise those after the new connection took the session.  If this member no
-longer has all of them, the watch gets none, as in ZooKeeper.
+The client may have received events after that zxid, and must not get them twice.  So a persistent
+watch gets only the changes made after the client's previous connection ended.  If the log does not
+record that end, it gets the changes made after the session moved to the new connection.  If this
+member no longer has all of these changes, the watch gets none, as in ZooKeeper.
 """
 
 from __future__ import annotations

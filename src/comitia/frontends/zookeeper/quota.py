@@ -1,7 +1,8 @@
 """Enforces ZooKeeper's quota: while it is full, writes that grow the tree get QUOTAEXCEEDED.
 
-A client's writes are numbered, and its replies must keep their order.  So an empty multi goes
-through the log in place of a refused write, and its reply is replaced by the error.
+A refused write cannot simply be dropped, because each client's writes are numbered and must be
+answered in order.  So it is replaced in the log by an empty `multi` transaction, and the client
+gets the error instead of that transaction's reply.
 """
 
 from __future__ import annotations

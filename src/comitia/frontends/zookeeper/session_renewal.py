@@ -34,15 +34,19 @@ the member disconnects the client, which can still try another member.
 
 
 def renew_after_s(timeout_s: float) -> float:
-    """Return how long after a session's last renewal a client's message triggers a new one."""
+    """Return the minimum interval, in seconds, between two renewals of a session.
+
+    Once this interval has passed, the client's next message triggers a renewal.
+    """
     return spare_ms(round(1000 * timeout_s)) / 1000
 
 
 def may_send_for_s(timeout_s: float) -> float:
-    """Return for how many seconds a member may send to a client after a session renewal.
+    """Return for how many seconds after a session renewal a member may send to the client.
 
-    The time counts from when the renewal was requested.  Afterwards the member stays silent, so
-    that the client stops trusting its session before the cluster can expire it.
+    The time counts from when the renewal was requested.  Without a further renewal, the member then
+    stops sending.  The client thus times out, and stops relying on its session before the cluster
+    can expire the session.
     """
     return (timeout_s + renew_after_s(timeout_s)) / 3
 

@@ -45,8 +45,8 @@ class _QueueItem:
 def queue_order(found: ItemHistory) -> Order:
     """Return a linearization of a FIFO queue's history that is known to be correct.
 
-    It repeatedly picks an item that no remaining item must precede.  A dequeue that found the queue
-    empty counts as an item that is enqueued and dequeued at one moment.
+    The next item is always one that no remaining item has to precede.  A dequeue that found the
+    queue empty is treated as a dummy item, enqueued and dequeued at the same moment.
     """
     items = [
         _QueueItem(
@@ -87,8 +87,9 @@ def queue_order(found: ItemHistory) -> Order:
 def unordered_order(found: ItemHistory) -> Order:
     """Return a linearization of an unordered queue's history that is known to be correct.
 
-    Each insert is delayed past the dequeues that found the queue empty before the item's own
-    dequeue was called.
+    A dequeue that found the queue empty must not be linearized while an item is in it.  So if such
+    a dequeue takes effect before an item's own dequeue is called, the item's enqueue is linearized
+    after it.
     """
     points = empty_moments(found)
     cuts = sorted(at for at, *_ in points)
@@ -102,10 +103,11 @@ def unordered_order(found: ItemHistory) -> Order:
 
 
 def priority_order(found: ItemHistory) -> Order:
-    """Linearize a priority queue's history, from the greatest item down.
+    """Return a linearization of a priority queue's history that is known to be correct.
 
-    Each item's removal cuts the history in two.  A smaller item goes entirely before the cut if it
-    can have been removed by then, otherwise entirely after it.
+    The items are placed from the greatest to the smallest.  When an item is removed, no smaller
+    item may be in the queue.  So each smaller item is inserted and removed before that moment if
+    its timing allows, and otherwise after it.
     """
     moments: list[float] = []
     covered = IntervalUnion()

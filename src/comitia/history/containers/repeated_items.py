@@ -57,9 +57,10 @@ _NOBODY: Final = -1
 def linearize_queue(
     operations: Sequence[Operation], expired: Expired, tries: int = _TIMEOUT_CHECK_INTERVAL
 ) -> Order | None:
-    """Return a linearization of a queue's history, or None; may raise SearchTimeout.
+    """Return a linearization of a queue's history, or None if there is none.
 
-    After `tries` extra depth-first steps the search goes breadth first.
+    The search is depth first, and switches to breadth first after wasting about `tries` steps on
+    backtracking.  Raises SearchTimeout if time runs out.
     """
     return _PairSearch(operations, expired).order(tries)
 
@@ -86,7 +87,8 @@ class _PairSearch:
     def order(self, tries: int) -> Order | None:
         """Return a linearization of the queue's history, or None if there is none.
 
-        The search is depth first, and switches to breadth first after `tries` extra steps.
+        The search is depth first, and switches to breadth first after wasting about `tries` steps
+        on backtracking.
         """
         start = _State()
         if not self._due:
@@ -140,8 +142,9 @@ class _PairSearch:
     def _dominates(self, one: _State, other: _State) -> bool:
         """Return whether the search state `one` makes the state `other` redundant.
 
-        It does if it is no later in time, and its remaining operations have no earlier deadlines.
-        Both states must have linearized equally many operations of each kind.
+        That requires that `one` has not advanced further in time than `other`, and that the
+        operations left in `one` return no earlier than those left in `other`.  The caller must pass
+        states that have linearized equally many operations of each kind.
         """
         return (
             one.put <= other.put
@@ -151,10 +154,10 @@ class _PairSearch:
         )
 
     def _sooner(self, side: list[int], one: int, other: int) -> bool:
-        """Return whether the operations in `one` return no later than their equals in `other`.
+        """Return whether the operations in set `one` return no later than those in set `other`.
 
-        Both are bit masks over the list `side`.  Operations in both masks are ignored; the rest are
-        sorted and compared pairwise.
+        Both sets are bit masks over the list `side`.  Operations in both sets are ignored.  The
+        others are sorted by kind and return time, and compared pairwise.
         """
         return one == other or all(
             mine <= others
@@ -164,9 +167,10 @@ class _PairSearch:
         )
 
     def _returns(self, side: list[int], done: int) -> list[int]:
-        """Return the return times of the operations that bit mask `done` selects from `side`.
+        """Return the times at which some of the operations in the list `side` returned.
 
-        They are sorted by kind of operation first, and then by time.
+        The bit mask `done` selects the operations.  The times are grouped by kind of operation, and
+        sorted within each group.
         """
         found = []
         while done:
@@ -176,11 +180,11 @@ class _PairSearch:
         return [end for _, end in sorted(found)]
 
     def _open(self, side: list[int], done: int, before: int) -> tuple[list[int], int]:
-        """Return the operations that may be linearized next, and the deadline for the next one.
+        """Return the operations that may be linearized next, and the time by which one must be.
 
-        `side` lists either all enqueues or all dequeues.  The result holds indexes into it, and bit
-        mask `done` marks those already linearized.  An operation cannot be next if it was called
-        after the time `before`, or after another remaining operation had returned.
+        `side` lists either all enqueues or all dequeues, and the bit mask `done` marks those
+        already linearized.  The result has indexes into `side`.  It excludes operations that were
+        called after the time `before`, or after another remaining operation had returned.
         """
         found: list[int] = []
         at = (~done & (done + 1)).bit_length() - 1  # the first one left
@@ -259,7 +263,10 @@ class _PairSearch:
             yield after, i, o
 
     def _linearization(self, path: list[Step], last: _State) -> Order:
-        """Turn a path of the search into a linearization; items never removed are inserted last."""
+        """Build a linearization of the queue's history from the `path` of a successful search.
+
+        The enqueues of items that were never dequeued come last.
+        """
         points: list[tuple[int, int, int, int]] = []
         for place, (state, insert, removal) in enumerate(path):
             if insert != _NOBODY:

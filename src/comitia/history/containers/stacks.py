@@ -1,10 +1,10 @@
 """Checks stacks with unique items in O(n log n), by decrease and conquer (see `unique_items`).
 
-An item whose insert and removal overlap can go in and out at one moment: it is removed from the
-history at once.  Among items that are certainly inside without a gap, one must be at the bottom:
-its insert may precede every other insert there, and its removal follow every other removal.
-Removing it does not affect the others, but may leave gaps that divide them into groups.  A group in
-which no item can be at the bottom is a contradiction.
+If an item's push and pop overlap in time, both can take effect at the same moment, so the item is
+discarded at once.  The other items form groups, one for each period in which the stack is certainly
+not empty.  One item of a group must be at the bottom: it can have been pushed before all the
+others, and popped after them.  Discarding that item does not affect the others, but may split the
+group.  A group in which no item can be at the bottom is a contradiction.
 """
 
 from __future__ import annotations
@@ -73,8 +73,9 @@ class _BottomRemover:
     def stuck(self) -> tuple[Item, ...] | None:
         """Run the check; return None if the stack's history is linearizable.
 
-        Otherwise return items that were on the stack in one stretch of time, although none of them
-        can have been the bottom one.
+        Otherwise return the items of a period in which the stack was never empty.  One item must
+        have been at the bottom throughout that period, but the timing of the pushes and pops rules
+        out each of them.
         """
         items = self._items
         groups = [(0, len(items))]
@@ -106,7 +107,7 @@ class _BottomRemover:
         return None
 
     def _enter(self, limit: int) -> None:
-        """Make each item whose push was called before time `limit` a candidate for the bottom."""
+        """Mark each item whose push began before time `limit` as a possible bottom item."""
         while self._calls and self._items[self._calls[-1]].in_call < limit:
             i = self._calls.pop()
             self._candidates.set(i, self._items[i].out_end)

@@ -158,8 +158,9 @@ def check_container(
 ) -> Order | Contradiction | None:
     """Check the history of a queue, stack or priority queue whose items are all different.
 
-    `rule` finds violations, and `order` linearizes a history that has none.  Returns that
-    linearization, a contradiction, or None if the general search must decide.
+    Return a linearization or a contradiction; or None if the result is inconclusive, so that a
+    slower search is needed.  The function `rule` looks for a violation.  If it finds none, the
+    function `order` builds the linearization.
     """
     found = contents(operations, key)
     if found is None or isinstance(found, Contradiction):
@@ -179,12 +180,11 @@ def check_container(
 
 
 def queue(found: ItemHistory) -> tuple[Any, ...] | None:
-    """Return items and removals that violate first in, first out, or None.
+    """Check a FIFO queue's history; return the items and dequeues of a violation, or None.
 
-    First in, first out: item a goes before b when its insert returns before the insert of b is
-    called, or its removal before the removal of b.  Two items that each go before the other are a
-    violation.  It is enough to look for such pairs, because every longer cycle contains one: if
-    interval a precedes b and c precedes d, then a precedes d or c precedes b.
+    Item A must precede item B if A's enqueue returned before B's enqueue was called, or likewise
+    for their dequeues.  Two items that must each precede the other are a violation.  Longer cycles
+    need no search, because each contains such a pair: the operations form an interval order.
     """
     short = _assign_lost_removals(found) or _crossed(found)
     if short is not None:
@@ -205,8 +205,9 @@ def queue(found: ItemHistory) -> tuple[Any, ...] | None:
 def _crossed(found: ItemHistory) -> tuple[Item, ...] | None:
     """Return two items that one process dequeued in the reverse of their enqueue order, or None.
 
-    This needs its own check, because the dequeues of one `drain` overlap in time.  Dequeues that
-    never returned are ignored: they may have taken effect after later ones.
+    Comparing the times of the dequeues would miss this for a `drain`, which is modelled as several
+    dequeues that overlap in time.  Dequeues that never returned are ignored, since they may have
+    taken effect after later ones.
     """
     taken: dict[Any, list[Item]] = {}
     for item in found.items:
@@ -225,9 +226,10 @@ def _crossed(found: ItemHistory) -> tuple[Item, ...] | None:
 def _assign_lost_removals(found: ItemHistory) -> tuple[Item, ...] | None:
     """Match the dequeues that never returned with the items that they must have removed.
 
-    In a FIFO queue, an item with no known dequeue must be gone once a later item is dequeued.
-    Return None if all such items get a dequeue.  Otherwise return, as evidence of the violation,
-    these items and the later ones.
+    In a FIFO queue, an item must have been removed once an item behind it is dequeued.  If no
+    completed dequeue returned it, one that never returned must have taken it.  Return None if there
+    are enough such dequeues.  Otherwise return the evidence of the violation: the missing items,
+    and the dequeued items behind them.
     """
     if not found.lost:
         return None
@@ -252,9 +254,11 @@ def _assign_lost_removals(found: ItemHistory) -> tuple[Item, ...] | None:
 def unordered_queue(found: ItemHistory) -> tuple[Any, ...] | None:
     """Check an unordered queue's history; return None if it is correct.
 
-    Otherwise return a tuple of a dequeue that found the queue empty, followed by the items that
-    were in the queue then.  Dequeues that never returned are first matched with items that have no
-    dequeue, earliest with earliest, which leaves the queue empty as often as possible.
+    The only violation found here is a dequeue that reported an empty queue although it held items.
+    The result is a tuple of that dequeue followed by those items.
+
+    Before the check, each dequeue that never returned is assumed to have removed the oldest item
+    that nobody else dequeued.  That leaves the queue empty as often as possible.
     """
     staying = sorted((x for x in found.items if x.removal is None), key=lambda x: x.in_end)
     for item, (call, removal) in zip(staying, found.lost, strict=False):
@@ -277,9 +281,9 @@ def false_empty(found: ItemHistory) -> tuple[Any, ...] | None:
 
 
 def _cover(items: Sequence[Item], call: int, end: int) -> list[Item]:
-    """Return a few `items` that prove that the container was never empty in a time interval.
+    """Return a few `items` that prove that a queue or stack was never empty during an interval.
 
-    At every moment from `call` to `end`, at least one of them was in the container.
+    At every moment from time `call` to time `end`, it contained at least one of these items.
     """
     chosen: list[Item] = []
     at = call
@@ -295,9 +299,9 @@ def _cover(items: Sequence[Item], call: int, end: int) -> list[Item]:
 def priority_queue(found: ItemHistory) -> tuple[Any, ...] | None:
     """Check a priority queue's history; return None if it is correct.
 
-    Otherwise return the items and operations that show the violation.  Each item's removal needs a
-    moment at which no smaller item is certainly in the queue, and a removal that found the queue
-    empty needs a moment at which no item is.
+    Otherwise return the items and operations that show the violation.  It is a violation if an item
+    is removed while a smaller one is certainly in the queue, or if a removal finds the queue empty
+    while some item is certainly in it.
     """
     covered = IntervalUnion()
     smaller: list[Item] = []

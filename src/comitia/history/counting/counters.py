@@ -2,9 +2,10 @@
 
 Such a counter passes every sum once.  So an operation that observed a sum (a read, or an addition
 with an answer) took effect while the counter had that value, and these observers have a fixed
-order.  The remaining question is which of the other additions came before each observer.  All those
-that returned before any observer of this or a smaller sum was called belong there.  The difference
-comes from a choice among those called before any observer of this or a greater sum returned.
+order.  The remaining question is which of the other additions came before each observer.  An
+addition must be included in a sum if it returned before an observer of that sum, or of a smaller
+one, was called.  It may be included if it was called before every observer of that sum, or of a
+greater one, returned.  A *choice* is a set of these optional additions that completes the sum.
 
 The search follows all choices for one sum breadth first.  Two rules keep their number small:
 
@@ -70,7 +71,8 @@ def is_monotonic(operations: Sequence[Operation]) -> bool:
 class _Cut(NamedTuple):
     """A possible moment at which the counter had a value that a client observed.
 
-    Its two bounds say which additions must, and which cannot, be included in that value.
+    Additions that returned before the time `due` are included in that value.  Additions called
+    after the time `known` are not.
     """
 
     due: int
@@ -159,12 +161,14 @@ class CounterSearch:
         return [self._operations[i] for i in order]
 
     def _follow(self, first: int, last: int, width: int) -> tuple[list[dict[Choice, Choice]], bool]:
-        """Search for additions that explain the observed counter values `first` to `last - 1`.
+        """Search for the additions that explain each of a range of observed counter values.
 
-        Values are numbered in the order in which the counter passes them.  For each value, the
-        search keeps at most `width` choices (sets of additions).  Return a list with one map per
-        explained value, from each choice to its predecessor, and whether no choice was dropped for
-        `width`.
+        The range is `first` to `last - 1`, as indexes into the sorted observed values.  For each
+        value, the search keeps at most `width` candidate sets of additions.
+
+        Return (path, exhaustive).  The path has one dict per explained value, which maps each
+        candidate to the candidate that it extends.  `exhaustive` is False if candidates were
+        dropped to stay within `width`.
         """
         path: list[dict[Choice, Choice]] = []
         if not self.levels:
@@ -199,17 +203,18 @@ class CounterSearch:
         return path, all_followed
 
     def _certain(self, place: int) -> int:
-        """Return a time by which additions are certain to count in an observed counter value.
+        """Return a cutoff time for the additions in an observed counter value.
 
-        Every addition that returned before that time is included in the value with index `place`.
+        The value certainly includes every addition that returned before that time.  `place` is the
+        value's index among the sorted observed values.
         """
         return min(self._asked[place], self._known[place])
 
     def _best(self, found: Iterable[Choice]) -> list[Choice]:
-        """Return the sets of additions in `found` that are worth continuing, smallest first.
+        """Return the sets of additions in `found` that are not redundant, smallest first.
 
-        A set is dropped if another has the same amounts, and each of its additions returns no
-        later.
+        Set A makes set B redundant if both add the same amounts, and each addition in A returns no
+        later than its counterpart in B.
         """
         alike: dict[tuple[int, ...], list[tuple[tuple[int, ...], Choice]]] = {}
         for choice in found:
@@ -260,8 +265,8 @@ class CounterSearch:
     ) -> Iterator[list[int]]:
         """Solve a subset-sum problem: yield the sets of additions whose amounts total `left`.
 
-        `kinds` groups the additions as (amount, additions of that amount, how many are mandatory).
-        From each group, a set takes a prefix of the list.
+        `kinds` groups the additions by amount.  Each group is (amount, list of additions, minimum
+        number to take).  Additions are always taken from the front of a group's list.
         """
         fixed = sum(amount * due for amount, _, due in kinds)
         spare = [amount * (len(same) - due) for amount, same, due in kinds]
@@ -306,10 +311,11 @@ class CounterSearch:
             raise SearchTimeout(f"out of time after {self._steps} choices")
 
     def _begins(self, place: int, width: int) -> int | None:
-        """Find where a short proof can start that the observed counter value `place` is impossible.
+        """Find a short stretch of the history that proves an observed counter value impossible.
 
-        Return the index of an earlier observed value from which no additions lead to that value, or
-        None if a search limited to `width` candidates per value cannot prove this for any.
+        `place` is that value's index among the sorted observed values.  Return the index of an
+        earlier value from which no combination of additions can reach it.  Return None if none is
+        found with a search that keeps at most `width` candidates per value.
         """
         span = 1
         while span <= 2 * place + 1:
@@ -321,10 +327,10 @@ class CounterSearch:
         return None
 
     def cause(self, place: int) -> list[Operation]:
-        """Return a few operations that show why the observed counter value `place` is impossible.
+        """Return a few operations that show why a counter value that a client saw is impossible.
 
-        `place` indexes the sorted observed values.  Earlier additions that certainly took effect
-        are assumed, and not listed.
+        `place` is the value's index among the sorted observed values.  The result omits earlier
+        additions that certainly took effect.
         """
         first = self._begins(place, _INITIAL_WIDTH * _CANDIDATE_FACTOR) or 0
         first = bisect_left(self._asked, self._asked[first])  # observers called that late

@@ -143,10 +143,10 @@ class _GrowOnlyChecker:
             element.closes, element.closer = self._ends[i], i
 
     def _chain(self) -> Contradiction | None:
-        """Sort the reads by size, and position each element before the first read that shows it.
+        """Sort the set's reads by size, and order each `add` before the first read that shows it.
 
-        Return a contradiction if a read lacks an element of a smaller read, or shows an element
-        twice or one that was never added; otherwise None.
+        Return None on success.  Return a contradiction if a read lacks an element that a smaller
+        read shows, shows an element twice, or shows one that was never added.
         """
         sizes = {i: len(set(self._operations[i].output or ())) for i in self._reads}
         for i, size in sizes.items():
@@ -255,9 +255,10 @@ class _GrowOnlyChecker:
         ]
 
     def _lacks(self, read: int, element: _Element) -> str:
-        """Return the phrase that says that `read` misses `element`, for an error report.
+        """Return text for an error report, which says that the result of `read` lacks `element`.
 
-        It calls the read stale if a later read shows the element, and otherwise the element lost.
+        If a later read shows the element, the text reports a stale read.  Otherwise it reports a
+        lost element.
         """
         value, called = element.value, self._calls[read]
         if any(self._places[i] > element.place and self._calls[i] > called for i in self._reads):

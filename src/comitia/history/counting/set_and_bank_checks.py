@@ -1,7 +1,7 @@
 """Jepsen's `set-full` and `bank` checks, which count elements and totals and need no order.
 
-They are weaker than linearizability: a set may show an element late as long as it is not lost, and
-a bank may show an old state as long as no money is missing.
+They are weaker than linearizability: reads may be stale, as long as the set loses no element and
+the bank loses no money.
 """
 
 from __future__ import annotations
@@ -21,11 +21,12 @@ Tally = tuple[str, Contradiction | None]
 
 
 def elements(operations: Sequence[Operation], key: Any) -> Tally:
-    """Count a set's stable, stale, lost and never read elements; a lost one is a contradiction.
+    """Check a set's history for lost elements, as Jepsen's `set-full` does.
 
-    An element is known from the first return of its `add`, or of a read that shows it.  It is lost
-    when the last read called after that lacks it; stale when some read called after that lacks it,
-    and a later one shows it.
+    Count the elements that are stable, stale, lost and never read.  Only reads that begin after an
+    element is known to be in the set matter: after its `add` has returned, or a read has shown it.
+    The element is lost if the last such read lacks it, which is a contradiction.  It is stale if
+    one such read lacks it but a later one shows it.
     """
     adds: dict[Any, Operation] = {}
     for o in operations:  # an element added again is known from the first return

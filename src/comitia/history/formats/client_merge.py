@@ -1,10 +1,11 @@
 """Merges the histories of several clients by timestamp if they were concatenated in one file.
 
-Normally the order of the events in the file counts, since clocks can be wrong.  But a file may
-consist of parts that share no process, one of which begins before another ended.  These parts were
-recorded at the same time and written one after the other, so only the clock shows their order.  In
-other files, a time that goes back may come from a wrong clock, or from clients that wrote through a
-buffer; the verdict then has a note.
+Normally the order of the events in the file is trusted, since clocks can be wrong.  The exception
+is a file with several sections that have no process in common and overlap in time.  Such sections
+were recorded concurrently and then concatenated, so only the timestamps show the true order.
+
+In any other file, a timestamp that goes backwards may come from a wrong clock or from buffered
+writes.  The order is then kept, and the verdict gets a note.
 """
 
 from __future__ import annotations
@@ -69,7 +70,8 @@ def _times(events: Sequence[Event]) -> list[int]:
 def _in_parts(events: Sequence[Event], times: Sequence[int]) -> bool:
     """Return whether `events` look like several clients' histories, concatenated.
 
-    They do if the timestamps jump back at a point where no earlier process appears again.
+    The sign is a backward jump in the timestamps, such that no process has events both before and
+    after the jump.
     """
     last = {event.process: n for n, event in enumerate(events)}
     reach, latest = 0, times[0] if times else 0
@@ -82,9 +84,10 @@ def _in_parts(events: Sequence[Event], times: Sequence[int]) -> bool:
 
 
 def _order_ties(events: Sequence[Event], same: list[int]) -> list[int]:
-    """Return the indexes `same`, of events with equal timestamps, with the calls moved first.
+    """Reorder events with equal timestamps so that calls come before returns.
 
-    So such operations count as concurrent.  The events of one process keep their order.
+    `same` and the result are indexes into `events`.  In the new order, the operations count as
+    concurrent.  The events of any one process keep their order.
     """
     seen: set[Any] = set()
     calls: list[int] = []

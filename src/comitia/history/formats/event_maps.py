@@ -178,9 +178,10 @@ def _event(entry: Any, text: str, place: int, strange: dict[str, None]) -> Event
 
 
 def _is_missed(entry: dict[Any, Any], name: Any, kind: str) -> bool:
-    """Return whether an event has its data in the field `name`, by mistake, and not in `value`.
+    """Return whether the event `entry` has its data in the field `name` instead of `value`.
 
-    The result of a write does not count, because the checker does not need it.
+    Such data would be ignored by mistake.  The result of a write is exempt, because the checker
+    does not need it.
     """
     if "value" not in entry:
         return True

@@ -58,9 +58,10 @@ def recorded(text: str) -> ParsedHistory:
 
 
 def keyed(events: list[Event], are_independent: bool) -> list[Event]:
-    """Split Jepsen's [key value] pairs if `are_independent`, otherwise return `events` as is.
+    """Return `events`, with each `[key value]` pair split up if `are_independent` is set.
 
-    Raises HistoryError if the values look like such pairs although `are_independent` is false.
+    Jepsen's multi-key (`independent`) tests write such pairs as the events' values.  Raises
+    HistoryError if the values look like such pairs but `are_independent` is false.
     """
     if are_independent:
         return list(independent(events))

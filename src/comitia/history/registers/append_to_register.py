@@ -1,11 +1,9 @@
 """Reduces the history of an append-only log, or of a store with append, to that of a register.
 
-If every appended item is different, a read determines the appends that it shows: each is the
-one change from the value before it to the value with the item, which for a register is a
-compare-and-set.  An append that no read shows leaves a value that no client sees until a put
-replaces it, which for a register is a blind write of a unique value.  So a log, or a store
-with append, becomes a register whose written values are all different, which `zones` decides
-in O(n log n).
+If all appended items differ, a read shows exactly which appends built its value.  Each of these
+appends acts as a compare-and-set, from the old value to the old value plus the item.  An append
+that no read shows acts as a write of a unique value that nobody reads.  The result is a register
+whose written values are all different, which the module `zones` checks in O(n log n).
 """
 
 from __future__ import annotations
@@ -29,9 +27,10 @@ class _Unseen:
 
 
 def log(operations: Sequence[Operation], key: Any) -> RegisterHistory | Contradiction | None:
-    """Model a log as a register that holds its length; None if items are not all different.
+    """Translate the history of an append-only log into that of a register holding its length.
 
-    Returns a contradiction if the reads and appends plainly disagree.
+    Return a contradiction if the reads and appends obviously disagree.  Return None if the
+    translation does not apply, for example because an item is appended twice.
     """
     appends: dict[Any, Operation] = {}
     reads: list[Operation] = []
@@ -155,7 +154,7 @@ def store(
 
 
 class _Store:
-    """Splits each value read from a key into the put and the appends that produced it."""
+    """Determines, for each value read from a key, which put and which appends produced it."""
 
     def __init__(self, key: Any, initial: Any) -> None:
         self.key, self.initial = key, initial
@@ -172,7 +171,10 @@ class _Store:
         self.ambiguous = False
 
     def gather(self, operations: Sequence[Operation]) -> bool:
-        """Group the operations by function; return False for an unknown one or a repeated item."""
+        """Sort the operations on one key into gets, puts and appends; return whether that worked.
+
+        It fails if an operation has another function, or appends an empty or repeated item.
+        """
         for operation in operations:
             f, value = operation.f, operation.value
             if f in READS:
@@ -194,9 +196,10 @@ class _Store:
         return self.initial if get.output is None else get.output
 
     def resolve(self, get: Operation) -> Contradiction | None:
-        """Record which appends built the value that `get` returned, by stripping its suffixes.
+        """Find the appends that built the value read by `get`, and record their order.
 
-        Return a contradiction if the history's puts and appends cannot produce it, otherwise None.
+        The appended items are stripped from the end of the value, one by one.  Return a
+        contradiction if the history's puts and appends cannot produce the value, otherwise None.
         """
         value = self.shown(get)
         while value not in self.resolved:
@@ -228,9 +231,9 @@ class _Store:
 class PrefixPrunedStore(Store):
     """A `Store` model that shrinks the search by merging all values that no read can observe.
 
-    Concurrent appends have one result per order, but few results are a prefix of a value that was
-    read.  All others share one state until a put replaces them.  The general search uses this model
-    when the same item is appended twice.
+    Concurrent appends give a different value for each possible order.  Most of these values are not
+    a prefix of any value that was read, so the model treats them as a single state until the next
+    put.  This model is used for histories in which the same item is appended twice.
     """
 
     def __init__(self, operations: Sequence[Operation], initial: Any) -> None:
@@ -258,7 +261,7 @@ class PrefixPrunedStore(Store):
 
 
 class _Forgotten:
-    """The placeholder state for all values of a key that no read in the history can observe."""
+    """A single model state that stands for all values of a key that no read can observe."""
 
 
 _FORGOTTEN = _Forgotten()

@@ -1,10 +1,9 @@
-"""A beam search for long register histories: a `Sweep` that keeps only its best candidates.
+"""A beam search for linearizations of long register histories.
 
-The candidates, called configurations, are partial linearizations.  A positive answer stays sound
-although some are left out, since a configuration that survives to the end is a linearization.  If
-none survives and none was left out, there is no linearization.  Otherwise either there is a
-contradiction nearby, which a window around that moment shows exactly, or the wrong configurations
-were left out: then the search backtracks and widens the beam.
+The search keeps only the most promising partial linearizations, called configurations.  If one
+survives to the end, the history is linearizable.  If none survives and none was dropped, it is
+not.  Otherwise the operations around the point of failure are checked exhaustively.  If they show
+no contradiction, the search backtracks and widens the beam.
 """
 
 from __future__ import annotations
@@ -72,9 +71,10 @@ class BeamSearch(Sweep):
         self.width, self._enough = _WIDTH * 3**depth, _PLACEMENTS * 3**depth
 
     def follow(self) -> Order | DeadEnd | None:
-        """Return a linearization, the point at which none is possible, or None if undecided.
+        """Run the beam search; return a linearization, or the point at which none is possible.
 
-        It is undecided if even the widest beam fails and no contradiction is found nearby.
+        Return None if the search is inconclusive: it failed even with the widest beam, but could
+        not prove that the operations around the failure are not linearizable.
         """
         events = self._events()
         at, died_at, depth = 0, -1, 0
@@ -130,8 +130,8 @@ class BeamSearch(Sweep):
     def _cost(self, c: Configuration) -> tuple[int, int]:
         """Return the cost of the partial linearization `c`; the beam keeps the cheapest ones.
 
-        First, it should use few of the operations that never return.  Second, it should have
-        linearized many operations, but few writes.
+        Costs are compared first by the number of linearized operations that never returned.  The
+        second component rewards linearized operations, but penalizes unconditional writes.
         """
         writes = c[1] & self._open.blind
         return c[2].bit_count(), 3 * writes.bit_count() - c[1].bit_count()

@@ -40,7 +40,8 @@ The changes are spare once those operations are placed.
 class SpareChanges:
     """The writes and compare-and-sets in flight whose values no future operation can read.
 
-    Whether these are linearized already makes no difference, which lets the search prune.
+    It makes no difference whether such an operation is linearized yet.  So the search can merge
+    states that differ only in these operations.
     """
 
     now: int
@@ -114,10 +115,10 @@ def canonicalize(found: list[Configuration], spare: SpareChanges) -> list[Config
 def undominated(
     found: list[Configuration], opened: OpenOperations, changes: list[Change]
 ) -> list[Configuration]:
-    """Return the configurations (partial linearizations) in `found` that no other one dominates.
+    """Return the partial linearizations in `found` that no other one makes redundant.
 
-    A configuration can be dominated only by one with the same register value, unless its value is
-    UNSEEN.
+    They are compared only if they leave the same value in the register.  The exception is one that
+    leaves a value which nobody will read (UNSEEN): it is compared with all others.
     """
     distinct = {c[:4]: c for c in found}
     groups: dict[Any, list[Configuration]] = {}
@@ -135,10 +136,12 @@ def undominated(
 class _DominanceOrder:
     """Decides whether one partial linearization, A, makes another one, B, redundant.
 
-    That requires all of the following.  A contains all reads and compare-and-sets of B.  Each plain
-    write that B contains or may skip, A also contains or may skip.  Of the operations that never
-    return, A uses only those that B uses.  No later operation can read the value of a write or
-    compare-and-set that only A contains.
+    A does so if all of these conditions hold:
+
+    - A contains all reads and compare-and-sets that B contains.
+    - If B contains an unconditional write or may skip it, the same is true of A.
+    - If A contains an operation that never returns, so does B.
+    - If only A contains a write or compare-and-set, no later operation can read its value.
     """
 
     def __init__(self, opened: OpenOperations, changes: list[Change]) -> None:
@@ -177,11 +180,12 @@ class _DominanceOrder:
         return kept
 
     def _seen_from(self, c: Configuration) -> tuple[int, int, int, int]:
-        """Return four bit masks of operations, by which the partial linearization `c` is compared.
+        """Return the four bit masks by which the partial linearization `c` is compared with others.
 
-        They are: the linearized operations; the linearized writes whose values may still be read;
-        the operations that are linearized or may be skipped; and the used operations that never
-        return.
+        - The operations that are linearized.
+        - The linearized writes whose values may still be read.
+        - The operations that are linearized or may be skipped.
+        - The linearized operations that never return.
         """
         done = c[1]
         spare = 0

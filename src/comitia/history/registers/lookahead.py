@@ -50,8 +50,8 @@ class Lookahead:
     def must_change(self, value: Any, now: int) -> int:
         """Return the time by which `value` must be overwritten, if the register holds it at `now`.
 
-        That is the earliest return of an operation that is called after `now` and is not a read of
-        `value`.
+        Any operation other than a read of `value` counts as a change.  So the result is the
+        earliest return time of such an operation that is called after `now`.
         """
         return self._returns.least(now, value)
 

@@ -12,9 +12,9 @@ from comitia.history.registers.operation_kinds import OTHER, READ, WRITE, Regist
 class OpenOperations:
     """The operations that have been called and have not returned, indexed by kind and value.
 
-    Sets of operations are bit masks.  An operation that will return has a bit, which is reused
-    after its return.  One that never returns (*pending*, or *late*) stays in the `late_` tables,
-    oldest first, and has a bit in a separate mask.
+    Sets of operations are bit masks.  An operation that returns later in the history has a bit
+    until then, after which the bit is reused.  Operations that never return are kept apart, oldest
+    first, in the attributes named `late_*`, and have separate masks.
     """
 
     def __init__(self, moves: RegisterHistory, calls: list[int], ends: list[int]) -> None:

@@ -61,7 +61,10 @@ Answer = Order | Contradiction | Explain
 
 
 def register(operations: Sequence[Operation], initial: Any) -> RegisterHistory | None:
-    """Classify reads, writes and compare-and-sets; None if there are other operations."""
+    """Convert a register's reads, writes and compare-and-sets to a `RegisterHistory`.
+
+    Return None if there is any other kind of operation.
+    """
     moves = RegisterHistory(initial)
     add = moves.add
     for operation in operations:

@@ -16,11 +16,12 @@ Trail = tuple[Any, int, int] | None
 
 
 def unroll(moves: RegisterHistory, calls: list[int], ends: list[int], trail: Trail) -> Order:
-    """Return a full linearization, given the order of the register's changes in `trail`.
+    """Return a full linearization of a register's history, given the order of its writes.
 
-    Each read goes to a moment between its call and its return at which the register had its value.
-    A write that nobody observed goes directly before an overlapping write in `trail`, or to a
-    moment at which the register already had its value.
+    `trail` holds that order, and the remaining operations are inserted into it.  A read is inserted
+    at a moment between its call and return when the register had the value read.  A write that
+    nobody observed is inserted just before a concurrent write, or at a moment when the register
+    already had the written value.
     """
     changes: list[tuple[int, int]] = []
     while trail is not None:
@@ -62,11 +63,12 @@ def unroll(moves: RegisterHistory, calls: list[int], ends: list[int], trail: Tra
 
 
 def _gap(where: Any, until: list[int], call: int, values: list[Any], old: Any, kind: int) -> int:
-    """Return the index of the first of the register's successive `values` that fits a read.
+    """Return the index of the first value in `values` that a read can have observed.
 
-    `where` lists the candidate indexes, and `until` says when each value was overwritten.  A value
-    fits if it was overwritten after the read's `call` time.  If the operation is a failed
-    compare-and-set, the value must also differ from `old`.
+    `values` are the register's successive values, and `until` has the time at which each was
+    overwritten.  Only the indexes in `where` are considered.  The value must not have been
+    overwritten before the read began, at time `call`.  For a failed compare-and-set instead of a
+    read, it must also differ from the expected value `old`.
     """
     at = bisect_right(where, call, key=until.__getitem__)
     if kind == OTHER:

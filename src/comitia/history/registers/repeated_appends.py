@@ -1,8 +1,9 @@
 """Checks append-only logs to which the same item may be appended more than once.
 
-Every list that was read must be a prefix of the longest one, or there is no linearization.  Until
-the longest was read, the log can hold only its prefixes, so a length is enough as the state: only
-the next item of that list can be appended.  No client saw the items appended after it.
+Every list that was read must be a prefix of the longest list that was read; otherwise there is no
+linearization.  That longest list fixes the order of its items.  So the search needs only the log's
+length as its state, and the only valid append is that of the next item.  Appends beyond the end of
+that list were never read, and may come in any order.
 """
 
 from __future__ import annotations
@@ -18,9 +19,9 @@ from comitia.history.verdict import Contradiction, Expired
 
 
 class _LogLength(AppendLog):
-    """A model of an append-only list whose contents are known in advance to be `items`.
+    """A model of an append-only list whose final contents, `items`, are known in advance.
 
-    Its state is therefore only the list's current length.
+    The list is always a prefix of `items`, so the model's state is just the current length.
     """
 
     def __init__(self, items: tuple[Any, ...]) -> None:

@@ -327,9 +327,9 @@ class Sweep:
     def _writer(self, value: Any, done: int, used: int, target: int) -> tuple[int, int, int] | None:
         """Choose an in-flight write of `value` to linearize next; return None if there is none.
 
-        The result is (its bit for the mask `done`, its bit for the mask `used`, its index).  `done`
-        covers the operations that return, and `used` those that never do, so one of the two bits is
-        0.
+        The result is (bit in `done`, bit in `used`, index of the write).  Both masks mark
+        linearized operations: `done` those that return, and `used` those that never return.  A
+        write belongs to only one mask, so its other bit is 0.
         """
         for _, bit, i in self._open.writes.get(value, ()):
             if not done & bit and i != target:

@@ -52,7 +52,11 @@ class _Block:
 
 
 def zones(moves: RegisterHistory, key: Any = None) -> Order | Contradiction | None:
-    """Return a linearization or a contradiction; None if a value repeats or a cas failed."""
+    """Check a register's history with the fast algorithm for unique written values.
+
+    Return a linearization or a contradiction.  Return None if the algorithm does not apply, because
+    a value is written twice or a compare-and-set has failed.
+    """
     found = _Zones(moves, key)
     return found.answer() if found.applies else None
 
@@ -152,8 +156,8 @@ class _Zones:
     def _proof(self, c: int) -> int:
         """Return the index of a completed operation that proves that value number `c` was written.
 
-        That is its write, a read of it, or such an operation on a value derived from it by
-        compare-and-set.
+        That is the write of the value, or a read of it.  If no such operation completed, a
+        compare-and-set replaced the value, and the proof of the replacement is used.
         """
         passed = set()
         while c not in passed:
@@ -188,9 +192,10 @@ class _Zones:
         return c == start
 
     def _block(self, head: int) -> _Block | Contradiction:
-        """Build the `_Block` of value number `head` and its successors by compare-and-set.
+        """Build the `_Block` for a chain of register values that starts with value number `head`.
 
-        Return a contradiction instead if the order of these values violates real time.
+        Each value in the chain replaced the previous one by compare-and-set.  Return a
+        contradiction instead if the order of the chain violates real time.
         """
         operations = self.operations
         block = _Block([], NEVER, _NOBODY, _BEFORE_ALL, _NOBODY)
@@ -224,9 +229,11 @@ class _Zones:
         return block
 
     def _conflict(self, blocks: list[_Block]) -> Contradiction | None:
-        """Return a contradiction if real time puts each of two `blocks` before the other, or None.
+        """Return a contradiction if two of the `blocks` must each precede the other, or None.
 
-        A block is a group of operations that must be contiguous in a linearization.
+        A block is a group of operations that must be contiguous in a linearization.  It must
+        precede another block if one of its operations returned before one of the other's was
+        called.
         """
         forward = sorted(
             (b for b in blocks if b.least_end < b.greatest_call), key=lambda b: b.least_end
@@ -259,10 +266,11 @@ class _Zones:
         )
 
     def _single(self, block: _Block, other: _Block) -> None:
-        """Shorten a counterexample: reduce `block` to one operation if that suffices.
+        """Shorten a counterexample by reducing `block`, a group of operations, to one if possible.
 
-        It suffices if that operation lies, in real time, between two operations of the group
-        `other`, which must be contiguous.
+        The counterexample consists of `block` and `other`, two groups that must each be contiguous
+        in a linearization.  One operation of `block` is enough if it ran strictly between two
+        operations of `other`.
         """
         operations = self.operations
         for c in block.chain:

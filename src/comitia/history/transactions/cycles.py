@@ -138,9 +138,10 @@ def _nonadjacent_cycles(
 
 
 def begins_and_commits(graph: Graph, transactions: int, kept: tuple[str, ...]) -> Graph:
-    """Return a graph that orders the transactions' begins and commits as `graph` requires.
+    """Convert the dependency `graph` of transactions into a graph of their begins and commits.
 
-    Node 2n is the begin of transaction n, and node 2n+1 its commit.
+    In the result, node 2n is the begin of transaction n, and node 2n+1 is its commit.  An edge
+    means that one event must precede the other.
     """
     moments = Graph()
     for node in range(transactions):

@@ -58,11 +58,11 @@ def isolation(
     initial: Any = None,
     expired: Expired = never,
 ) -> Verdict:
-    """Return whether the transactions of a history had this isolation level, one of `LEVELS`.
+    """Check whether the transactions of a history satisfy the isolation level `level`.
 
-    `initial` is the first value of every register; lists begin empty.  Every anomaly is a
-    part of the verdict.  If time runs out, the answer is unknown, or consists of the
-    anomalies found so far.
+    `level` is one of `LEVELS`.  `initial` is the initial value of every register; lists begin
+    empty.  The verdict lists the anomalies.  If time runs out, it lists those found so far, or is
+    unknown if none was found.
     """
     found, on_registers = transactions(events, initial)
     history = tuple(t.operation for t in found)
@@ -89,9 +89,10 @@ def isolation(
 
 
 def _time_order(found: list[Transaction], kinds: tuple[str, ...]) -> tuple[list[Dependency], int]:
-    """Return the edges for session order or real-time order, and the new number of nodes.
+    """Return the dependency edges that order transactions by real time, or within each session.
 
-    Auxiliary nodes stand for points in time, which keeps the number of edges linear.
+    Also return the graph's total number of nodes.  It includes helper nodes for points in time,
+    which avoid an edge for every pair of transactions.
     """
     nodes = len(found)
     arrows: list[Dependency] = []
@@ -117,11 +118,11 @@ def _time_order(found: list[Transaction], kinds: tuple[str, ...]) -> tuple[list[
 
 
 class _UnreadAppends:
-    """Adds dependency edges to the transactions whose appends to one list were never read.
+    """Adds the dependency edges for transactions whose appends to a list nobody has read.
 
-    These writers come after every transaction that read the list's last observed version.  Helper
-    nodes in the graph stand for each prefix and suffix of the writers, so a reader needs only two
-    edges instead of one per writer.
+    Each of these writers must follow every transaction that read the list's last observed version.
+    To avoid one edge per reader and writer, the graph gets helper nodes that each lead to a range
+    of the writers.  A reader then needs only two edges.
     """
 
     def __init__(self, parent: _ListChecker, writers: list[int]) -> None:
@@ -239,10 +240,10 @@ class _ListChecker:
                 yield self._contradiction([writer, look.reader], f"{why} to {look.key}")
 
     def _internal(self, n: int, t: Transaction) -> Iterator[Contradiction]:
-        """Record a transaction's reads, which must agree with its own earlier reads and appends.
+        """Record a transaction's reads; yield those that contradict its own reads and appends.
 
-        At `read-committed` and weaker levels, two reads of a list may differ, as long as both end
-        with the transaction's own items.
+        At `read-committed` and weaker levels, two reads of the same list may differ.  Each must
+        still end with the items that the transaction itself has appended so far.
         """
         known: dict[Any, tuple[Any, ...]] = {}
         own: dict[Any, tuple[Any, ...]] = {}
@@ -270,10 +271,10 @@ class _ListChecker:
                 )
 
     def _kept(self, key: Any, shown: tuple[Any, ...]) -> tuple[Any, ...]:
-        """Return the items of the list `shown` that a read must be checked against.
+        """Return the items of `shown`, a list read from `key`, that count for dependency checks.
 
-        Normally that is all of them.  If the isolation level allows dirty reads, the items of
-        transactions that may have aborted are dropped.
+        Normally all items count.  If the isolation level allows dirty reads, items appended by
+        transactions that may have aborted are left out.
         """
         if self._committed:
             return shown
@@ -308,8 +309,9 @@ class _ListChecker:
     def _snapshots(self) -> Iterator[Contradiction]:
         """Yield the violations of snapshot isolation.
 
-        Two transactions that append to one list must not overlap, so this searches for a valid
-        order of the appends that no read shows.
+        Snapshot isolation forbids concurrent transactions to append to the same list, so the order
+        of appends matters.  Reads reveal that order for the items that they show.  For the other
+        appends, this method searches for a valid order.
         """
         unread = {
             key: Versions(key, dict.fromkeys(writers)) for key, writers in self._unread().items()
@@ -349,8 +351,8 @@ class _ListChecker:
     def _known(self) -> Iterator[Dependency]:
         """Yield the dependencies that the reads prove: write-write, write-read, then read-write.
 
-        The graph keeps only the first edge between two transactions.  With this order, that is the
-        kind that the most isolation levels forbid in a cycle.
+        The order matters, because the graph keeps only the first edge between two transactions.
+        The kinds come strongest first: more isolation levels forbid a cycle of the earlier kinds.
         """
         writer = self._writer
         for key, longest in self._longest.items():

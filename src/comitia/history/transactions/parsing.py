@@ -162,7 +162,10 @@ def _unknown(step: Any, registers: bool) -> str:
 
 
 def contradiction_of(found: Sequence[Transaction], which: Iterable[int], why: str) -> Contradiction:
-    """Return a contradiction of the transactions at indexes `which`, with their steps."""
+    """Build a `Contradiction` from the transactions in `found` at the indexes `which`.
+
+    Its explanation is `why`, followed by a description of each of these transactions.
+    """
     chosen = [found[n] for n in dict.fromkeys(which)]
     told = "; ".join([why, *(str(t) for t in chosen)])
     operations = sorted((t.operation for t in chosen), key=lambda o: o.call)

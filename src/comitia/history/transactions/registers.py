@@ -67,11 +67,11 @@ class RegisterChecker:
         initial: Any,
         expired: Expired,
     ) -> None:
-        """Prepare to check the transactions `found` for cycles of the dependency types `kinds`.
+        """Prepare to check the transactions in `found` for dependency cycles.
 
-        `late` holds the edges for session order or real-time order.  `nodes` is the number of graph
-        nodes, including the helper nodes of those edges.  `initial` is every register's first
-        value.
+        `kinds` are the types of dependency that count.  `late` holds the graph edges that order
+        transactions by session or by real time.  `nodes` is the number of graph nodes: transactions
+        plus helper nodes.  `initial` is the initial value of every register.
         """
         self._found, self._kinds, self._late = found, kinds, late
         self._nodes, self._initial, self._expired = nodes, initial, expired

@@ -5,11 +5,12 @@ list it does not show the earlier values.  Of two transactions that wrote one ke
 first, and the readers of its version then came before the other's write (rw).  The search looks for
 an order without a cycle that the level forbids (by Adya's definition any such order will do):
 
-1. first in the order that fits what is known so far, and the time at which they returned;
-2. otherwise every pair for which one order would close a cycle gets the other order, repeatedly;
-3. otherwise pairs are tried both ways, until time runs out.
+1. It first tries one order, guessed from the known dependencies and the return times.
+2. If one order of two writes would close a cycle, it fixes the opposite order, and repeats.
+3. It tries the remaining pairs of writes in both orders, until time runs out.
 
-So a positive answer has an order of all versions, and a negative one a cycle that every order has.
+A positive answer comes with an order of all versions.  A negative answer means that every order has
+a forbidden cycle.
 """
 
 from __future__ import annotations
@@ -45,7 +46,8 @@ class Versions:
     def before(self, one: int, two: int) -> Iterator[Dependency]:
         """Yield the dependency edges that arise if transaction `one` wrote this key before `two`.
 
-        Both `one` and the readers of its value must then precede `two`.
+        `one` must then precede `two` (write-write), and so must every transaction that read the
+        value written by `one` (read-write).
         """
         value = self.writers[two]
         yield one, two, ("ww", self.key, value)
@@ -77,10 +79,10 @@ class VersionOrderSearch:
         self._pairs: dict[Pair, Versions] = {}
 
     def find(self) -> tuple[list[Dependency], bool]:
-        """Return (dependencies, True) for an order of the versions that has no forbidden cycle.
+        """Search for an order of each key's writes that causes no forbidden dependency cycle.
 
-        If every order has such a cycle, return (dependencies that contain one, False).  Raises
-        SearchTimeout if time runs out.
+        If there is one, return (its dependencies, True).  Otherwise return (dependencies that
+        contain a forbidden cycle, False).  Raises SearchTimeout if time runs out.
         """
         guessed = self._guessed(self._known)
         if self._order(guessed) is not None:
@@ -145,9 +147,10 @@ class VersionOrderSearch:
         return 2 * one + 1, 2 * two
 
     def _order(self, arrows: Sequence[Dependency]) -> tuple[list[int], list[set[int]]] | None:
-        """Sort the transactions' begins and commits topologically, latest first; None on a cycle.
+        """Sort the transactions' begin and commit events topologically by the edges `arrows`.
 
-        The result also has the direct successors of each begin and commit.
+        Return (the events, latest first; the direct successors of each event), or None if there is
+        a cycle.
         """
         after: list[set[int]] = [set() for _ in range(2 * self._count)]
         for node in range(self._count):
@@ -188,7 +191,10 @@ class VersionOrderSearch:
         return False
 
     def _guessed(self, arrows: list[Dependency]) -> list[Dependency]:
-        """Guess an order of each key's writes; return `arrows` plus the dependencies it implies."""
+        """Guess an order of each key's writes, and return the dependencies that follow from it.
+
+        The result also includes `arrows`, the dependencies that are already known.
+        """
         place = self._places(arrows)
         guessed = list(arrows)
         for versions in self._keys:

@@ -111,6 +111,6 @@ class KeyIndex:
         self._bounds[at:at] = run[size::size]
 
     def _drop(self, at: int) -> None:
-        """Remove the empty chunk of keys number `at`, unless it is the index's only chunk."""
+        """Remove the index's chunk number `at`, which is empty, unless it is the only chunk."""
         if self._bounds:
             del self._runs[at], self._bounds[max(at - 1, 0)]

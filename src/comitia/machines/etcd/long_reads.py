@@ -33,7 +33,10 @@ T = TypeVar("T")
 def select(
     machine: Etcd, credentials: bytes, request: Range
 ) -> SlicedWork[tuple[int, list[Record], bytes]]:
-    """Execute a Range; return the revision, the records, and the encoded `more` and `count`."""
+    """Execute etcd's Range request; return (revision, records, rest of the response).
+
+    The rest consists of the protobuf fields `more` and `count`, already encoded.
+    """
     range_query.validate(request)
     if rights := machine.rights(credentials):
         rights.require(READ, request.key, request.range_end)
@@ -52,9 +55,10 @@ def transaction(machine: Etcd, credentials: bytes, request: Txn) -> SlicedWork[t
 
 
 def _branch(copy: StoreView, request: Txn, room: int) -> SlicedWork[list[bytes]]:
-    """Run a read-only Txn on the view `copy`; return its encoded response as byte strings to join.
+    """Run a read-only transaction on `copy`, a point-in-time view of the store.
 
-    Raises EtcdError if the records in the response take more than `room` bytes.
+    Return the encoded response as a list of byte strings, which the caller joins.  Raises EtcdError
+    if the records in the response take more than `room` bytes.
     """
     holds = True
     for compare in request.compare:
@@ -109,10 +113,10 @@ def _drained(pages: list[T]) -> Iterator[T]:
 def time_to_live(
     machine: Etcd, credentials: bytes, request: LeaseRequest
 ) -> SlicedWork[tuple[int, bytes] | tuple[int, bytes, bytes, int]]:
-    """Execute LeaseTimeToLive; return the revision and the response without the remaining time.
+    """Execute etcd's LeaseTimeToLive request, except for computing the lease's remaining time.
 
-    If the lease exists, also return the name of its expiry timer and its granted TTL, from which
-    the caller computes the remaining time.
+    Return (store revision, encoded response).  If the lease exists, the tuple also has the name of
+    its expiry timer and its granted TTL, so that the caller can add the remaining time.
     """
     rights, lease = machine.rights(credentials), machine.leases.held.get(request.ID)
     revision, response = machine.store.revision, number(2, request.ID)
@@ -171,7 +175,10 @@ def next_leader(
 
 
 def _from(store: MvccStore, key: bytes, revision: int) -> Record | None:
-    """Return the record of `key` at `revision`, or else its next record; None if it has neither."""
+    """Return the version of `key` at `revision`, or its next version if it did not exist then.
+
+    Return None if there is no such version, or if that version is a deletion.
+    """
     found = store.at(key, revision) or store.after(key, revision)
     return None if found is None or is_deletion(found) else found
 

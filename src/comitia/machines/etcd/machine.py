@@ -1,9 +1,10 @@
 """The etcd state machine: executes the commands of the etcd front end.
 
 A command has three words: its name, the client's credentials (`users.py`), and the request as a
-MessagePack map (`requests.py`).  A reply is a `Failure`, or the revision and the response without
-its header.  If a RANGE matches too many records, its reply has only the first records and the
-number of those left out; the front end serves such reads a page at a time (`long_reads.py`).
+MessagePack map (`requests.py`).  A reply is either a `Failure`, or a pair of the store's revision
+and the encoded response without its header.  If a RANGE matches too many records, its reply has
+only the first records and the number of those left out; the front end serves such reads a page at a
+time (`long_reads.py`).
 """
 
 from __future__ import annotations
@@ -163,7 +164,10 @@ class Etcd:
         return replies
 
     def rights(self, credentials: bytes) -> PermittedRanges | None:
-        """Return the client's rights, or None if it may do everything.  Raises EtcdError."""
+        """Return the key ranges that the client may access, or None if it may do everything.
+
+        Raises EtcdError if `credentials` are invalid.
+        """
         if credentials not in self._rights:
             if len(credentials) > SHORT:
                 return self.users.rights(credentials)
@@ -378,10 +382,10 @@ class Etcd:
     # -- time, statistics and snapshots
 
     def due(self, now_ms: Millis) -> bool:
-        """Return whether the machine needs a log entry even though no client is writing.
+        """Return whether this state machine needs a log entry even though no client is writing.
 
-        It does only after a restore from a backup, to advance the revision.  Leases need no such
-        entry, because timers outside the machine expire them.
+        That is the case only after a restore from a backup, when the revision has to be advanced.
+        Leases are no reason, because they are expired by timers outside the state machine.
         """
         return self._resuming and now_ms > 0
 

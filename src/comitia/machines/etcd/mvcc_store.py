@@ -211,7 +211,10 @@ class MvccStore:
         return count
 
     def written_at(self, revision: int) -> tuple[Record, ...]:
-        """Return the records written at `revision`, which must be newer than the oldest kept."""
+        """Return the records written at `revision`.
+
+        `revision` must be newer than the oldest revision that the store keeps.
+        """
         entry = self._log[revision - self.revision - 1]
         return entry if isinstance(entry, tuple) else (entry,)
 
@@ -220,7 +223,8 @@ class MvccStore:
     def put(self, key: bytes, value: bytes, lease: int) -> Record | None:
         """Set `key` in the next revision; return its previous record, if any.
 
-        `extension/etcd.h` reimplements the simple case of this method and of `commit`.
+        The C extension (`extension/etcd.h`) duplicates the common case of this method and of
+        `commit`, so keep them in sync.
         """
         revision = self.revision + 1
         before = self.live.get(key)
@@ -307,9 +311,10 @@ class MvccStore:
         self.floor = max(self.floor, revision - 1)
 
     def retains(self, size: int) -> bool:
-        """Return whether the events at the last compaction's revision use more than `size` bytes.
+        """Return whether more than `size` bytes of old values have survived the last compaction.
 
-        What counts is the previous versions of their keys, which these events keep in memory.
+        A compaction keeps the watch events of the revision at which it compacts.  Each of these
+        events keeps the previous value of its key in memory, and those values are counted.
         """
         events = self.written_at(self.compacted) if self.floor < self.compacted else ()
         sizes = (len(self.at(key_of(each), self.floor) or b"") + OVERHEAD for each in events)
@@ -360,13 +365,16 @@ class MvccStore:
     # -- snapshots --
 
     def copy(self) -> StoreView:
-        """Return a view of the current revision and history, which stay pinned while it is used."""
+        """Return a point-in-time view of the store, without copying its data.
+
+        The store keeps the revisions that the view needs for as long as the view is in use.
+        """
         made = StoreView(self)
         self._copies.add(made)
         return made
 
     def load(self, records: list[Record]) -> None:
-        """Add the `records` of keys as they were at `floor`, the oldest revision that is kept."""
+        """Load `records` from a snapshot: the keys' values at the oldest retained revision."""
         self._offset += _footprint(records)
         for each in records:
             self._add(key_of(each), each, lease_of(each))

@@ -45,11 +45,11 @@ def validate(request: Range) -> None:
 def select(
     store: MvccStore, request: Range, newest: int, page: int = _NEVER
 ) -> SlicedWork[tuple[list[Record], int, bytes]]:
-    """Execute a Range; return its records, the number left out, and encoded `more` and `count`.
+    """Execute etcd's Range request; return (records, number of omitted records, trailer).
 
-    A request without a revision reads the revision `newest`.  An ascending range without filters or
-    a sort target returns at most `page` records; the records left out are those that follow in key
-    order.
+    The trailer is the encoded response fields `more` and `count`.  A request without a revision
+    reads at the revision `newest`.  An ascending range without filters or a sort target returns
+    only its first `page` records, and omits the rest.
     """
     key, end = request.key, request.range_end
     revision = request.revision if request.revision > 0 else newest

@@ -1,8 +1,8 @@
 """Records: each version of a key is stored as the protobuf `KeyValue` that clients receive.
 
-So a reply only copies records.  The fields come in the order key, create_revision, mod_revision,
-version, lease, value.  A deletion's record (a tombstone) has only key and mod_revision, as in
-etcd's events.
+A reply can therefore be built by concatenating records, without encoding them again.  The fields
+come in the order key, create_revision, mod_revision, version, lease, value.  A deletion's record (a
+tombstone) has only key and mod_revision, as in etcd's events.
 """
 
 from __future__ import annotations

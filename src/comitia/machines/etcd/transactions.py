@@ -1,4 +1,7 @@
-"""Puts, deletions and transactions.  All checks precede the first change, so there is no undo."""
+"""Executes etcd's puts, deletions and transactions.
+
+All checks are made before the first change, so a change never has to be rolled back.
+"""
 
 from __future__ import annotations
 
@@ -100,10 +103,10 @@ def _writes(branch: list[RequestOp]) -> tuple[set[bytes], list[Delete]]:
 
 
 def _overlap(puts: dict[bytes, int], deletes: list[tuple[Delete, int]]) -> bool:
-    """Return whether one operation deletes a key that another puts.
+    """Return whether one operation of a transaction deletes a key that another one puts.
 
-    Nested transactions may have 100,000 puts and as many deletions, so this compares each deletion
-    with only one key.
+    Nested transactions may have 100,000 puts and as many deletions, too many to compare all pairs.
+    So the keys are sorted, and each deleted range is checked by binary search.
     """
     keys = sorted(puts)
     ends = list(accumulate(len(list(run)) for _, run in groupby(keys, puts.__getitem__)))
@@ -130,7 +133,10 @@ def parts(request: Txn) -> Iterator[Step | Compare]:
 
 
 def plan(store: MvccStore, leases: Container[int], request: Txn) -> Plan:
-    """Evaluate the comparisons and return the steps to take; raise EtcdError if one would fail."""
+    """Evaluate a transaction's comparisons, and return the steps to execute.
+
+    Raises EtcdError if one of these steps would fail.  The store is not changed.
+    """
     steps: list[Step] = []
     made = _plan(store, request, steps)
     for step in steps:
@@ -176,7 +182,11 @@ def holds(store: MvccStore, compare: Compare, revision: int) -> SlicedWork[bool]
 
 
 def _compares(compare: Compare, record: Record | None) -> bool:
-    """Evaluate one comparison.  A missing key has all numbers 0, and fails any value test."""
+    """Return whether the key's `record` satisfies one comparison of a transaction.
+
+    For a missing key, the revisions, version and lease count as 0, and any comparison of the value
+    is false.
+    """
     target = compare.target
     if target == MOD:
         sign = (mod_of(record) if record else 0) - compare.mod_revision
@@ -233,7 +243,10 @@ def delete(store: MvccStore, request: Delete) -> bytes:
 
 
 def execute(store: MvccStore, made: Plan) -> bytes:
-    """Execute a transaction's plan.  `extension/etcd.h` reimplements the update of one key."""
+    """Execute the steps chosen for a transaction, and return its encoded response.
+
+    The C extension (`extension/etcd.h`) duplicates this logic for transactions that update one key.
+    """
     response = [b"\x10\x01" if made[0] else b""]  # succeeded
     for step in made[1]:
         if isinstance(step, Put):

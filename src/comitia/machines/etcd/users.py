@@ -81,7 +81,10 @@ class PermittedRanges:
 
 
 class AuthStore(msgspec.Struct, array_like=True):
-    """All users and roles.  The methods that take a request return a response without a header."""
+    """etcd's users and roles, and the methods that serve its Auth requests.
+
+    These methods return the encoded response without its ResponseHeader.
+    """
 
     secret: bytes = b""
     """Signs the tokens; empty while authentication is disabled."""
@@ -92,7 +95,10 @@ class AuthStore(msgspec.Struct, array_like=True):
     # -- authentication and authorization
 
     def name(self, credentials: bytes) -> str | None:
-        """Return the client's user name; None if it has all permissions.  Raises EtcdError."""
+        """Return the client's user name, or None if the client has all permissions.
+
+        Raises EtcdError if `credentials` are missing or invalid.
+        """
         kind, shown = credentials[:1], credentials[1:]
         if kind == GUEST and not self.secret:
             return shown.decode(errors="replace")
@@ -114,7 +120,10 @@ class AuthStore(msgspec.Struct, array_like=True):
         return None if ROOT in self.users[name].roles else name
 
     def rights(self, credentials: bytes) -> PermittedRanges | None:
-        """Return the client's rights, or None if it may do everything.  Raises EtcdError."""
+        """Return the key ranges that the client may access, or None if it may do everything.
+
+        Raises EtcdError if `credentials` are invalid.
+        """
         if not (credentials or self.secret) or (name := self.name(credentials)) is None:
             return None
         if not self.secret:  # a `GUEST`

@@ -256,7 +256,7 @@ class LockMachine:
         return replies
 
     def has_news(self, name: bytes, since: int) -> bool:
-        """Return whether session `name` has ended, or holds a fencing token above `since`."""
+        """Return whether session `name` has ended, or has a fencing token newer than `since`."""
         session = self._state.sessions.get(name)
         return session is None or any(each.number > since for each in session.claims.values())
 

@@ -100,9 +100,9 @@ class LockTable:
     def _grant(self, claims: Iterable[LockClaim]) -> None:
         """Grant all of `claims`, and give them the same new fencing token.
 
-        The token is at least cluster time multiplied by `PER_MS`.  So tokens keep growing even
-        after an old backup is restored or the cluster starts anew, when external storage still
-        remembers the earlier tokens.
+        The token is at least cluster time multiplied by `PER_MS`.  Tokens therefore keep growing
+        even if an old backup is restored or the cluster is recreated.  That matters because
+        external storage may still remember the earlier tokens.
         """
         self.last = max(self.last + 1, self.time_ms * PER_MS)
         for claim in claims:
@@ -110,10 +110,10 @@ class LockTable:
             self.woken[claim.session.name] = None
 
     def resume(self) -> None:
-        """After a restore, move fencing tokens and counters beyond any issued since the backup.
+        """After a restore from a backup, advance fencing tokens and counters so that none repeats.
 
-        Sessions can no longer be renewed, because their programs may trust locks that the backup
-        lacks.
+        The restored sessions can no longer be renewed: their clients may believe that they hold
+        locks which were granted after the backup was made.
         """
         self.last += LEAP
         self.floor, self.resuming = self.floor + LEAP, True
@@ -151,7 +151,8 @@ class LockTable:
     def session(self, name: bytes) -> LockSession:
         """Return the session `name`.
 
-        Raises LockCommandError if it has ended or is from a backup.
+        Raises LockCommandError if the session has ended, or was invalidated by a restore from a
+        backup.
         """
         session = self.sessions.get(name)
         if session is None or not session.renewal:
@@ -181,8 +182,9 @@ class LockTable:
     ) -> LockClaim | None:
         """Let the session `name` request the lock, semaphore or barrier `at`; return its claim.
 
-        The claim is either granted or waiting.  Repeating the ID `request` returns the same claim.
-        If `now` is set, a HOLD is a try-lock: it returns None instead of waiting.
+        The claim is either granted or waiting.  `request` is an idempotency key: repeating it
+        returns the same claim.  If `now` is set, a request for a lock or semaphore (kind HOLD)
+        returns None instead of waiting.
         """
         session = self.session(name)
         claim = session.claims.get(request)
@@ -243,8 +245,8 @@ class LockTable:
     def _grant_waiting(self, place: LockResource, changed: bool = False) -> None:
         """Grant the waiting claims on the resource `place` that can be granted now.
 
-        If that changes its holders, or `changed` says that the caller did, notify the WATCH claims
-        on it by giving them a new token.
+        If the resource's holders have changed, its watchers (WATCH claims) are notified by getting
+        a new token.  Pass `changed` if the caller has already changed the holders.
         """
         if place.kind == "MEET" and len(place.waiters) >= place.size:
             self._grant(place.waiters)

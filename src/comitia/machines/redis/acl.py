@@ -283,7 +283,11 @@ def _key_access(command: Command, args: Sequence[bytes], position: int) -> str:
 
 
 def may_subscribe(user: AclUser, names: Iterable[bytes], literally: bool) -> bool:
-    """Return whether `user` may subscribe to all `names`; set `literally` if they are patterns."""
+    """Return whether `user` may subscribe to all channels in `names`.
+
+    Set `literally` if the names are glob patterns (PSUBSCRIBE); each must then equal an allowed
+    pattern.
+    """
     channels = [channel for rules in user.each for channel in rules.channels]
     return _first_denied("channel", channels, names, literally) is None
 

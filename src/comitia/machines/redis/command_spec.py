@@ -107,10 +107,10 @@ class CommandTable:
     """A registry of command declarations, with case-insensitive lookup by name."""
 
     def __init__(self, *tables: CommandTable, local: bool = False) -> None:
-        """Create a table with all commands of `tables`; their subcommands are merged.
+        """Create a command table by merging `tables`, including their subcommands.
 
-        If `local` is set, commands declared on this table are by default answered by the receiving
-        member alone, without the replicated state.
+        `local` is the default for commands declared on this table later.  A local command is
+        answered by the member that receives it, without using the replicated state.
         """
         self._local = local
         self._commands: dict[bytes, Command] = {}
