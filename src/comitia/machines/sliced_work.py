@@ -20,10 +20,11 @@ RUNS = 1 << 14, 1 << 17
 def sorted_in_runs(
     items: Iterable[T], key: Callable[[T], Any] | None = None, reverse: bool = False
 ) -> list[T]:
-    """Return the same as `sorted`, but sort parts of a long list first.
+    """Return the same as `sorted`, without blocking other Python code for long.
 
-    One long sort in C would keep all Python code from running.  Between several shorter ones, the
-    watchdog that sends the member's heartbeats can run.
+    A single sort of a long list runs in C, and would stall the watchdog that sends the member's
+    heartbeats.  So this sorts short sections of the list first, and the watchdog can run between
+    them.
     """
     found: list[Any] = list(items)
     for size in RUNS:

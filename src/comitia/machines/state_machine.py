@@ -79,8 +79,8 @@ class StateMachine(Protocol):
     def snapshot(self) -> Iterator[bytes]:
         """Return the current state in chunks, which may be read while `apply` continues.
 
-        Only one snapshot is read at a time.  An empty chunk is not part of the state: it means that
-        the next chunk is not ready yet.
+        Only one snapshot may be read at a time.  The iterator may yield an empty chunk, which holds
+        no data and only signals that the next chunk is not ready yet.
         """
 
     def restore(self, chunks: Iterable[bytes]) -> None:
@@ -119,12 +119,13 @@ class Restorable(Protocol):
     """
 
     def resume(self) -> None:
-        """Prepare a state from a backup for a new cluster, so that no number is issued twice.
+        """Prepare a state that was restored from a backup, so that the new cluster does not reissue
+        fencing tokens or revisions.
 
-        Clients may have seen fencing tokens or revisions that are newer than the backup, so these
-        counters must jump ahead.  The jump must be derived from the timestamps of the new cluster's
-        batches.  Nothing else is reliable: the same backup may have been restored before, and the
-        clock of the restoring computer may be wrong.
+        Clients may have seen tokens or revisions that are newer than the backup, so these counters
+        must jump ahead.  Derive the size of the jump from the timestamps of the batches that the
+        new cluster applies.  A fixed jump is unsafe, because the same backup may have been restored
+        before.  The local clock is unsafe too, because it may be wrong on the restoring computer.
         """
 
 
@@ -153,5 +154,6 @@ class RenewalClassifier(Protocol):
     def renews(self, command: Command) -> bool:
         """Return whether `command` only keeps a session or lease alive.
 
-        Such a command may overtake others, and is logged even while the disk takes no other writes.
+        Such a command may be proposed ahead of other queued commands.  It is also accepted while
+        other writes are refused because the disk is full.
         """

@@ -46,24 +46,26 @@ class Application:
 
     @property
     def level(self) -> int:
-        """The feature level that the stored data may require; peers that support less
-        are refused.
+        """The feature level (protocol version) that a member needs to understand the stored data.
+
+        Peers that support only a lower level are refused.
         """
         return 0
 
     def awaits_clients(self, heard: bool) -> bool:
         """Return whether clients are likely to send more requests in a moment.
 
-        If so, the host reads its sockets once more before it calls `requests`, and gets a larger
-        batch.  `heard` is true if the host's current batch of input began with messages from peers,
-        which may have completed clients' earlier requests.
+        If so, the host polls its sockets once more before it calls `requests`, to collect a larger
+        batch.  `heard` is true if the host has just received messages from peers.  Those messages
+        may have completed earlier requests, whose clients will then send new ones.
         """
         return False
 
     def requests(self) -> Iterable[Request]:
         """Return the requests that are queued for the node, and clear the queue.
 
-        The host calls this once per turn; call `HostAPI.wake` to schedule a turn.
+        The host calls this each time it processes a batch of input.  After queueing a request, call
+        `HostAPI.wake` to make the host do so.
         """
         return ()
 
@@ -78,10 +80,11 @@ class Application:
         return False
 
     def execute_tentatively(self, slot: Slot, value: bytes, vote: bytes) -> None:
-        """Optionally execute `value` before it is decided at `slot`, and send clients the result
-        with `vote`; see `comitia.kernel.Out.execute_tentatively`.
+        """Optionally execute `value` speculatively, before it is decided at `slot`.
 
-        If another value is decided, the node starts again from the decided state.
+        An implementation sends clients the result together with `vote`; see
+        `comitia.kernel.Out.execute_tentatively`.  If another value is decided at `slot`, the node
+        restarts from the last decided state.
         """
 
     def answered(self, request: Request, result: object) -> None:
@@ -94,16 +97,17 @@ class Application:
         """Handle `payload`, which member `src` has sent with `HostAPI.send_application`."""
 
     def after_turn(self) -> None:
-        """Called when the values decided so far are applied: the time to flush replies
-        to clients.
+        """Called after all values decided so far have been applied.
+
+        The application should now flush its replies to clients.
         """
 
     def snapshot(self) -> Iterator[bytes]:
         """Return the serialized state, in chunks that each take about a millisecond to produce.
 
-        The host takes the chunks one by one over many turns, while `apply` goes on; together they
-        show the state at the moment of this call.  An empty chunk means that the next chunk is not
-        ready yet.
+        The host consumes the chunks gradually, while `apply` keeps being called.  Together the
+        chunks must still show the state at the moment of this call.  An empty chunk means that the
+        next chunk is not ready yet.
         """
         return iter(())
 
@@ -117,10 +121,10 @@ class Application:
         return bytes(32)
 
     def write_refused(self, reason: str | None) -> None:
-        """Called with the reason when the disk stops accepting writes, and with None when it
-        resumes.
+        """Called when the disk stops or resumes accepting writes.
 
-        While this lasts, refuse new writes of clients with `reason`; reads go on.
+        `reason` says why it has stopped, and is None when it resumes.  In between, the application
+        should refuse clients' new writes with `reason`, and keep serving reads.
         """
 
     def may_use_reserve(self, value: bytes) -> bool:
@@ -186,8 +190,10 @@ class HostAPI(Protocol):
 
     @property
     def has_reserve(self) -> bool:
-        """Return whether the log still has reserved space for the writes that are allowed on a full
-        disk; see `Application.may_use_reserve`.
+        """Return whether the log still has reserved space left.
+
+        That space lets essential writes succeed when the disk is full.
+        `Application.may_use_reserve` decides which writes are essential.
         """
 
     def wake(self) -> None:
@@ -201,8 +207,8 @@ class HostAPI(Protocol):
 
     @property
     def timed(self) -> bool:
-        """Return whether cluster time is known.
+        """Return whether this member knows cluster time, the clock that all members share.
 
-        Until it is, `now_ms` is this machine's estimate, and no request may have it as its
-        timestamp; a leader always knows cluster time.
+        Until it does, `now_ms` is only a local estimate, which must not be used to timestamp
+        requests.  A leader always knows cluster time.
         """

@@ -136,9 +136,9 @@ class Clocks:
     def begin(self) -> None:
         """Initialize cluster time, the clock that all members share, unless it is known already.
 
-        A member calls this when it becomes the leader.  The leader sends cluster time and log
-        entries over the same connection, so followers learn the time before any entry that is
-        stamped with it.  The next leader learns it from one of the members that elect it.
+        A member calls this when it becomes the leader.  Followers learn cluster time before they
+        receive any log entry with a timestamp, because the leader sends both over the same
+        connection.  A later leader learns cluster time from one of the members that elect it.
         """
         if self.clock.known:
             return
@@ -148,18 +148,19 @@ class Clocks:
 
     @property
     def _trusting(self) -> bool:
-        """Whether this member takes cluster time, the clock that all members share, from its peers.
+        """Whether this member adopts the cluster time (the shared clock) that its peers report.
 
-        It does not if members may be Byzantine: each then initializes cluster time by itself, from
-        the median of all members' clocks.
+        This is false if members may be Byzantine.  In that case each member computes the initial
+        cluster time by itself, as the median of all members' clocks.
         """
         return not self._host.links.byzantine
 
     def _without_leader(self) -> None:
-        """Initialize cluster time, the clock that all members share, if no leader is going to.
+        """Initialize cluster time, the clock that all members share, in a protocol without a
+        trusted leader.
 
-        That is the case in leaderless and Byzantine protocols.  `ClusterClock.first` decides
-        whether this member is the one to do it now.
+        Normally the leader initializes it.  In leaderless and Byzantine protocols,
+        `ClusterClock.first` decides whether this member should do so now.
         """
         host = self._host
         led = isinstance(host.node, Replica) and self._trusting

@@ -158,8 +158,10 @@ class Config(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
         return self.address("advertise", self.advertise or founder or self.peer)
 
     def asked_at(self) -> Address | None:
-        """Return the address at which other machines reach this node's admin HTTP server; None if
-        it listens only on loopback while the peer address is not local.
+        """Return the address at which other machines can reach this node's admin HTTP server.
+
+        Return None if they cannot: the node's peer address is a network address, but the HTTP
+        server listens only on loopback.
         """
         http, peer = self.address("http", self.http), self.reached_at()
         if http.everywhere:
@@ -190,8 +192,8 @@ class Config(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     def served_at(self, door: str = "redis") -> Address | None:
         """Return the address that this node advertises to clients of the front end `door`.
 
-        Return None if that front end is off, or listens only on loopback while the peer address is
-        not local.
+        Return None if that front end is off.  Also return None if the front end listens only on
+        loopback although the node's peer address is a network address.
         """
         if (at := self.listens().get(door)) is None:
             return None
@@ -291,8 +293,10 @@ class Config(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
 def gathered(
     path: Path | None, environment: Mapping[str, str], flags: Mapping[str, Any]
 ) -> dict[str, tuple[Any, str]]:
-    """Return each setting that was given, by name, as (value, the line, variable or flag that set
-    it).  Raises ConfigError.
+    """Collect the settings from the file at `path`, the environment variables and the flags.
+
+    Return a dict from each given setting's name to (value, source).  The source names the line of
+    the file, the variable or the flag that set the value.  Raises ConfigError.
     """
     found: dict[str, tuple[Any, str]] = {}
     if path is not None:
@@ -353,9 +357,9 @@ def _line(text: str, name: str) -> int:
 
 
 def passwords_in(path: str | Path, environment: Mapping[str, str]) -> tuple[str, ...]:
-    """Return the passwords in a file, one per line, or without a file the one in COMITIA_PASSWORD.
+    """Return the passwords in the file at `path`, one per line; blank lines are skipped.
 
-    A line that looks empty is no password.  Raises ConfigError.
+    If `path` is empty, return the password in COMITIA_PASSWORD, if any.  Raises ConfigError.
     """
     if not path or not str(path):
         password = environment.get("COMITIA_PASSWORD", "")

@@ -76,10 +76,11 @@ class Delivery(NodeState):
         self.compaction.applied_bytes += len(value)
 
     def execute_tentatively(self, slot: Slot, value: bytes, vote: bytes) -> None:
-        """Let the application execute `value` before it is decided.
+        """Let the application execute `value` speculatively, before consensus has decided it.
 
-        This is skipped if the node cannot restart, which is the only way to undo the execution, or
-        if a caller of `settled` is waiting for a state without undecided values.
+        This does nothing if the node cannot restart, because only a restart can undo the execution.
+        It also does nothing while a caller of `settled` is waiting for all executed values to be
+        decided.
         """
         if self.restarts and not self._settle_waiters:
             self.application.execute_tentatively(slot, value, vote)

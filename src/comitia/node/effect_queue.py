@@ -17,9 +17,10 @@ Effect = tuple[Callable[..., None], tuple[Any, ...]]
 
 
 class EffectQueue(deque[Effect]):
-    """Effects whose state is durable and that are waiting to run, in order.
+    """A FIFO queue of callbacks that carry out a node's outputs, such as applying a decided value.
 
-    They run in time slices, because a node that catches up may deliver ten thousand values at once.
+    A callback is queued only once the state on which it depends is on disk.  The callbacks run in
+    short time slices, because a node that is catching up may deliver ten thousand values at once.
     """
 
     def add(self, held: list[Effect]) -> None:

@@ -68,14 +68,16 @@ class FlowControl:
     # Backpressure.
 
     def hold(self, size: int) -> None:
-        """Count `size` bytes that a front end is buffering toward the backpressure limit, until the
-        front end calls `release`.
+        """Add `size` bytes that a front end is buffering to the bytes in flight.
+
+        They count toward the backpressure limit until the front end calls `release`.
         """
         self.came(0, size)
 
     def release(self, size: int) -> None:
-        """Stop counting `size` bytes as in flight, and resume the front ends if there is room
-        again.
+        """Subtract `size` from the bytes in flight.
+
+        If that ends the backpressure, notify the front ends that they may accept commands again.
         """
         self.size -= size
         if self.full and self.size <= self.limit and self.commands <= MAX_COMMANDS:

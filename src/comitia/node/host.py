@@ -141,10 +141,11 @@ class Host(Delivery):
         self.failure: asyncio.Future[None] = self._loop.create_future()
 
     async def start(self, listen: Address | socket.socket | None) -> None:
-        """Restore the state from disk, connect to the peers, and start the node once it is
-        admitted.
+        """Restore the state from disk, connect to the peers, and start the node once the peers have
+        accepted its disk identity.
 
-        Raises OutdatedDisk, and the exceptions of storage, snapshots and links.
+        Raises OutdatedDisk if the disk is a stale copy.  Errors from storage, snapshots and peer
+        connections are passed on.
         """
         # In a thread: meanwhile, clients and operators can learn why they wait.
         await self._restoring.run_async(self._load)
@@ -238,9 +239,10 @@ class Host(Delivery):
             gate.admitted.clear()
 
     async def close(self) -> None:
-        """Stop cleanly: take no more turns, and end the write-ahead log with a stop record.
+        """Stop the node cleanly: process no more input, and end the write-ahead log with a stop
+        record.
 
-        Turns whose write is in flight finish as usual; acknowledged writes are on disk already.
+        Disk writes that are in flight finish as usual.  Acknowledged writes are on disk already.
         """
         self._closing = True
         self.timers.close()
@@ -280,8 +282,8 @@ class Host(Delivery):
     def request(self, request: Request) -> None:
         """Queue `request` for the node, which handles it in the current or the next batch of input.
 
-        If the disk is nearly full, a proposal is refused unless it may use the log's reserved
-        space.
+        If the disk is nearly full, proposals are refused.  The exception is essential ones, such as
+        lease renewals, for which the log keeps space in reserve.
         """
         reason = self.storage.low
         if reason is None or not isinstance(request, Propose) or self._may_use_reserve(request):
@@ -306,7 +308,8 @@ class Host(Delivery):
     def _enter(self, step: Callable[..., None], *arguments: Any, presses: bool = True) -> None:
         """Queue the call `step(*arguments)` for the next batch of input that the node processes.
 
-        If `presses` is true, the call is urgent, and that batch is scheduled at once.
+        If `presses` is true, schedule the processing of that batch right away.  Otherwise the call
+        waits until other input triggers a batch.
         """
         self._inbox.append((step, arguments))
         if len(self._inbox) == INBOX:
@@ -374,11 +377,10 @@ class Host(Delivery):
         self._postponed[timer] = self.timers.set(timer, again_ms), first_s
 
     def _may_have_missed(self, due_s: float) -> bool:
-        """Return whether peers' messages may be waiting unread because this process was stalled at
-        the time `due_s` or later.
+        """Return whether this process may have been stalled at or after the time `due_s`.
 
-        A follower cannot tell, and always returns True.  A leader can: any stall delays its
-        frequent heartbeat timer.
+        If so, messages from peers may be waiting unread.  A leader detects a stall because its
+        frequent heartbeat timer fires late.  A follower has no such timer, and always returns True.
         """
         return self._leader != self.id or self.timers.stood_still(due_s)
 
@@ -399,10 +401,10 @@ class Host(Delivery):
         return max(self.applied, self.snapshot_slot)
 
     def _needless(self, src: NodeId, message: bytes) -> None:
-        """Handle a snapshot offer from `src` that this node has declined.
+        """Handle a snapshot that the peer `src` has offered, but that this node does not need.
 
-        The node still receives the protocol `message` that came with the offer, so that it can
-        answer.
+        The offer included a protocol `message`.  That message is still passed to the node, so that
+        the node can answer it.
         """
         with contextlib.suppress(DecodeError):
             self._hear(src, self.protocol.codec.decode(message))
@@ -522,8 +524,8 @@ class Host(Delivery):
         """Shed load while the disk is stuck: drop the queued messages of peers, and refuse the
         queued requests with `reason`.
 
-        Input that nobody would send again stays queued: the start event, expired timers, and
-        `Clients` requests, which carry the clients' public keys.
+        Input that would never be sent again is not dropped.  That is the start event, expired
+        timers, and `Clients` requests (which give the node the clients' public keys).
         """
         inbox, self._inbox = self._inbox, []
         self.links.pause(False)

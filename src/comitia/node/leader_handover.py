@@ -1,9 +1,11 @@
 """Transfers leadership away from a leader whose disk is full or slow, or that is stopping.
 
-Members report the state of their disks once a second (`PeerReport`).  A leader checks as often, and
-hands over only to a voter that has kept up and whose disk is better; so if all disks are full, or
-equally slow, the leader stays.  Leadership does not flap either: the slowness must last, the other
-disk must be several times as fast, and slowness during a snapshot does not count.
+Members report the state of their disks once a second (`PeerReport`), and the leader checks these
+reports once a second.  It hands over only to a voter that has kept up with the log and has a better
+disk.  If all disks are full, or equally slow, the leader stays.
+
+To prevent flapping, a slow leader hands over only if the slowness lasts and the other disk is
+several times as fast.  Slowness during a snapshot does not count.
 
 A stopping leader hands over as well: otherwise all clients would wait for an election.
 """
@@ -147,7 +149,7 @@ class LeaderHandover:
     def kept_up(self, report: PeerReport) -> bool:
         """Return whether the peer that sent the status `report` keeps up with the log.
 
-        It does if its commit index is at least the one that this member had two periodic checks
-        ago.
+        A peer keeps up if its commit index has reached the value that this member's commit index
+        had two calls of the periodic `check` ago.
         """
         return report.committed >= self._committed[0]

@@ -13,7 +13,7 @@ class Unprotected(Error, ValueError):
 
 
 def check_protected(config: Config, password: str | None, signed: bool = False) -> None:
-    """Raise Unprotected if other machines reach a port without encryption or authentication.
+    """Raise Unprotected if a port that is open to other machines lacks encryption or a password.
 
     With `signed`, peers authenticate with signing keys, as in PBFT, so the peer port needs no TLS
     certificates.

@@ -245,8 +245,8 @@ class NodeState:
         """Return why this member refuses clients' writes (a stuck or full disk); None if it accepts
         them.
 
-        A follower whose disk is too full for another log segment still accepts writes and forwards
-        them, unless the leader's disk is full too.
+        A follower with a full disk still accepts writes, and forwards them to the leader.  It
+        refuses them only if the leader's disk is full too.
         """
         storage = self.storage
         if storage.stuck or not storage.low:
@@ -272,10 +272,11 @@ class NodeState:
         return self.node.snapshot_slot if isinstance(self.node, Replica) else 0
 
     async def settled(self) -> None:
-        """Wait until the application's state holds no tentatively executed, undecided values.
+        """Wait until consensus has decided all values that the application has executed
+        speculatively.
 
-        This stays true until the caller's next `await`.  Raises TimeoutError, which names the
-        cause.
+        No further value is executed speculatively before the caller's next `await`.  Raises
+        TimeoutError if the wait takes too long.
         """
         self._settle_waiters += 1
         try:

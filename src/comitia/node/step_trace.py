@@ -1,12 +1,13 @@
 """Records a real node's steps in files, which `comitia trace check` checks against a specification.
 
-Each process writes a file of its own, `n2-0003.steps` for the third start of n2.  It holds pickles:
-the name of the protocol, a `Start`, and then for each turn (a batch of steps) a `Taken` before its
-write to the write-ahead log and a `Released` after it.  A step is recorded as the attributes that
-it has assigned; for a `Log` or a `Table`, only the changes are recorded.
+Each process writes its own file, such as `n2-0003.steps` for the third start of n2.  The file is a
+sequence of pickles.  It begins with the name of the protocol and a `Start` record.  Then each batch
+of steps (handler calls) adds two records: `Taken` before the batch is written to the write-ahead
+log, and `Released` afterwards.  A step is recorded as the node attributes that it has assigned; for
+a `Log` or a `Table`, only the changes are recorded.
 
 A process that is killed leaves `Taken` records without a `Released`.  The state that the next
-process restores shows how many of those turns have reached the disk.
+process restores shows how many of those batches reached the disk.
 """
 
 from __future__ import annotations
@@ -53,10 +54,10 @@ class Taken(Record):
 
 
 class Released(Record):
-    """A trace record that confirms a disk write.
+    """A trace record which confirms that a batch of the node's steps (handler calls) is on disk.
 
-    It refers to the oldest batch of steps (`Taken` record) that was not confirmed yet: the state
-    after those steps is now durable, and their messages are sent.
+    It confirms the oldest batch (`Taken` record) that was not confirmed yet.  From this point on,
+    the node may send the messages that those steps produced.
     """
 
     at_ns: int
@@ -65,8 +66,8 @@ class Released(Record):
 class LogChange(Record):
     """The difference between two versions of a `Log`, as stored in a trace file.
 
-    The new version has the old items with indexes from `first` to `kept`, followed by the items
-    `new`.
+    To get the new version, take the old items with indexes `first` to `kept` inclusive, and append
+    the items in `new`.
     """
 
     first: int
@@ -102,11 +103,11 @@ class StepRecorder:
         self._write(self._protocol.name, Start(node.id, self._founders, new, self._changes(node)))
 
     def stepped(self, node: Node) -> None:
-        """Add the step that `node` has just taken to the trace, as the attributes that it has
+        """Record the step (handler call) that `node` has just taken, as the attributes that
         changed.
 
-        A step that changes nothing is skipped, except for the first one after a start, which shows
-        what the disk has kept.
+        A step that changes nothing is not recorded.  The exception is the first step after a start,
+        which is always recorded, so that the trace shows the state recovered from disk.
         """
         if (changes := self._changes(node)) or self._fresh:
             self._steps.append(changes)
@@ -256,11 +257,11 @@ class TraceReader:
 
 
 def _survivors(kind: type[Node], state: Attributes, turns: list[Taken], disk: Attributes) -> int:
-    """Return how many of `turns`, the batches of steps that were being written at a crash, reached
-    the disk.
+    """Return how many batches of a node's steps reached the disk before a crash.
 
-    The batches are applied to `state` one by one, until it matches `disk`, the attributes that were
-    restored after the crash.
+    `turns` are the batches that were being written at the crash, and `state` holds the node's
+    attributes before them.  The batches are applied to `state` one by one, until the result matches
+    `disk`, the attributes that were restored after the crash.
     """
     for count, turn in enumerate(turns):
         if _same(kind, state, disk):

@@ -1,9 +1,10 @@
 """value-max-elements: limits the number of elements in a value.
 
-A client that requests all elements of a large value makes all others wait, so operators can limit
-the size.  The limit is replicated.  The state machine itself refuses commands that might add to a
-value at the limit, equally on all members, also in scripts and transactions.  One command that adds
-many elements may still take a value from below the limit to above it.
+A client that requests all elements of a large value makes all other clients wait, so operators can
+limit the size of values.  The limit is replicated, and the state machine enforces it, so it applies
+alike on all members and also inside scripts and transactions.  A command is refused if it might add
+to a value that is already at the limit.  A single command that adds many elements can therefore
+still take a value from below the limit to above it.
 """
 
 from __future__ import annotations
@@ -48,7 +49,10 @@ _GROWING: Final[dict[str, Callable[[Args], Args]]] = {
 
 
 def with_element_limit(command: Command) -> Function:
-    """Wrap the function of `command`, so that it refuses to grow a value that is at the limit."""
+    """Return the handler of `command`, wrapped to enforce the setting value-max-elements.
+
+    The wrapper refuses the command if the value that it would grow already has that many elements.
+    """
     function, growing = command.function, _GROWING.get(command.name)
     if growing is None:
         return function

@@ -1,7 +1,7 @@
-"""maxmemory: limits the stored data, and chooses the keys to remove beyond the limit.
+"""Enforces maxmemory: measures the stored data, and chooses keys to evict when they exceed it.
 
-The limit is replicated.  One member measures the stored data, a few shards at a time, picks keys,
-and evicts them by ordinary commands in the log.  So all members evict the same keys.
+The limit is replicated.  One member measures the stored data, a few shards at a time.  That member
+picks the keys, and evicts them by ordinary commands in the log, so all members evict the same keys.
 """
 
 from __future__ import annotations
@@ -92,10 +92,10 @@ def victims(db: Keyspace, args: Args) -> Reply:
 
 
 def _pick_victims(db: Keyspace, first: int, volatile: bool, count: int) -> list[bytes]:
-    """Pick up to `count` keys to evict, searching from shard `first` on.
+    """Pick up to `count` keys to evict, searching the keyspace's shards from number `first` on.
 
-    With an LRU policy, these are the least recently used of a sample.  With `volatile`, only keys
-    that have a deadline are candidates.
+    Under an LRU policy, take a sample of keys and pick the least recently used ones.  If `volatile`
+    is true, only keys with an expiry time are candidates.
     """
     lru, number = db.databases.lru, db.number
     if lru is None:

@@ -11,9 +11,9 @@ from functools import lru_cache
 def matcher(pattern: bytes) -> Callable[[bytes], object]:
     """Compile a glob pattern (`*`, `?`, `[a-c]`, `[^x]`, backslash) into a predicate on bytes.
 
-    Matching takes time linear in the key times the length of the longest piece between stars: each
-    star stops at the first place where the piece after it fits.  That is enough, because a later
-    star can match any remaining bytes.
+    Matching never backtracks over an earlier star.  Each section of the pattern between two stars
+    is matched at its first occurrence, which is safe because the next star can absorb any remaining
+    bytes.  So the time is proportional to the key's length times the length of the longest section.
     """
     pieces = [b""]  # regular expressions of the pieces between the stars
     position = 0
@@ -41,7 +41,9 @@ def matcher(pattern: bytes) -> Callable[[bytes], object]:
 
 
 def _class(pattern: bytes, position: int) -> tuple[bytes, int]:
-    """Translate the character class at `position` to a regular expression; also return its end.
+    """Translate the glob character class (`[...]`) at `position` to a regular expression.
+
+    Return the expression, and the position in `pattern` after the class.
 
     An unclosed class extends to the end of the pattern; an empty one matches nothing.
     """

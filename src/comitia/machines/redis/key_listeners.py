@@ -1,9 +1,9 @@
 """Listeners for key changes: WATCH, blocked clients, keyspace events and client-side caching.
 
-A blocked client waits for a key to receive elements, a subscriber for a message, a caching client
-for any change.  Only a client's own member knows what the client waits for; this is never part of
-the replicated state.  `BatchEvents` are collected while a batch is executed, and delivered after
-it.
+A blocked client waits for a key to receive elements, a subscriber waits for a message, and a
+caching client waits for any change.  Only the member to which a client is connected knows what that
+client waits for; this is never part of the replicated state.  `BatchEvents` collects the key
+changes while a batch of commands is executed, and they are delivered after the batch.
 """
 
 from __future__ import annotations

@@ -1,16 +1,16 @@
 """The keys of one database: sharded, with deadlines, and with copy-on-write snapshots.
 
-Keys are spread over `SHARDS` dictionaries by CRC-32.  A snapshot keeps references to the shards,
-and a shard is copied at its first write after that.  So the snapshot keeps showing the moment it
-was taken, at the cost of one shard at a time (Redis forks the whole process).  The copy holds the
-same containers, each of which is copied at its own first write.
+Keys are spread over `SHARDS` dictionaries by CRC-32.  A snapshot only keeps references to these
+shards.  The first later write to a shard copies that shard, so the snapshot stays unchanged.
+(Redis forks the whole process instead.)  The copy is shallow: a container, such as a hash, is
+copied only when it is itself first written.
 
-Time is cluster time, which only batches advance.  A key whose deadline has passed is invisible at
-once.  It is removed soon after, with a limited number of others, at the same position of the log on
-all members.
+Expiry uses cluster time, which advances only when a batch of commands is applied.  A key whose
+deadline has passed is invisible at once.  Expired keys are removed soon after, a limited number at
+a time, and at the same log position on all members.
 
-Commands are functions of a `Keyspace` and of their arguments.  Those for strings use `get`, `put`
-and `update`.  Those for containers read one with `look`, and change it like this:
+Each command is a function of a `Keyspace` and of its arguments.  String commands use `get`, `put`
+and `update`.  Container commands read with `look`, and write like this:
 
     members = db.writable(key, Set)        # a new one if there is none
     members.put(member)
@@ -126,7 +126,9 @@ class Keyspace:
         return deadline is not None and deadline <= self.time_ms
 
     def passed(self, deadline_ms: int) -> bool:
-        """Return whether `deadline_ms` has passed, so that a key with it would expire at once."""
+        """Return whether the expiry time `deadline_ms` is at or before this keyspace's current
+        time.
+        """
         return deadline_ms <= self.time_ms
 
     def __len__(self) -> int:
@@ -200,8 +202,8 @@ class Keyspace:
 
         The extension calls `otherwise` for the commands that it cannot execute itself.
 
-        It accesses the shards directly: `extension/keys.h` duplicates the simple cases of this
-        class's methods `value`, `put` and `remove`.
+        The extension accesses this keyspace's dicts directly: `extension/keys.h` reimplements the
+        simple cases of the methods `value`, `put` and `remove`.
         """
         shards, deadlines, frozen = self._shards, self._deadlines, self._frozen
         return commands.execute(
@@ -216,10 +218,12 @@ class Keyspace:
             self._set_deadline(key, deadline)
 
     def writable(self, key: bytes, kind: type[C]) -> C:
-        """Return the container at `key` ready to be changed, or a new one that is not stored yet.
+        """Return the container of type `kind` (such as a hash) at `key`, so that the caller can
+        change it.
 
-        Call this only after all checks of the command, and call `wrote` after a change.  Raises
-        CommandError if the key holds another type.
+        If the key is missing, return a new container that is not stored yet.  Call this only after
+        the command's arguments are validated, and call `wrote` after changing the container.
+        Raises CommandError if the key holds another type.
         """
         value = self.look(key, kind)
         if value is None:
@@ -309,7 +313,11 @@ class Keyspace:
             listener.on_touch((self.number, key))
 
     def note(self, event: str, key: bytes) -> None:
-        """Publish an extra keyspace event, such as `xgroup-create`, for the stream at `key`."""
+        """Publish the keyspace notification `event`, such as `xgroup-create`, for the stream at
+        `key`.
+
+        It is published in addition to the regular notifications of the current command.
+        """
         if self.databases.notifier is not None:
             self.databases.notifier.note(event, (self.number, key))
 
@@ -413,7 +421,8 @@ class Keyspace:
     def _first_digest(self) -> bytes:
         """Return a hash of the keyspace, computed as Comitia's first release did.
 
-        So it can be compared with the digests of members and backups of that release.
+        The result can be compared with the digests in that release's backups, and with those of
+        members that still run it.
         """
         digest = blake2b(as_chunk(self.time_ms), digest_size=32)
         for index, shard in enumerate(self._shards):

@@ -1,8 +1,8 @@
 """Keyspace notifications: the effects of commands on keys, as messages for subscribers.
 
-The selection of events is replicated, so every member publishes the same ones.  Only members with
-subscribers create the messages, from the name of a command and the keys that it has touched, in
-order.  The log contains none of them.
+The setting that selects the events is replicated, so every member publishes the same events.  The
+messages themselves are not in the log.  Each member that has subscribers derives them from the name
+of each command and the keys that the command has changed.
 """
 
 from __future__ import annotations
@@ -103,9 +103,10 @@ class KeyspaceNotifier:
         self._noted.append(("t", event, place))
 
     def expired(self) -> None:
-        """Publish the event `expired` for each key that changed since the last published events.
+        """Publish an `expired` notification for each key that has just been removed on expiry.
 
-        Call this right after removing expired keys.
+        Call this right after removing expired keys: every key change that has not been published
+        yet is taken to be an expiry.
         """
         touched, self._touched = self._touched, []
         for place in touched:
@@ -169,9 +170,11 @@ class KeyspaceNotifier:
                         yield from self._with_end(kind, event, place)
 
     def _with_end(self, kind: str, event: str, place: DatabaseKey) -> Iterator[Event]:
-        """Yield the keyspace event `event` for a key, then `del` if the key no longer exists.
+        """Yield the keyspace notifications for a command that has changed the key `place`.
 
-        If a STORE, string or generic command has removed the key, yield only `del`.
+        Normally that is `event`, followed by `del` if the key no longer exists.  If the key was
+        removed by a STORE command, a string command or a generic one (such as EXPIRE), only `del`
+        is yielded.
         """
         there = self._databases.exists(place)
         if there or not (event.endswith("store") or kind in "$g"):

@@ -38,8 +38,9 @@ def steps(name: bytes, value: Container) -> Iterator[list[Command]]:
 def count_command(name: bytes, value: Container) -> Command:
     """Return the command, such as LLEN, that counts the elements at the temporary key `name`.
 
-    Send it before the key gets its final name, to check that all of `value` has arrived:
-    `maxmemory` may have evicted the temporary key halfway.
+    A large `value` is built in several steps under that key, and then renamed.  Send this command
+    before the rename, to check that the value is complete: `maxmemory` may have evicted the
+    temporary key between two steps.
     """
     return [_COUNTS[value.kind], name]
 
@@ -52,8 +53,9 @@ def last_step(
 ) -> list[Command]:
     """Return the commands that rename a fully built value from the temporary key `name` to `key`.
 
-    The key expires at the time `ends_ms`; with `after`, `ends_ms` is a time to live instead.
-    Without `replace`, an existing `key` is kept, and the second command (RENAMENX) replies 0.
+    `ends_ms` is the key's expiry time, or None for no expiry.  If `after` is true, `ends_ms` is a
+    time to live instead.  If `replace` is false, an existing `key` is kept, and the second command
+    (RENAMENX) replies 0.
     """
     lives = [b"PERSIST", name]
     if ends_ms is not None:

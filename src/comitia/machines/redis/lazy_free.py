@@ -1,8 +1,9 @@
 """Frees large deleted values incrementally: freeing a million elements at once takes 100 ms.
 
-A deleted container (such as a hash or a stream) queues its chunks of elements here, and a flushed
-database queues its shards.  The node frees some of them with each batch, and some between batches.
-This concerns the memory of the process and no replicated state, so all containers share one queue.
+When a container (such as a hash or a stream) is deleted, its chunks of elements are put into a
+queue.  So are the shards of a flushed database.  The node frees some of them with each batch of
+commands, and some between batches.  The queue is not replicated state, so the whole process shares
+a single one.
 """
 
 from __future__ import annotations
@@ -16,7 +17,10 @@ _parts: list[Any] = []
 
 
 def free_later(parts: list[Any]) -> None:
-    """Queue `parts`, the chunks of a deleted value, for `free`; a short list is not queued."""
+    """Queue `parts`, the chunks of a deleted value, so that their memory is freed gradually.
+
+    If there are only a few chunks, they are not queued, and Python frees them as usual.
+    """
     if len(parts) > FEW:
         _parts.extend(parts)
 

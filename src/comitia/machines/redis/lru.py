@@ -1,12 +1,13 @@
 """Tracks recently used keys, for the LRU eviction policies.
 
-All members learn of writes from the log.  Only the member that serves a read knows of that read, so
-from time to time it appends a USED command with the keys read to the log.  So the leader can find
-the keys that clients no longer use.  Evictions go through the log, too, so the trackers need not be
-equal on all members, nor be part of snapshots.
+All members learn of writes from the log, but a read is known only to the member that serves it.
+Each member therefore periodically appends a USED command to the log, listing the keys that its
+clients have read.  That lets the leader find the keys that no client uses any more.  Evictions go
+through the log, too, so the trackers need not be equal on all members, nor be part of snapshots.
 
-The tracker keeps two generations of key hashes.  A used key enters the young one; when that is
-full, it becomes the old one, and the previous old one is dropped.
+The tracker keeps two sets of key hashes, a young generation and an old one.  A key that is used
+enters the young generation.  When the young generation is full, it replaces the old generation, and
+a new, empty one begins.
 """
 
 from __future__ import annotations
@@ -51,10 +52,11 @@ class LruTracker:
             self._read |= dict.fromkeys(each for each in places if hash(each) not in self._young)
 
     def take_unreported(self) -> list[DatabaseKey]:
-        """Return the keys read on this member since the last call, for a USED command in the log.
+        """Return the keys that clients have read on this member since the last call.
 
-        The keys count as used on this member at once, because it may pick keys to evict before that
-        command is applied.
+        The caller reports them to all members by a USED command in the log.  This member marks them
+        as recently used right away, because it may pick keys to evict before that command is
+        applied.
         """
         found, size = [], 0
         for place in islice(self._read, REPORT_KEYS):

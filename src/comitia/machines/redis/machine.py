@@ -37,10 +37,10 @@ _name = itemgetter(0)
 
 
 def flush_interval(count: int) -> int:
-    """Return the number of commands after which their replies are passed on to the clients.
+    """Return how many replies to send at a time while executing a batch of `count` commands.
 
-    A batch of `count` commands sends its replies in several portions, so that the first clients
-    need not wait for the whole batch.
+    Replies are sent in several portions, so that the first clients need not wait for the whole
+    batch.
     """
     return max(PIECE, count // PIECE)
 
@@ -104,9 +104,10 @@ class Redis:
         return self._databases.cluster.level
 
     def store_cluster_state(self, state: ClusterState) -> None:
-        """Keep the time and the feature level in `state` from now on.
+        """From now on, store the cluster's time and feature level in `state`, an object that is
+        shared with other state machines.
 
-        Their current values are copied into `state`, which other state machines share.
+        This state machine's current time and level are copied into `state` first.
         """
         state.restore(self._databases.cluster)
         self._databases.cluster = state
@@ -258,7 +259,10 @@ class Redis:
         return run(self._db, args)
 
     def due(self, now_ms: int) -> bool:
-        """Return whether a key expires by `now_ms`, so that a batch is needed to remove it."""
+        """Return whether any key expires by `now_ms`.
+
+        If so, the caller should call `apply`, which removes expired keys.
+        """
         return self._databases.next_deadline() <= now_ms
 
     def forget(self, origin: int) -> None:
@@ -320,7 +324,8 @@ class Redis:
     def subscribe(self, deliver: Callable[[Sequence[Publication] | None], None] | None) -> None:
         """Register a callback that receives each batch's published messages; None removes it.
 
-        It receives None if the state was replaced by a snapshot: the messages in between are lost.
+        The callback is called with None when a snapshot has replaced the state.  That means that
+        messages were skipped, and are lost.
         """
         self._on_publish = deliver
         self._databases.published = None if deliver is None else []
@@ -343,7 +348,8 @@ class Redis:
     def is_heard(self) -> bool:
         """Whether a callback is registered for key changes, published messages or invalidations.
 
-        If so, clients may be waiting for these, and the member must not postpone applying a batch.
+        If so, clients may be waiting for such notifications, and the member must apply decided
+        commands without delay.
         """
         return any(
             each is not None for each in (self._on_events, self._on_publish, self._on_invalidation)
@@ -396,9 +402,8 @@ class Redis:
     # -- snapshots and digests
 
     def resume(self) -> None:
-        """Prepare a state from a backup for a new cluster, so that no fencing token is reused.
-
-        Only the lock service is affected; the keys stay as they are.
+        """Prepare a state that was restored from a backup, so that the new cluster reuses no
+        fencing token.
         """
         self._databases.coordination.resume()
 

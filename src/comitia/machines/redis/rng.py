@@ -1,7 +1,8 @@
 """Pseudorandom numbers that are the same on all members, for commands such as SPOP.
 
-They follow from the time of the batch and the number of earlier draws, which is part of the state.
-Reads draw from a separate sequence of their own member, because they must not change the state.
+The numbers depend only on the timestamp of the current batch of commands, and on a replicated count
+of the numbers drawn so far.  Read-only commands must not change that count, so they use a separate
+generator that is local to each member.
 """
 
 from __future__ import annotations

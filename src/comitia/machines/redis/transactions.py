@@ -44,7 +44,8 @@ def unwatch(db: Keyspace, args: Args) -> Reply:
 def exec_(db: Keyspace, args: Args) -> Reply:
     """EXEC client [count arg ...] ...: execute all commands, unless a watched key has changed.
 
-    EXEC client 0 key length: the same, with the commands stored in the list at `key`.
+    The second form, `EXEC client 0 key length`, takes the transaction's commands from the list
+    stored at `key`.  That list must have `length` elements.
     """
     databases = db.databases
     watcher = (databases.origin, args[1])
@@ -64,7 +65,10 @@ def exec_(db: Keyspace, args: Args) -> Reply:
 
 
 def set_user(db: Keyspace, args: Args) -> Reply:
-    """USER name rule ...: create or change a user, like ACL SETUSER; passwords are hashes."""
+    """USER name rule ...: create or change a user, like ACL SETUSER.
+
+    Passwords in the rules are already hashed.
+    """
     databases = db.databases
     known = databases.users.get(args[1])
     if known is None:
@@ -94,7 +98,7 @@ def as_user(db: Keyspace, args: Args) -> Reply:
 def run_without_memory(db: Keyspace, args: Args) -> Reply:
     """TIGHT command ...: an internal prefix for a script that runs while maxmemory is reached.
 
-    The script may not begin its writes with a command that could use more memory.
+    The script's first write is refused if it is a command that could use more memory.
     """
     db.databases.memory_full = True
     try:
@@ -116,7 +120,8 @@ def _run_restricted(db: Keyspace, args: Args) -> Reply:
 def without_restrictions(command: Args) -> Args:
     """Return `command` without the internal prefixes that restrict a script.
 
-    These are `TIGHT` (maxmemory is reached) and `AS name` (apply this user's ACL).
+    The prefix `TIGHT` means that maxmemory is reached.  The prefix `AS name` means that the ACL of
+    the user `name` applies.
     """
     if command[0] == b"TIGHT" and len(command) > 1:
         command = command[1:]
@@ -142,9 +147,10 @@ def notify(db: Keyspace, args: Args) -> Reply:
 def await_(db: Keyspace, args: Args) -> Reply:
     """AWAIT blocked command ...: an internal query whether a blocking command could succeed now.
 
-    `command` is one such as BLPOP, and `blocked` is 1 if its client is already waiting.  The reply
-    is a list: first the number of such clients that could be served, then the words of the command
-    to retry, with arguments such as XREAD's `$` resolved.
+    `command` is a blocking command such as BLPOP.  `blocked` is 1 if the client is already waiting,
+    else 0.  The reply is a list.  Its first item is the number of clients blocked on this command
+    that could be served now.  The other items are the command to retry, with arguments such as
+    XREAD's `$` replaced by their current values.
     """
     command = DATA.find(args[2:])
     if isinstance(command, Failure) or command.waits is None:

@@ -3,19 +3,18 @@
 Hunt, Konar, Junqueira and Reed, "ZooKeeper: Wait-free coordination for Internet-scale systems",
 2010.  Requests and replies stay in ZooKeeper's wire encoding, which the front end passes on.
 
-| file | holds |
-|---|---|
-| `wire_records.py` | the numbers of operations and errors, and the fields of requests |
-| `tree.py` | the nodes, and the rules for creating, changing and deleting them |
-| `acl.py` | identities and access control lists |
-| `writes.py`, `reads.py` | each request, from its bytes to those of its reply |
-| `sessions.py` | a session |
-| `legacy_reply_cache.py` | the stored replies that logs of feature level 2 need |
-| `bulk_import.py` | the requests with which an import stores and checks many nodes |
-| `machine.py` | the commands of the log, and snapshots |
+- `wire_records.py` defines operation codes, error codes and the encodings of fields.
+- `tree.py` stores the znodes, and has the rules for creating, changing and deleting them.
+- `acl.py` handles identities and access control lists.
+- `writes.py` and `reads.py` decode and execute requests, and encode the replies.
+- `sessions.py` defines the state of a session.
+- `legacy_reply_cache.py` caches replies, which is needed to replay logs of feature level 2.
+- `bulk_import.py` adds requests that import and verify many znodes at once.
+- `machine.py` executes the commands in the log, and takes snapshots.
 
 **Left out**: quotas of subtrees, and `reconfig`.
 
-**Differs**: the log carries requests, not their effects, and every member executes them.  A zxid
-grows with cluster time instead of an epoch, so it also grows when a backup is restored.
+**Differs**: ZooKeeper logs the effects of requests; here the log holds the requests themselves, and
+every member executes them.  A zxid is derived from the cluster's clock instead of a leader epoch,
+so zxids keep growing even after a backup is restored.
 """

@@ -1,10 +1,12 @@
 """Identities, and the access control lists (ACLs) that give them permissions.
 
-An ACL stays in its wire encoding; `OPEN` abbreviates the one that allows everybody everything.
-Identities belong to a connection, not to its session, so each write carries them.
+ACLs are stored in their wire encoding.  The constant `OPEN` stands for the ACL that gives everybody
+all permissions.  Identities belong to a connection, not to a session, so each write command in the
+log includes the identities of its client.
 
-A cluster user is identified by name alone, so that its password can change: it has the permissions
-of the entries `sasl:NAME` and `digest:NAME:ANYTHING`.
+A user who has logged in with a cluster password is identified by name alone, so that the password
+can change.  Such a user gets the permissions of the ACL entries `sasl:NAME` and
+`digest:NAME:ANYTHING`.
 """
 
 from __future__ import annotations
@@ -102,10 +104,11 @@ def _users(identities: Iterable[Identity]) -> list[bytes]:
 
 
 def _creators(client: bytes) -> list[Identity]:
-    """Return the identities of `client` to which the ACL scheme `auth` expands.
+    """Return the identities of `client` that replace an ACL entry of the scheme `auth`.
 
-    The cluster user as which the client has logged in counts only if the client has no `digest` or
-    `sasl` identity, because other programs may share that user.
+    These are the client's `digest` and `sasl` identities.  Only if it has none, the user name with
+    which it logged in to the cluster is returned.  That name is the last resort because other
+    programs may log in as the same user.
     """
     identities = decode_identities(client)
     own = [each for each in identities if each[0] in (b"digest", SASL)]
@@ -116,7 +119,8 @@ def _creators(client: bytes) -> list[Identity]:
 def _has_default(scheme: bytes, name: bytes) -> bool:
     """Return whether an ACL entry names the user `default` in the scheme `digest`.
 
-    Such entries exist in old ACLs: at feature level 2, expanding `auth` added them.
+    Only old ACLs have such entries: feature level 2 created them when it expanded the scheme
+    `auth`.
     """
     return scheme == b"digest" and name.startswith(DEFAULT + b":")
 

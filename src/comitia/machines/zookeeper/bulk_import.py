@@ -1,13 +1,13 @@
-"""Bulk import: two requests beyond ZooKeeper's, which store and verify many nodes with their Stat.
+"""Bulk import: two extensions of ZooKeeper's protocol that store and verify many znodes at once.
 
-Both requests are one buffer with a MessagePack list of at most `MOST` `Znode`s, and both may be
-retried.  They need feature level 3, and the front end accepts them only from operators.  They still
-obey ACLs, because on a cluster without a password everybody is an operator.
+- `LOAD` creates or overwrites each znode, including its Stat.  The reply has one integer per znode:
+  0 for success, or an error code.
+- `VERIFY` compares each znode with the tree, and changes nothing.  The reply has one `VERDICT` per
+  znode.
 
-| operation | effect | reply for each node |
-|---|---|---|
-| `LOAD` | creates the node, or overwrites it | an int: 0, or the error of this node |
-| `VERIFY` | none | a `VERDICT` |
+Each request is a MessagePack list of at most `MOST` `Znode`s, and is safe to retry.  Both need
+feature level 3, and the front end accepts them only from operators.  They still obey ACLs, because
+on a cluster without a password everybody is an operator.
 """
 
 from __future__ import annotations
@@ -90,10 +90,11 @@ _decode: Final = msgspec.msgpack.Decoder(Annotated[list[Znode], msgspec.Meta(max
 
 
 def counter_of(cversion: int, children: int) -> int:
-    """Return how many children a node has ever had, which numbers its sequential children.
+    """Return how many children were ever created under a znode.
 
-    `cversion` counts creations plus deletions, and `children` is creations minus deletions, so the
-    result is half their sum.  Only its low 31 bits can be derived.
+    ZooKeeper uses this count as the suffix of the next sequential child.  `cversion` is creations
+    plus deletions, and `children` is creations minus deletions, so the count is half their sum.
+    Since `cversion` wraps at 32 bits, the result has only the low 31 bits of the count.
     """
     return (cversion + children & 0xFFFF_FFFF) >> 1
 
@@ -120,10 +121,10 @@ def load(tree: DataTree, session: bytes, fields: tuple[Any, ...]) -> bytes:
 
 
 def _store(tree: DataTree, node: Znode) -> None:
-    """Create or overwrite a node.
+    """Create or overwrite one imported znode in `tree`.
 
-    Its zxids are capped at the tree's current zxid, and its counter for sequential children never
-    decreases.
+    Any of the znode's zxids that exceeds the tree's current zxid is lowered to that zxid.  When a
+    znode is overwritten, its counter for sequential children is never lowered.
     """
     path, now = node.path, tree.zxid
     if (path + b"/").startswith(RESERVED + b"/") or (path == b"/" and node.life):
@@ -163,10 +164,11 @@ def _store(tree: DataTree, node: Znode) -> None:
 
 
 def _adopt(tree: DataTree, path: bytes) -> None:
-    """Count the newly imported node `path` as a child in its parent's Stat.
+    """Add the newly imported znode `path` to the child count in its parent's Stat.
 
-    Unlike a normal create, this leaves the parent's pzxid alone, and normally its sequence counter
-    too: their imported values already include the child.  Raises KeeperError.
+    Unlike a normal create, this does not change the parent's pzxid, nor (normally) its counter for
+    sequential children.  The parent was imported with values that already include this child.
+    Raises KeeperError.
     """
     above, slash, name = path.rpartition(b"/")
     if not slash or above == b"/" or not is_name(name):
@@ -186,7 +188,10 @@ def _adopt(tree: DataTree, path: bytes) -> None:
 
 
 def verify(tree: DataTree, request: bytes, client: bytes) -> bytes:
-    """Execute VERIFY: return a `VERDICT` for each node, which says how the tree differs from it."""
+    """Execute VERIFY: compare each znode in `request` with the znode at the same path in `tree`.
+
+    Return one encoded `VERDICT` per znode, which says how the two differ.
+    """
     return b"".join([_verdict(tree, node, client) for node in read_nodes(request, 0)[0]])
 
 

@@ -1,10 +1,10 @@
 """The reply cache of feature level 2, kept to replay old logs and to run beside old members.
 
-At that level each session cached the replies to its latest writes.  After a reconnection, a member
-could flag a write as a possible retry; if it matched a cached one, the state machine returned that
-reply and executed nothing.  That loses a write if the client meant to send the same request twice,
-so members no longer set the flag.  The state machine must still honor it, until the command UPGRADE
-removes the cache.
+At that level, each session cached the replies to its latest writes.  After a client reconnected, a
+member could flag a write as a possible retry.  If a flagged write matched a cached one, the state
+machine returned the cached reply and executed nothing.  That loses a write if the client really
+meant to send the same request twice, so members no longer set the flag.  The state machine must
+still honor the flag until the command UPGRADE removes the cache.
 """
 
 from __future__ import annotations
@@ -69,10 +69,10 @@ def _fingerprint(request: bytes) -> bytes:
 
 
 def reopen(session: SessionRecord, seen: int) -> None:
-    """Set which cached replies a session may reuse after its client has reconnected.
+    """After a client has reconnected, select the cached replies that may answer its retried writes.
 
-    `seen` is the last zxid that the client saw.  The replies to later writes may have been lost, so
-    retries of those writes are answered from the cache.  If `seen` is 0, none are.
+    `seen` is the last zxid that the client saw.  The client may have missed the replies to writes
+    after that zxid, so those replies are selected.  If `seen` is 0, no reply is selected.
     """
     writes = session.writes
     session.seen = seen if writes and 0 < seen < _decode(writes[-1]).zxid else 0
@@ -86,7 +86,10 @@ def remember(
     reply: bytes,
     changes: list[Change],
 ) -> None:
-    """Cache a write and its reply in `session`; evict the oldest beyond `KEPT` bytes in total."""
+    """Cache a write request and its reply in `session`.
+
+    The oldest cached writes are evicted until the session's cache holds at most `KEPT` bytes.
+    """
     write = _encode((zxid, word, _fingerprint(request), reply, changes))
     if len(write) <= KEPT:
         session.writes.append(write)

@@ -1,24 +1,30 @@
 """The ZooKeeper state machine: the commands that change the tree and the sessions.
 
-| command | reply |
-|---|---|
-| `OPEN timeout password` | `ATTACHED` |
-| `ATTACH session timeout seen password cluster` | `ATTACHED`, all zero if the session has ended |
-| `ALIVE sessions` | none; renews the sessions whose names are joined in the argument |
-| `EXPIRE session renewal` | none; ends the session unless it was renewed again |
-| `CONFIG version servers` | a zxid and an error; lists the members in `/zookeeper/config` |
-| `CLOSE sender` | a zxid and an error |
-| `LEFT sender zxid` | none; notifies all members that the connection got no event above `zxid` |
-| `UPGRADE` | none; from now on the rules of feature level 3 hold: see `DataTree.upgraded` |
-| `CREATE sender request identities`, and the other writes | a zxid, an error, and the reply |
+- `OPEN timeout password` opens a session.  The reply is an `ATTACHED` struct.
+- `ATTACH session timeout seen password cluster` moves a session to a new connection.  The reply is
+  an `ATTACHED` struct, which is all zero if the session has ended.
+- `ALIVE sessions` renews sessions.  The argument is their concatenated names.
+- `EXPIRE session renewal` ends a session, unless it was renewed again after renewal number
+  `renewal`.
+- `CONFIG version servers` stores the list of members in `/zookeeper/config`.
+- `CLOSE sender` ends the sender's session.
+- `LEFT sender zxid` notifies all members that the sender's connection received no watch event later
+  than `zxid`.
+- `UPGRADE` switches to the rules of feature level 3: see `DataTree.upgraded`.
+- `CREATE sender request identities` executes a client's create request.  The other writes have the
+  same form.
 
-A session's name, `seen`, `zxid` and `renewal` have 8 bytes, `timeout` and `version` have 4;
-`sender` is a `SENDER`, and `seen` is 0 except in old logs.  A password ends with `cluster`, which
-identifies the cluster that opened the session.
+CONFIG, CLOSE and the writes reply with a zxid and an error code; a write appends ZooKeeper's own
+reply.  ALIVE, EXPIRE, LEFT and UPGRADE have an empty reply.
 
-If a write is *prompt*, the state machine delivers its reply before it executes the next command.
-So the front end can answer the reads that a client sent between two writes from the tree, without a
-log entry.  The replies to other writes are delivered together, which costs less.
+A session's name, `seen`, `zxid` and `renewal` have 8 bytes each; `timeout` and `version` have 4.
+`sender` is a `SENDER` struct.  `seen` is 0 except in old logs.  A session's password ends with
+`cluster`, which identifies the cluster that opened the session.
+
+`sender` can flag a write as *prompt*.  The state machine then delivers the write's reply before it
+executes the next command.  At that moment the front end can answer the client's following reads
+directly from the tree, before the client's next write takes effect.  The replies to other writes
+are delivered together, which costs less.
 """
 
 from __future__ import annotations
@@ -212,8 +218,9 @@ class ZooKeeper:
     def _session(self, name: bytes, attachment: int, serial: int) -> SessionRecord:
         """Return the session `name` for a write request, and advance its expected serial number.
 
-        Raises KeeperError if the session has expired, if it has moved away from the connection that
-        `attachment` identifies, or if the write's `serial` number is out of order.
+        `attachment` identifies the connection that sent the write.  Raises KeeperError if the
+        session has expired, if the session now belongs to another connection, or if `serial` is not
+        the expected number.
         """
         session = self.sessions.get(name)
         if session is None:
@@ -315,8 +322,9 @@ class ZooKeeper:
     def _end(self, name: bytes) -> None:
         """End a session, and delete its ephemeral nodes.
 
-        Normally they are deleted atomically, with one zxid.  From feature level 3 on, more than
-        `MAX_ATOMIC_DELETES` nodes are instead deleted gradually, by later batches.
+        Normally the ephemeral nodes are deleted atomically, with one zxid.  From feature level 3
+        on, there is one exception: if the session has more than `MAX_ATOMIC_DELETES` of them, they
+        are deleted gradually, during later calls of `apply`.
         """
         del self.sessions[name]
         self.tree.changes.append((self._next_zxid(), DETACHED, name, b""))
@@ -381,9 +389,11 @@ class ZooKeeper:
         self._on_changes = tell
 
     def due(self, now_ms: Millis) -> bool:
-        """Return whether a node is due for deletion, so that a batch is needed.
+        """Return whether any znode is due for deletion, in which case the caller should call
+        `apply`.
 
-        That is an empty container, an expired TTL node, or an ephemeral node of an ended session.
+        Such a znode is an empty container, an expired TTL node, or an ephemeral node of an ended
+        session.
         """
         if self.ending and any(map(self.has_orphans, self.ending)):
             return True

@@ -105,8 +105,9 @@ def _descendants(tree: DataTree, path: bytes, client: bytes) -> Answer:
 def _many_descendants(tree: DataTree, path: bytes) -> SlicedWork[bytes]:
     """Count the descendants of `path`, and return the count in its wire encoding.
 
-    This generator yields after every `PAGE` nodes, so that other work can run.  The tree may change
-    during the count, as in ZooKeeper: copying it first would take as long as counting.
+    This generator yields after every `PAGE` nodes, so that other work can run.  As in ZooKeeper,
+    the count is not atomic: the tree may change meanwhile.  Counting a copy would not help, because
+    copying takes as long as counting.
     """
     count, paths = 0, tree.below(path, changing=True)
     while more := len([*islice(paths, PAGE)]):

@@ -1,14 +1,17 @@
 """The nodes of the tree, and the rules for creating, changing and deleting them.
 
-Most nodes are stored as one `bytes` object, the ready-made reply to getData: the length of the
+Most znodes are stored as one `bytes` object, the ready-made reply to getData: the length of the
 data, the data, and the Stat.  That makes reads cheap, and gives the garbage collector nothing to
-examine.  A node that never changed has a *short form*, only its zxid and data, because its whole
-Stat follows from that zxid.  Each node is stored under its name in its parent's *directory*, a
-dict, so it needs no path of its own and no entry in a list of children.  The index of ephemeral
-nodes and the expiry times of containers are derived from the nodes, so snapshots leave them out.
+examine.  A znode that never changed is stored in a *short form*: only its zxid and data, from which
+its whole Stat can be computed.
 
-Each operation makes its checks in ZooKeeper's order, so that a request with two faults gets the
-same error.
+The children of each znode are kept in one dict, called a *directory*, that maps names to znodes.
+So a znode need not store its own path, and no separate list of children is needed.  The index of
+ephemeral nodes and the expiry times of containers are derived from the znodes, so snapshots leave
+them out.
+
+Each operation makes its checks in the same order as ZooKeeper, so that a request that is invalid in
+two ways gets the same error as there.
 """
 
 from __future__ import annotations
@@ -167,9 +170,10 @@ def is_path(path: bytes) -> bool:
 
 
 def _expand(short: bytes, time_bits: int) -> bytes:
-    """Convert a node from its short form (zxid and data) to its data followed by a full Stat.
+    """Convert a znode from its short stored form (zxid and data) to its full form (data and Stat).
 
-    Only nodes that never changed have the short form: their whole Stat follows from the zxid.
+    Only znodes that never changed have the short form.  Their whole Stat can be computed from the
+    zxid and the length of the data.
     """
     zxid, size = short[1:9], len(short) - 9
     time_ms = LONG.unpack(zxid)[0] >> time_bits
@@ -398,7 +402,10 @@ class DataTree:
         self._put(path, node)
 
     def _count_child(self, path: bytes, node: Node, more: int, wraps: bool = False) -> None:
-        """Update the Stat of the node at `path` after it gained (`more` is 1) or lost a child."""
+        """Update the Stat of the znode at `path` after a child was created or deleted.
+
+        `more` is 1 for a creation and -1 for a deletion.
+        """
         first, was, others, children, _ = _AROUND_CHILDREN.unpack(stat_of(node))
         now = was + 1 if was < _HIGHEST else wrapped(was + 1)
         made = _AROUND_CHILDREN.pack(first, now, others, children + more, self.zxid)
@@ -435,10 +442,11 @@ class DataTree:
     # -- storage, and the indexes derived from the nodes
 
     def _writable(self, above: bytes, name: bytes) -> Directory:
-        """Return the dict of the children of the node at `above`, so that child `name` can be set.
+        """Return the children of the znode at the path `above`, as a dict in which the caller may
+        set the child `name`.
 
-        If a snapshot shares the dict, it is copied first (copy-on-write).  During a transaction,
-        the child's old value is saved in the undo log.
+        If a snapshot shares the dict, the dict is copied first (copy-on-write).  During a
+        transaction, the child's old value is saved in the undo log.
         """
         directory = self._directories.get(above)
         if directory is None:
@@ -469,10 +477,11 @@ class DataTree:
             self._account(path, old, -1, node is None)
 
     def _account(self, path: bytes, node: Node, more: int, permanent: bool) -> None:
-        """Update the tree's size and node count for an added (`more` is 1) or removed (-1) node.
+        """Update the tree's size and node count after `node` was added or removed.
 
-        With `permanent`, the node is being created or deleted, and the index of ephemeral nodes is
-        updated too.  Without it, one version of the node is only being replaced by another.
+        `more` is 1 for an addition and -1 for a removal.  `permanent` is true if a znode is really
+        being created or deleted; the index of ephemeral nodes is then updated too.  It is false if
+        one version of a znode is only being replaced by another.
         """
         if not isinstance(node, bytes):
             size, owner = len(node.data) - 4, node.stat[44:52]

@@ -125,7 +125,11 @@ def _set_acl(tree: DataTree, session: bytes, fields: Fields) -> bytes:
 
 
 def _multi(tree: DataTree, session: bytes, fields: Fields) -> bytes:
-    """Execute the steps of a multi.  Its reply has no error of its own: each step has one."""
+    """Execute the operations of a multi request atomically, and return the encoded reply.
+
+    If one fails, all are rolled back.  No exception is raised: the reply has an error code for each
+    operation.
+    """
     results: list[bytes] = []
     steps, mark = fields[0], tree.begin()
     try:

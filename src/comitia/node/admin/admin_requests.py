@@ -104,8 +104,9 @@ class AdminOperations:
     ) -> None:
         """Wait until this node is connected to all `newcomers`, the nodes about to be added.
 
-        A newcomer whose address is None is sought at its address in `before`.  Raises
-        OperationRefused if one is unreachable: adding it would add a failed member.
+        `newcomers` maps each id to an address.  If that is None, the node's entry in the address
+        book `before` is used.  Raises OperationRefused if a newcomer is unreachable, because the
+        cluster would gain a member that is already down.
         """
         links, book = self._host.links, self._host.links.book
         for id, address in newcomers.items():

@@ -1,7 +1,9 @@
-"""A record of a node's events: leaders, members, disks, clocks, starts and ends.
+"""Records the events of a node: its starts and stops, and changes of leader, membership, disk
+health and clocks.
 
-`comitia events` shows them afterwards, even those before a restart.  A thread writes the file,
-because a disk may hang; an event that cannot be written is still kept in memory.
+`comitia events` shows them, including those from before a restart.  The file is written in a
+separate thread, because the disk may hang.  An event that cannot be written is still kept in
+memory.
 """
 
 from __future__ import annotations

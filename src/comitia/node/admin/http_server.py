@@ -114,7 +114,10 @@ class AdminApi:
         """The recorded events of the node, if there are any."""
 
     def app(self, trusted: list[str]) -> Starlette:
-        """Return the application; it only answers requests to the host names in `trusted`."""
+        """Return the ASGI application of the admin API.
+
+        It rejects requests whose Host header is not in `trusted`.
+        """
         return Starlette(
             routes=[
                 Route("/livez", self.livez),

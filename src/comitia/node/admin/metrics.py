@@ -1,8 +1,8 @@
 """A node's Prometheus metrics, which are read from the host at each scrape.
 
-Beside Comitia's own names there are the equivalent names of etcd, so that existing dashboards work.
-Each service adds its figures, also under the names of the system that it replaces: see
-`comitia.system.operator_statistics`.
+Metrics are exported under Comitia's own names and under etcd's equivalent names, so that existing
+dashboards work.  Each service adds its own metrics, and likewise exports them under the names used
+by the system that it replaces.  See `comitia.system.operator_statistics`.
 """
 
 from __future__ import annotations

@@ -27,7 +27,8 @@ def services(found: Mapping[int, NodeStatus], lookout: NodeStatus) -> list[Servi
     """Return a cluster-wide summary of each service that has a listener or an alarm.
 
     `found` maps each node's id to its status.  Client statistics are summed over the members.
-    Statistics of the replicated data, such as key counts, come from the status `lookout` alone.
+    Statistics of the replicated data, such as key counts, are not summed: they are taken from
+    `lookout`, the status of a single member.
     """
     members = [status for _, status in sorted(found.items()) if status.outside is None]
     result = []

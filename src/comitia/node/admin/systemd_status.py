@@ -16,9 +16,9 @@ POLL_S: Final = 1.0
 class StatusNotifier:
     """Keeps the output of `systemctl status` up to date while a node runs.
 
-    A node counts as started when it has read its data and listens.  It may then wait for the others
-    for as long as necessary: `systemctl start` on the first of three machines must not wait for the
-    second, on which no node has been started yet.
+    The node is reported as started once it has read its data and is listening, even if it is still
+    waiting for its peers.  Otherwise `systemctl start` on a cluster's first machine would block
+    until the nodes on the other machines were started.
     """
 
     def __init__(self, host: Host) -> None:

@@ -142,8 +142,8 @@ class _IndependentReader(io.RawIOBase):
 class Backup:
     """An open backup file, which can be read repeatedly; every read verifies the checksums.
 
-    The file is opened once: if another file replaces it between verification and use, that file is
-    never read.  Data that are overwritten in place are refused.
+    The file is opened only once, so replacing it on disk between verification and use has no effect
+    on what is read.  If the file is overwritten in place instead, reading it fails.
     """
 
     def __init__(self, path: Path, sealed: bool = True) -> None:

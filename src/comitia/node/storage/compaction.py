@@ -1,15 +1,16 @@
-"""Decides when to compact the log, and takes the snapshot in slices while clients are served.
+"""Decides when to compact the log, and takes snapshots in the background while clients are served.
 
-The application yields its state one chunk at a time, with pauses that are at least as long as the
-work.  A thread syncs the file, so that no turn waits for it.
+The application produces its state one chunk at a time.  After each time slice of this work comes a
+pause that is at least as long.  A separate thread syncs the snapshot file, so that the event loop
+does not wait for the disk.
 
-Memory holds the log as well as the state.  To save memory, a large state is snapshotted early if
-that costs little time.  Such a snapshot is *brisk*: it gets a fixed share of the event loop's time,
-however busy the clients keep the loop.  Under a load that leaves no time for this, clients come
-first, and the log grows longer.
+The log is kept in memory, as is the state.  To save memory, a large state is snapshotted early if
+that costs little time.  Such an early snapshot is called *brisk*: it gets a fixed share of the
+event loop's time, however busy the loop is.  If the load is so high that snapshots are no longer
+cheap, clients come first, and the log grows longer.
 
-But the log must fit into memory.  A snapshot begins at the latest when the log has taken half of
-its memory budget (`room`), and stops pausing when the log has taken three quarters.
+The log must still fit into its memory budget (`room`).  A snapshot begins at the latest when the
+log uses half of that budget, and runs without pauses once the log uses three quarters.
 """
 
 from __future__ import annotations
@@ -84,9 +85,10 @@ async def paced(
     """Yield `chunks` in batches of one time slice each, with pauses in which the event loop serves
     clients.
 
-    A pause is `share` times the duration of the slice, as measured by `clock`.  If other work on
-    the loop prolongs a pause, the next slice grows in proportion, up to `longest_s`.  While
-    `urgent()` is true, slices are long and there are no pauses.
+    Each pause lasts `share` times as long as the preceding time slice, as measured by `clock`.  If
+    other work on the loop prolongs a pause, the next time slice grows in proportion, up to
+    `longest_s` seconds.  While `urgent()` is true, the time slices are long and there are no
+    pauses.
     """
     slice_s = SLICE_S
     while True:
@@ -134,7 +136,7 @@ class CpuTimer:
 
 
 class StateCopy:
-    """Tracks the progress of a copy of the state that is being streamed, as for a backup."""
+    """Tracks the progress of streaming the application's state to a reader, as for a backup."""
 
     def __init__(self, slot: Slot) -> None:
         self.slot = slot
@@ -144,7 +146,7 @@ class StateCopy:
     def stalled(self) -> bool:
         """Whether the reader of this streamed backup has made no progress for `STALLED_S` seconds.
 
-        A snapshot may then abort the backup.
+        A stalled backup may be aborted, so that the node can take a snapshot.
         """
         return time.monotonic() - self.progress_s > STALLED_S
 
@@ -224,8 +226,8 @@ class Compaction:
     def _is_needed(self) -> bool:
         """Return whether compaction must wait because a lagging member still needs the log.
 
-        It waits only up to a size limit, and not with a full disk; that member may then need
-        another snapshot.
+        Compaction stops waiting when the log reaches a size limit or the disk is full.  The lagging
+        member may then have to catch up from another snapshot.
         """
         host, behind = self._host, self.laggards.behind
         if isinstance(host.node, Replica) and host.node.keeps and not host.snapshot_slot:
@@ -274,10 +276,11 @@ class Compaction:
             self.begin((slot, self._host.application.snapshot()))
 
     def begin(self, kept: tuple[Slot, Iterator[bytes]] | None = None, brisk: bool = False) -> None:
-        """Begin a snapshot in the background: of the current state, or of `kept`, a (slot, chunks)
-        pair that was captured earlier.
+        """Begin to write a snapshot in the background.
 
-        A `brisk` snapshot gets a fixed share of the event loop's time, even under load.
+        By default it is a snapshot of the current state.  If `kept` is given, that earlier captured
+        (slot, chunks) pair is written instead.  With `brisk`, the work gets a fixed share of the
+        event loop's time, even under load.
         """
         assert self._task is None
         self._copying = None
@@ -316,11 +319,11 @@ class Compaction:
             host.wake()
 
     def _plan(self, mark: int, began_s: float, cost_s: float) -> None:
-        """Set the log size and the time at which the next snapshot is due, from the previous
-        snapshot.
+        """Plan the next snapshot: set the log size and the time at which it becomes due.
 
-        That one began at the time `began_s`, when `mark` bytes had been written to the log, and
-        cost `cost_s` seconds.
+        The arguments describe the previous snapshot.  `began_s` is its start time, `mark` is the
+        number of bytes written to the log by then, and `cost_s` is the seconds of work that it
+        took.
         """
         later = random.random()  # not all members should do it at the same moment
         self._begun_bytes = mark
@@ -339,10 +342,11 @@ class Compaction:
         return self._task is not None or (copying is not None and not copying.stalled)
 
     async def copy(self) -> AsyncGenerator[tuple[Slot, bytes]]:
-        """Yield (slot, chunk) for a copy of the application's current state, as for a backup.
+        """Stream the application's current state, as for a backup; yield (last applied slot,
+        chunk).
 
-        Raises SnapshotBusy if another copy or snapshot is running, or later if the reader is too
-        slow.
+        Raises SnapshotBusy at the start if another copy or snapshot is running.  May also raise it
+        midway, if the caller consumes the chunks too slowly.
         """
         try:
             await self._host.settled()
@@ -390,7 +394,11 @@ class Compaction:
         return writer
 
     def done(self, slot: Slot) -> None:
-        """Remove older snapshots and log segments, now that the durable log starts after `slot`."""
+        """Finish a compaction: delete the snapshots older than `slot`, and begin to rewrite the
+        write-ahead log so that its old segments can be removed.
+
+        Call this once it is durable that the log starts after `slot`.
+        """
         self.durable = slot
         self._forget(slot)
         self.io_thread.submit(
@@ -399,8 +407,9 @@ class Compaction:
         self._again()
 
     def _forget(self, slot: Slot, but: Collection[Slot] = ()) -> None:
-        """Remove the snapshots before `slot` in the background, except those of the slots
-        in `but`.
+        """Delete the snapshot files older than `slot`, in the background.
+
+        The snapshots of the slots listed in `but` are kept.
         """
 
         def forget() -> None:

@@ -1,13 +1,16 @@
 """Detects members that were started from disk copies taken at different times from a running
 cluster.
 
-A value that a majority has stored is decided, and a later copy may show this, while the earlier
-copies of that majority lack the value.  If started from such copies, those members would decide
-another value, and the replicas would differ for ever.  Members do remember the lengths of each
-other's logs, but save them too rarely to reveal copies that are only seconds apart.  So every
-member reports where its log ended when its process started.  If the logs of a majority ended before
-a slot that this member's disk shows as decided, then this member's disk is the later copy.  After a
-crash there is no such majority: its disks hold every decided value.
+Suppose that the disks of a running cluster are copied one after another.  A late copy may show a
+value as decided, while the earlier copies of a majority do not contain that value yet.  If started
+from those copies, the majority would decide another value in its place, and the replicas would
+differ for ever.
+
+Members do remember the lengths of each other's logs, but save them too rarely to reveal copies that
+are only seconds apart.  So every member reports where its log ended when its process started.  If
+the logs of a majority ended before a slot that this member's disk shows as decided, then this
+member's disk is a later copy.  An ordinary crash cannot trigger this check, because every decided
+value is then still on a majority of the disks.
 """
 
 from __future__ import annotations
@@ -20,29 +23,29 @@ from comitia.node.transport.peer_status import PeerReport
 
 
 class DiskSkewDetector:
-    """Detects that this member's disk was copied later than the disks of its peers.
+    """Detects members that were started from older disk copies than this member.
 
-    It finds the peers that started with a log which ends before the last slot that this member's
-    disk shows as decided.
+    Each peer reports where its log ended when it started.  The detector compares that position with
+    the last slot that this member's disk shows as decided.
     """
 
     def __init__(
         self, id: NodeId, decided: Slot, voters: Collection[NodeId], known: Mapping[NodeId, Disk]
     ) -> None:
-        """`id` is this member, and `decided` the last slot that its disk shows as decided.
+        """Create the detector for the member `id`.
 
-        `known` is what this member had stored about the disk of each peer.
+        `decided` is the last slot that this member's disk shows as decided.  `known` maps each peer
+        to this member's stored record of that peer's disk.
         """
         self._id, self._decided, self._known = id, decided, known
         self._voters = frozenset(voters)
         self._lost: set[NodeId] = set()
 
     def heard(self, peer: NodeId, report: PeerReport) -> tuple[NodeId, ...]:
-        """Check from the status `report` of `peer` whether it started without values that this
-        member knows to be decided.
+        """Check whether `peer` has restarted with a log that lacks decided values.
 
-        Return the ids of all such voters once they are so many that the other voters are no
-        majority.  Until then, return ().
+        `report` is the peer's status report.  Such peers are remembered across calls.  Once they
+        make up at least half of the voters, return their ids.  Until then, return ().
         """
         said, known = report.introduction, self._known.get(peer)
         if (
@@ -60,7 +63,7 @@ class DiskSkewDetector:
 
 
 def skew_advice(id: NodeId, lost: Collection[NodeId]) -> str:
-    """Return the error message for members that were started from disk copies of different ages.
+    """Return the error message for a cluster that was started from disk copies of different ages.
 
     The disk of member `id` holds decided values that the members in `lost` lack.
     """

@@ -1,13 +1,15 @@
 """Makes a node's stable attributes durable; only this module decides when the write-ahead log
 syncs.
 
-`commit` takes the stable attributes after a turn, and calls back once they are on disk.  Callbacks
-come in order.  A thread writes and syncs.  If 9 of 10 syncs take less than about 1.5 ms, the event
-loop blocks for each, which is fastest.  On slower disks, and when one sync takes long, the loop
-keeps running, and several turns in flight share the next sync (group commit).
+`commit` takes the node's stable attributes after each batch of input, and calls back once they are
+on disk.  The callbacks run in the order of the commits.  An I/O thread writes and syncs.  If 9 of
+10 syncs take less than about 1.5 ms, the event loop blocks until each sync ends, which is fastest.
+On slower disks, or when one sync takes long, the loop keeps running, and several commits share the
+next sync (group commit).
 
-After a compaction the full state is written again, in parts that accompany later turns, so that
-earlier segments can be removed and no turn waits for it: see `wal_rewrite.py`.
+After a compaction, the full state is written to the log again, so that older log segments can be
+removed.  It is written in small parts along with later commits, so that no commit waits for all of
+it: see `wal_rewrite.py`.
 """
 
 from __future__ import annotations
@@ -174,7 +176,8 @@ class Storage:
     def rewriting(self) -> bool:
         """Return whether a rewrite of the node's full state to the write-ahead log is in progress.
 
-        Its chunks are attached to commits, so it advances only while `commit` is called regularly.
+        The rewrite advances only while `commit` is called regularly, because commits write the
+        state's chunks along with their own changes.
         """
         return self._state is not None
 
@@ -201,7 +204,8 @@ class Storage:
         """Begin to rewrite the node's full state to the write-ahead log, so that older segments can
         be removed.
 
-        The state is written in chunks, which are attached to the following commits.
+        The state is written gradually: it is split into chunks, and later calls of `commit` write
+        these chunks along with their own changes.
         """
         assert self.values is not None
         if self._state is None:
@@ -213,11 +217,11 @@ class Storage:
         return self.values
 
     def _takes_part(self) -> bool:
-        """Return whether to attach the next chunk of the full state to the next commit.
+        """Return whether the next commit should also write a chunk of the node's full state.
 
-        After a compaction, the full state is rewritten to the log in chunks.  The next one is
-        attached if its time has come, and less than `WAITING_BYTES` of earlier chunks are still
-        queued.
+        After a compaction, the full state is rewritten to the log in chunks, at a limited rate.
+        The next chunk is written if the rate limit allows it, and less than `WAITING_BYTES` of
+        earlier chunks are still queued.
         """
         waiting = (len(data) for items, _ in self._queue for kind, data in items if kind != CHANGE)
         return time.monotonic() >= self._part_due_s and sum(waiting) < WAITING_BYTES
@@ -256,8 +260,10 @@ class Storage:
             self._busy_timer = asyncio.get_running_loop().call_later(LATE_S, self._report_busy)
 
     def _check_progress(self, steps: int) -> None:
-        """Mark the disk as stuck if the write-ahead log's progress counter still equals `steps`;
-        otherwise check again later.
+        """Mark the disk as stuck if the write-ahead log has made no progress since the last check.
+
+        `steps` is the value of the log's progress counter at that check.  If the counter has
+        advanced, schedule another check.
         """
         if self.wal.steps == steps:
             self._hangs()
@@ -266,8 +272,9 @@ class Storage:
             self._hang_timer = loop.call_later(HANGS_S, self._check_progress, self.wal.steps)
 
     def _hangs(self) -> None:
-        """Mark the disk as stuck.  The write may still finish, so it is not repeated, and no other
-        begins.
+        """Mark the disk as stuck, because the current write has taken too long.
+
+        That write may still finish, so it is not retried, and no other write is started meanwhile.
         """
         self.works = False
         if self.stuck is None:
@@ -416,8 +423,9 @@ class Storage:
     def close(self, *others: IOThread) -> None:
         """Close the write-ahead log and unlock the data directory.
 
-        Queued writes may be lost; none of them was acknowledged.  `others` are further I/O threads
-        that use the directory; it stays locked until they have finished.
+        Queued writes may be lost, but none of them was acknowledged.  The arguments are other I/O
+        threads that use the directory.  The directory stays locked until those threads have
+        finished.
         """
         self._closed = True
         for timer in (self._retrying, self._watching):

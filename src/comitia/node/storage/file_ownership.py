@@ -1,4 +1,7 @@
-"""Refuses a data directory with files of another user, as `sudo comitia restore` leaves them."""
+"""Refuses a data directory that contains another user's files which the node cannot access.
+
+A typical cause is `sudo comitia restore`, which creates files owned by root.
+"""
 
 from __future__ import annotations
 
@@ -10,9 +13,10 @@ from comitia.node.storage import datadir
 
 
 def check_owners(directory: Path) -> None:
-    """Raise PermissionError, with the remedy, if another user's file would stop the node.
+    """Raise PermissionError if the node cannot access a file in `directory` that another user owns.
 
-    Otherwise a node could serve for weeks and then be unable to take its first snapshot.
+    The message gives the `chown` command that fixes this.  Without this check at startup, a node
+    could serve for weeks and then be unable to take its first snapshot.
     """
     needs = [(directory, os.R_OK | os.W_OK)] if directory.is_dir() else []
     for patterns, rights in (

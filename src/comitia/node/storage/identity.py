@@ -1,9 +1,12 @@
 """Stores the identity of a node's disk, and refuses peers whose disks were lost or rolled back.
 
-`comitia.kernel.admission` has the rules.  The file `identity` holds a magic number and one
-checksummed frame with the `DiskIdentity`.  A node saves each fact about itself before it sends that
-fact to a peer.  It also saves the lengths of its peers' logs: when it loses contact with one of
-them, at a clean stop, and every few seconds if they have grown.
+`comitia.kernel.admission` has the rules for refusing a peer.  The file `identity` holds a magic
+number and one checksummed frame with the `DiskIdentity`.  A node saves any change to its identity
+before telling a peer of that change.
+
+A node also saves the lengths of its peers' logs, to recognize a peer whose disk was rolled back.
+It saves them when it loses contact with a peer, at a clean stop, and every few seconds while those
+logs grow.
 """
 
 from __future__ import annotations
@@ -106,9 +109,10 @@ class AdmissionGate:
     ) -> None:
         """Load the disk identity in `directory`, or create one.  Raises SnapshotError, OSError.
 
-        `founders` are the initial members.  `proved` means that peers authenticate by keys, and
-        that up to `liars` of them may be Byzantine.  The keys then define the cluster: no member
-        waits for all initial members, and a peer's reports about other members are ignored.
+        `founders` are the initial members.  `proved` is true if peers authenticate with signing
+        keys; up to `liars` of them may then be Byzantine.  With such keys, a new cluster starts
+        without waiting for all its initial members, and a peer's claims about third members are
+        ignored.
         """
         self._directory, self._proved = directory, proved
         self._liars, self._asked = liars, len(founders) - 1 - liars
@@ -208,8 +212,8 @@ class AdmissionGate:
         """Decide whether to admit `peer`, from the disk and cluster identities in its
         `introduction`.
 
-        Record them and return None if it is admitted; otherwise return the reason.  `dialled` says
-        that this node opened the connection.
+        If the peer is admitted, store those identities and return None.  Otherwise return the
+        reason for refusing it.  `dialled` is true if this node opened the connection.
         """
         if introduction is None:
             return None  # its version has no disk identities
@@ -242,10 +246,11 @@ class AdmissionGate:
         return None
 
     def _note_life(self, peer: NodeId, disk: Disk) -> None:
-        """Update the stored record of the disk of `peer` if the peer has restarted, but its log has
-        not grown.
+        """Update the stored record of the disk of `peer`, in the case that the peer has restarted
+        without adding to its log.
 
-        Only the random id of its current run (`Incarnation`) changes then.
+        The only field that changes in this case is the random id of the peer's process
+        (`Incarnation`).
         """
         disk_identity = self.admission.identity
         known = dict(disk_identity.known)
@@ -254,11 +259,12 @@ class AdmissionGate:
             self.admission.identity = replace(disk_identity, known=tuple(sorted(known.items())))
 
     def forget_lives(self) -> None:
-        """Reset the stored records of the peers' disks to what they were at this process's start,
-        and save no further changes.
+        """Discard what this process has learned about its peers' disks, and stop saving such
+        records.
 
-        Call this on detecting that the members' disks were copied at different times.  The next
-        process then starts with the same records, and detects the problem again.
+        Call this on detecting that the members were started from disk copies of different ages.
+        After a restart, the node then has the same records as at this start, and detects the
+        problem again.
         """
         self.admission.identity = replace(self.admission.identity, known=self.known_before)
         self.save()
@@ -291,11 +297,11 @@ class AdmissionGate:
         self.on_succeeded()
 
     def _learn(self, peer: NodeId, introduction: Introduction) -> None:
-        """Check whether `peer` remembers an earlier disk of this member, which would mean that this
-        member has lost data.
+        """Use the report of `peer` to find out whether this member's disk was lost or replaced.
 
-        `introduction` is the peer's account of the disks that it knows.  Up to f peers may be
-        Byzantine and lie, so the loss is believed only when f + 1 peers report it.
+        `introduction` lists the disk that the peer remembers for each member.  If that is an
+        earlier disk of this member, then this member has lost data.  Up to f peers may be
+        Byzantine, so the loss is believed only when f + 1 peers report it.
         """
         admission = self.admission
         known = dict(introduction.known).get(admission.id)
@@ -378,8 +384,9 @@ class AdmissionGate:
 def _urgent(disk_identity: DiskIdentity) -> tuple[object, ...]:
     """Return the fields of `disk_identity` whose changes must be on disk before a peer is admitted.
 
-    They identify the cluster, its initial members and all known disks.  They also include the id of
-    each peer's current run, which `disk_skew.py` needs after a crash.
+    These fields identify the cluster, its initial members and all known disks.  They also include
+    the random id of each peer's process, by which `disk_skew.py` recognizes a peer that has
+    restarted.
     """
     return without_marks(disk_identity), tuple(disk.life for _, disk in disk_identity.known)
 
@@ -396,9 +403,10 @@ def _other_disk(id: NodeId) -> str:
 
 
 def _lasting(said: Introduction) -> tuple[object, ...]:
-    """Return the fields of a node's introduction `said` that describe its cluster and its
-    bootstrap.
+    """Return those fields of a node's handshake message `said` that describe its cluster and the
+    progress of the bootstrap.
 
-    Peers must learn at once when these change.  The other fields change with every write.
+    When one of these fields changes, peers must be notified at once.  The remaining fields change
+    with every write, and need no notification.
     """
     return said.cluster, said.settled, said.founding, said.founders, said.ready

@@ -28,7 +28,10 @@ _ONLY_GET = Failure("ERR BITFIELD_RO only supports the GET subcommand")
 
 
 def _offset(data: bytes, bits: int = 0) -> int:
-    """Parse a bit offset.  If `bits` is given, `#2` means the third field of that width."""
+    """Parse the bit offset argument of a command such as SETBIT or BITFIELD.
+
+    If a field width `bits` is given, the form `#n` is accepted too, and means n * `bits`.
+    """
     many = bits > 0 and data[:1] == b"#"
     offset = integer(data[many:], _NO_OFFSET) * (bits if many else 1)
     if 0 <= offset < 8 * MAX_STRING:
@@ -80,9 +83,11 @@ def _unit(args: Args, position: int) -> int:
 
 
 def _bits(value: bytes, start: int, end: int, unit: int) -> tuple[int, int]:
-    """Return the first and last bit of the range from `start` to `end` in `value`.
+    """Convert the range from `start` to `end` of `value` to (first bit position, last bit
+    position).
 
-    `unit` is 8 if these count bytes, and 1 if they count bits.  Negative ones count from the end.
+    `unit` is 8 if `start` and `end` are byte offsets, and 1 if they are bit offsets.  Negative
+    offsets count from the end of `value`.
     """
     count = len(value) * 8 // unit
     start = max(start + count if start < 0 else start, 0)

@@ -75,7 +75,10 @@ def type_(db: Keyspace, args: Args) -> Reply:
 
 
 def put_with_deadline(db: Keyspace, key: bytes, value: Value, deadline_ms: int | None) -> None:
-    """Store `value` at `key`, with an optional deadline; no other key may share the value."""
+    """Store `value` at `key`, and set its expiry time to `deadline_ms` unless that is None.
+
+    `value` is not copied, so the same object must not be stored under another key.
+    """
     db.put(key, value)
     if deadline_ms is not None:
         db.expire(key, deadline_ms)
@@ -155,8 +158,9 @@ def keys(db: Keyspace, args: Args) -> Reply:
 def scan(db: Keyspace, args: Args) -> Reply:
     """SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]
 
-    The cursor is the number of a shard, which is returned whole.  So a key that stays is returned
-    exactly once, and COUNT is only a hint, as in Redis.
+    The keys are stored in shards, and the cursor is the number of the next shard to scan.  Each
+    reply contains whole shards.  So a key that exists throughout the scan is returned exactly once,
+    and COUNT is only a hint, as in Redis.
     """
     cursor = cursor_of(args[1], db.databases.cluster.level)
     matches, count, kind = options(args[2:], keys=True)

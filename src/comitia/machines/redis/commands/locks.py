@@ -59,8 +59,8 @@ def _served(db: Keyspace, args: Args) -> int:
 def await_(db: Keyspace, args: Args) -> Reply:
     """COORDINATION.AWAIT session number timeout
 
-    Block until the lock session has ended or holds a fencing token above `number`.  Then return the
-    session's claims, such as the locks that it holds.
+    Block until the lock session has ended, or until it holds a fencing token above `number`.  Then
+    return the session's claims, such as the locks that it holds.
     """
     parse_timeout_ms(args[3])
     if not _served(db, args):

@@ -169,8 +169,8 @@ def store_sorted_set(
 ) -> int:
     """Store `entries` as a sorted set at `key`, and return their number.
 
-    Without entries, remove the key.  With `grown`, the set gets the encoding that adding the
-    entries one by one would give it.
+    If there are no entries, remove the key.  If `grown` is true, the encoding (listpack or
+    skiplist) is chosen as if the entries had been added one by one.
     """
     if entries:
         db.put(key, SortedSet.of(entries, grown))

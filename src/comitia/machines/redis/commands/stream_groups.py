@@ -1,7 +1,7 @@
 """Stream consumer groups: XGROUP, XACK, XPENDING, XCLAIM, XAUTOCLAIM and XINFO.
 
-As in Redis, a change to a group alone does not count as a change of the key: it must not make
-watching transactions fail, so `wrote` is not called.
+As in Redis, changing only a consumer group does not make transactions fail that WATCH the stream's
+key.  Such changes therefore do not call `Keyspace.wrote`, which reports a key as changed.
 """
 
 from __future__ import annotations

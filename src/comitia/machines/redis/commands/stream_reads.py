@@ -107,7 +107,10 @@ def _keys(args: Args) -> Args:
 
 
 def _after(db: Keyspace, reading: ReadOptions) -> list[int]:
-    """Return for each stream the ID after which to read; raise if the group is missing."""
+    """Return, for each stream in an XREAD or XREADGROUP, the ID after which to start reading.
+
+    Raises CommandError if XREADGROUP names a consumer group that does not exist.
+    """
     after = []
     for key, data in zip(reading.keys, reading.after, strict=True):
         stream = db.look(key, Stream)
@@ -175,8 +178,8 @@ def xread(db: Keyspace, args: Args) -> Reply:
 def _servable(db: Keyspace, args: Args) -> int:
     """Return how many clients that are blocked on this XREADGROUP could be served now.
 
-    With an ID other than `>`, the command rereads pending entries and never blocks.  The result is
-    then `MANY`, the most clients that are served at a time.
+    If an ID is not `>`, the command rereads pending entries, so it never blocks.  In that case,
+    return `MANY`, the maximum number of clients that are served at once.
     """
     reading = _parse_options(args)
     assert reading.group is not None
@@ -217,7 +220,10 @@ def _new(db: Keyspace, stream: Stream, group: ConsumerGroup, reading: ReadOption
 def _old(
     db: Keyspace, stream: Stream, group: ConsumerGroup, reading: ReadOptions, id: int
 ) -> list[Reply]:
-    """Redeliver a consumer's pending entries after `id`; deleted ones have no fields."""
+    """Deliver again the consumer's unacknowledged entries with IDs above `id`, for XREADGROUP.
+
+    An entry that was deleted from the stream is returned as its ID with null fields.
+    """
     consumer = group.consumer(reading.consumer)
     assert consumer is not None
     found: list[Reply] = []

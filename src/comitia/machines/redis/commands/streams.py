@@ -54,9 +54,10 @@ class TrimOptions(NamedTuple):
 
 
 def _options(args: Args, adding: bool) -> tuple[int, bool, TrimOptions | None]:
-    """Read the options before the ID of XADD, or after the key of XTRIM.
+    """Parse the options of XADD (if `adding`) or of XTRIM.
 
-    Return the position of the ID, whether a stream may be created, and how to trim it.
+    Return a tuple: the index in `args` after the options, whether a missing stream may be created,
+    and the trimming options or None.
     """
     create, trimming, limit = True, None, None
     at = 2

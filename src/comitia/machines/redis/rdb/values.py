@@ -73,8 +73,8 @@ def _strings(count: int, strings: Iterable[bytes]) -> bytes:
 def decode_value(content: bytes, level: int, most: int) -> Value:
     """Decode a value from the content of a DUMP payload, decompressing at most `most` bytes.
 
-    Raises ValueError, LookupError or OverflowError for a damaged value, UnsupportedValue for one
-    without a counterpart here, and ValueTooLarge for one that is too long.
+    Raises ValueError, LookupError or OverflowError if the value is damaged.  Raises
+    UnsupportedValue if Comitia cannot represent the value, and ValueTooLarge if it is too long.
     """
     reader = RdbDecoder(content, most=most)
     kind = reader.take(1)[0]
@@ -166,7 +166,10 @@ def _binary_sorted_set(reader: RdbDecoder) -> SortedSet:
 
 
 def _expiring_hash(reader: RdbDecoder) -> Hash:
-    """Read a hash in the format with field expiry; raise UnsupportedValue if a field expires."""
+    """Read a hash in the RDB format that allows an expiry time for each field.
+
+    Raises UnsupportedValue if any field has an expiry time.
+    """
     reader.take(8)  # the first deadline
     made = Hash()
     expiring = False
@@ -188,7 +191,10 @@ def _expiring_listpack_hash(reader: RdbDecoder) -> Hash:
 
 
 def _expiring_valkey_hash(reader: RdbDecoder) -> Hash:
-    """Read a hash in Valkey's format with field expiry; raise UnsupportedValue if one expires."""
+    """Read a hash in the Valkey format that allows an expiry time for each field.
+
+    Raises UnsupportedValue if any field has an expiry time.
+    """
     made = Hash()
     expiring = False
     for _ in range(reader.length()):
@@ -286,7 +292,10 @@ def _signed(number: int) -> int:
 
 
 def _entries(first: int, node: bytes) -> Iterator[tuple[int, list[bytes]]]:
-    """Yield the ID and the fields of each live entry in a stream node whose base ID is `first`."""
+    """Yield (ID, fields) for each entry of a stream's listpack `node`, skipping deleted entries.
+
+    The listpack stores IDs as differences from the ID `first`.
+    """
     words = read_listpack(node)
 
     def number() -> int:

@@ -87,7 +87,9 @@ ARRAY, MAP, SET, ERROR, OK, DOUBLE, BIG, VERBATIM, TRUE, FALSE = range(1, 11)
 
 
 def whole(number: float) -> int:
-    """Return the integer that clients get for a Lua number: truncated, like C on x86-64."""
+    """Convert a Lua number to the integer of a Redis reply, truncating as a C cast does on
+    x86-64.
+    """
     return int(number) if -(2.0**63) <= number < 2.0**63 else INT64_MIN
 
 

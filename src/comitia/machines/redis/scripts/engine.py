@@ -1,12 +1,12 @@
 """Runs scripts: each state machine has one Lua 5.1 interpreter, which all scripts share.
 
-Every member runs every script, so the result must follow from the log alone.  The version is 5.1
-because it iterates over tables in the same order in every process, unlike later versions.  A script
-leaves nothing behind except the writes of its commands.
+Every member runs every script, so the result must depend on the log alone.  Lua 5.1 is used because
+it iterates over tables in the same order in every process, unlike later versions.  A script leaves
+no state behind, except what its commands have written.
 
-A script that takes too long ends with an error, and its writes so far remain, as after any other
-failure.  All members execute it at the same place of the log and must stop at the same step, so
-limits are numbers of instructions and commands, never times.
+A script that takes too long ends with an error.  Its writes so far remain, as after any other
+failure.  All members must stop the script at exactly the same point, so the limits count
+instructions and commands, never time.
 """
 
 from __future__ import annotations
@@ -180,10 +180,12 @@ class LuaEngine:
     def _kilobytes(self, _: bytes) -> float:
         """Return the Lua interpreter's memory in KiB, like `collectgarbage("count")`.
 
-        Lua's instruction hook calls this regularly.  That gives control to Python during a long
-        script, so that the member's watchdog can run.  The unused parameter keeps the call
-        identical to one of `collectgarbage`: the hook's instructions count towards a script's
-        instruction limit, and that count must be the same in every version of Comitia.
+        Lua's instruction hook calls this regularly during a script.  Each call gives control to
+        Python, so that the member's watchdog can run even if the script is long.
+
+        The parameter is unused, but must stay.  The hook passes it so as to execute exactly as many
+        Lua instructions as a call of `collectgarbage` would.  Those instructions count towards a
+        script's limit, and all versions of Comitia must count alike.
         """
         return int(self._lua.get_memory_used(total=True)) / 1024
 
@@ -360,8 +362,8 @@ class LuaEngine:
     def _convert_reply(self, reply: Reply) -> Any:
         """Convert a command's reply to a Lua value for the script that called it.
 
-        If the reply would exceed the script's work limit or memory limit, return an error text and
-        the code `STOPPED` instead, which aborts the script.
+        If converting the reply would exceed the script's work limit or memory limit, return the
+        pair (error text, `STOPPED`) instead.  That makes the Lua caller abort the script.
         """
         elements, size = _measure(reply)
         self._budget -= elements >> 3
@@ -527,7 +529,11 @@ def _deny(subject: object, name: object, setting: bool) -> object:
 
 
 def _log(level: float, text: bytes) -> None:
-    """Implement `redis.log` as a no-op: every member would log it, and again at each replay."""
+    """Implement `redis.log` as a no-op.
+
+    Every member runs every script, and runs it again when replaying the log, so each message would
+    appear many times.
+    """
 
 
 def _written(number: float) -> bytes:

@@ -70,8 +70,9 @@ class ChunkedDict(LazilyFreed, Container, Generic[V]):
     def _each_row(self) -> Iterable[dict[bytes, V]]:
         """Return an iterable of the chunks in which the elements are stored.
 
-        For more than one chunk it is a Python generator.  Otherwise the whole iteration could run
-        in C, and would delay signal handlers until its end.
+        If there are several chunks, the result is deliberately a Python generator.  With a plain
+        list, the caller's whole iteration could run in C, which would delay signal handlers until
+        its end.
         """
         return self._rows if len(self._rows) == 1 else (row for row in self._rows)
 

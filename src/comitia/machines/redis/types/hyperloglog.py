@@ -1,9 +1,9 @@
 """HyperLogLog: estimates the number of distinct elements to 0.8 %, with 16,384 6-bit registers.
 
-A sketch is a string with the same bytes as in Redis, so clients can copy it between the two: a head
-of 16 bytes, then the registers, either all of them (`DenseRegisters`) or as runs
-(`SparseRegisters`), as long as those are shorter.  Hash function and estimate are those of Redis,
-too.
+A HyperLogLog is stored as a string with the same bytes as in Redis, so clients can copy it between
+Redis and Comitia.  The string has a 16-byte header, followed by the registers.  These are
+run-length encoded (`SparseRegisters`) while that is shorter, and otherwise stored in full
+(`DenseRegisters`).  The hash function and the estimator are also those of Redis.
 """
 
 from __future__ import annotations
@@ -108,9 +108,10 @@ class SparseRegisters:
             raise CorruptSketch
 
     def raise_to(self, register: int, value: int) -> bool | None:
-        """Raise a register to `value`, if it is lower; return whether it was.
+        """Set a register to `value` if its current value is lower; return whether it has changed.
 
-        Return None if a sparse sketch cannot hold it, and must become dense.
+        Return None if the sparse encoding cannot hold the result.  The caller must then convert the
+        registers to the dense encoding.
         """
         index = bisect_right(self._ends, register)
         run = self._runs[index]

@@ -49,10 +49,10 @@ def by_score(low: bytes, high: bytes) -> Range:
 
 
 def _score(data: bytes, *, above: bool) -> float | None:
-    """Parse the lower or, with `above`, the upper end of a score range, such as `5` or `(5`.
+    """Parse one end of a score range, such as `5` (inclusive) or `(5` (exclusive).
 
-    Return it as a bound of a half-open range [low, high).  None stands for a bound that is greater
-    than every score, even +inf.
+    `above` is true for the upper end.  Return the equivalent bound of a half-open range [low,
+    high).  None stands for a bound that is greater than every score, even +inf.
     """
     open_ = data[:1] == b"("
     score = lenient_double(data[open_:])
@@ -76,10 +76,10 @@ def by_name(low: bytes, high: bytes) -> Range:
 
 
 def _name(data: bytes, *, above: bool) -> bytes | None:
-    """Parse the lower or, with `above`, the upper end of a lexicographic range, such as `[a`.
+    """Parse one end of a lexicographic range, such as `[a` (inclusive) or `(a` (exclusive).
 
-    Return it as a bound of a half-open range [low, high).  None stands for `+`, which is greater
-    than every name.
+    `above` is true for the upper end.  Return the equivalent bound of a half-open range [low,
+    high).  None stands for `+`, which is greater than every string.
     """
     match data[:1]:
         case b"-" if len(data) == 1:
@@ -96,7 +96,10 @@ def _name(data: bytes, *, above: bool) -> bytes | None:
 def apply_limit(
     start: int, stop: int, offset: int, count: int, *, reverse: bool
 ) -> tuple[int, int]:
-    """Apply `LIMIT offset count` to a range of ranks; a negative count keeps all the rest."""
+    """Apply `LIMIT offset count` to the positions [`start`, `stop`) of a sorted set.
+
+    Return the narrowed (start, stop).  A negative `count` means no limit.
+    """
     if offset < 0:
         return start, start
     if reverse:

@@ -181,7 +181,10 @@ class StreamIndex(LazilyFreed, Generic[V]):
             self._shared.insert(index, False)
 
     def _remove(self, start: int, stop: int | None = None) -> None:
-        """Remove chunk number `start`, or all chunks in [`start`, `stop`), with their entries."""
+        """Remove the chunks of entries numbered from `start` to just before `stop`.
+
+        If `stop` is None, remove only chunk number `start`.
+        """
         part = slice(start, start + 1 if stop is None else stop)
         gone = self._rows[part]
         self._count -= sum(map(len, gone))

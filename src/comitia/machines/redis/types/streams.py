@@ -109,7 +109,11 @@ class ConsumerGroup:
         return consumer
 
     def assign(self, id: int, pending: Pending) -> None:
-        """Make an entry pending for an existing consumer, taking it from its previous one."""
+        """Record the stream entry `id` as delivered but unacknowledged.
+
+        `pending` is (consumer name, delivery time, delivery count), and that consumer must exist.
+        If the entry was pending for another consumer, it is removed from that consumer's list.
+        """
         before = self.pending.get(id)
         self.pending.put(id, pending)
         if before is None or before[0] != pending[0]:
@@ -196,9 +200,9 @@ class Stream(StreamIndex[Fields], Container):
     def trim(self, most: int | None, lowest: int, exact: bool, limit: int) -> int:
         """Remove the oldest entries, as XTRIM does; return how many were removed.
 
-        At most `most` entries remain; if `most` is None, those with IDs from `lowest` on remain.
-        Unless `exact` is set, only whole rows (chunks) are removed, and at most `limit` entries,
-        where 0 means no limit.
+        If `most` is given, trim the stream to that length (MAXLEN).  Otherwise remove the entries
+        with IDs below `lowest` (MINID).  If `exact` is false, trimming is approximate: it removes
+        only whole chunks of entries, and no more than `limit` entries (0 means no limit).
         """
         before = left = len(self)
         rows = 0
@@ -324,8 +328,9 @@ class Stream(StreamIndex[Fields], Container):
 def _sharing(fields: Fields, like: Fields) -> tuple[Fields, Fields]:
     """Deduplicate the field names of a stream entry, to save memory.
 
-    If the entry `fields` has the same field names as the entry `like`, it reuses those objects.
-    Return (the entry to store, its strings that are not shared with `like`).
+    `fields` is the new entry and `like` is an existing one; both alternate names and values.  If
+    their field names are equal, the new entry reuses the name objects of `like`.  Return the entry
+    to store, and those of its strings that are not reused.
     """
     names = like[::2]
     if fields[::2] != names:

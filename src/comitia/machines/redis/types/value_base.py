@@ -1,7 +1,8 @@
-"""The values of keys: a string, which is `bytes`, or a container, which commands change in place.
+"""The types of Redis values: strings (`bytes`), and mutable containers such as lists and hashes.
 
-A type of container is a class with a `kind`; defining the class also registers it.  Snapshots,
-digests and commands for all types use only the methods of `Container`.
+Each container type is a subclass of `Container` with a `kind` attribute, and is registered
+automatically when it is defined.  Snapshots, digests and type-independent commands use only the
+methods of `Container`.
 """
 
 from __future__ import annotations
