@@ -1,19 +1,20 @@
 """Extends a node's failure-detection timeouts while a peer is busy but alive.
 
-A heartbeat waits behind earlier messages: 4 MiB take 0.34 s at 100 Mbit/s, which is longer than the
-election timeout.  A slow disk takes as long, and a node that waits for its disk reports that.  So
-the host delays the timers listed in `Protocol.patient` while a message of the leader is still
-arriving, or the leader's disk is busy.  For a leader, or a node without one, any voter counts, also
-one that is still receiving this node's messages.  An application that blocks the loop is reported
-in the same way: see `NodeState.at_work`.
+A heartbeat can be stuck behind a large message: 4 MiB take 0.34 s at 100 Mbit/s, which is longer
+than the election timeout.  A slow disk or a blocking application can delay it just as long; a node
+reports both to its peers as being busy (see `NodeState.at_work`).
 
-A retransmission timer is delayed only for a while: under load some message is always arriving, and
-the request or its answer may have been lost.  If members may be Byzantine, a node never waits for
-others, only for its own disk.
+So a follower postpones the timers listed in `Protocol.patient` while a message from the leader is
+still arriving, or the leader is busy.  A leader, or a node that knows no leader, postpones them
+while any voter is busy, or is transferring a large message to or from this node.
+
+A retransmission timer is postponed for at most `MAX_RETRY_DELAY_S`: under load some message is
+always arriving, and the request or its answer may have been lost.  If members may be Byzantine, a
+node never waits for others, only for its own disk.
 
 If the process itself was stalled, its timers are due before it has read the messages that arrived
-meanwhile.  So it reads once more before a timer fires.  A leader's frequent heartbeat timer shows
-whether it was stalled, so it skips that extra wake-up if it was not.
+meanwhile.  So a node reads its connections once more before a timer fires.  A leader skips this
+extra read if its heartbeat timer has fired on time, which shows that there was no stall.
 
 This is safe, because timers may always fire late.  The delay is also bounded: messages are finite,
 and a peer that stops in the middle of one, or whose disk hangs, times out like a silent one.

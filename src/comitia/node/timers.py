@@ -1,8 +1,8 @@
 """A node's named timers on the event loop.  Restarting a timer, which happens very often, usually
 only updates a dict entry.
 
-Timers are due at whole milliseconds of the loop's time. uvloop's resolution is one millisecond: it
-would otherwise fire a timer up to half a millisecond early, and then repeatedly until it is due.
+Due times are rounded to whole milliseconds, the resolution of uvloop.  Without that, uvloop would
+fire a timer up to half a millisecond early, and then repeatedly until the timer is due.
 """
 
 from __future__ import annotations
@@ -61,8 +61,9 @@ class Timers:
         return due
 
     def _wake_together(self, due: float) -> None:
-        """Coalesce timers: delay those that expire at most `LATE_S` before the time `due`, so that
-        the event loop wakes only once.
+        """Coalesce timers, so that the event loop wakes only once, at the time `due`.
+
+        Timers that would expire up to `LATE_S` seconds earlier are delayed until then.
         """
         for other, (wakes, handle) in [*self._handles.items()]:
             if wakes < due <= self._due.get(other, 0.0) + LATE_S:

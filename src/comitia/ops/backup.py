@@ -186,7 +186,8 @@ def load_backup(backup: Backup) -> ReplicatedService:
 def verify_backup(backup: Backup) -> BackupSummary:
     """Restore `backup` in memory, and check the digest of the state.  Raises BackupFailed.
 
-    A backup that is not sealed yet has no digest to compare; it is sealed with the computed one.
+    Return a summary of the backup.  If the backup has no digest yet, the computed digest is written
+    into it instead of being checked.
     """
     header, service = backup.header, load_backup(backup)
     digest = service.digest()

@@ -65,10 +65,10 @@ class BootstrapApplication(Application):
         self.refusals += 1
 
     def restore(self, chunks: Iterable[bytes]) -> None:
-        """Ignore the snapshot's contents, but set the flag `marked`: the bootstrap's log entry is
-        committed.
+        """Handle a snapshot from another member: ignore its contents, and set the flag `marked`.
 
-        A snapshot from another member always covers that entry.
+        The flag means that the one log entry which the bootstrap proposes is committed.  Any
+        snapshot proves that, since none is taken earlier.
         """
         self.marked = True
 
@@ -184,8 +184,7 @@ class Bootstrap:
         """Return the host of the leader, if all voters name the same leader and it runs in this
         process; otherwise None.
 
-        Members that a pending membership change has removed are not asked, since they never learn
-        of a new leader.
+        Only the latest set of voters counts, because a removed member never learns of a new leader.
         """
         views = [host.view for host in self._hosts.values()]
         members = max(views, key=lambda view: (view.epoch, view.committed)).voters
@@ -226,9 +225,10 @@ class Bootstrap:
 def write_identities(
     directory: Path, cluster: str, ids: Collection[NodeId], origins: tuple[SourceCluster, ...] = ()
 ) -> None:
-    """Write each member's identity file, as if all initial members had met already.
+    """Write the identity file of each member in `ids`.  Raises OSError.
 
-    Every file holds the ID of the cluster and the IDs of all disks.  Raises OSError.
+    Every file holds the cluster's ID and a random ID for each member's disk.  Members would
+    otherwise exchange these IDs when they first connect.
     """
     disks = tuple((id, os.urandom(16)) for id in ids)
     for id, disk in disks:

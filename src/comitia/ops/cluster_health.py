@@ -192,7 +192,10 @@ def _non_members(
 def _warnings(
     reference: NodeStatus, troubles: Collection[int], found: Mapping[int, NodeStatus]
 ) -> Iterator[str]:
-    """Yield problems with certificates and passwords of members that are otherwise fine."""
+    """Yield the certificate and password warnings that members report.
+
+    The members in `troubles` are skipped, since they have a more serious problem.
+    """
     certificates = {peer.node: peer.certificate for peer in reference.peers}
     certificates |= {id: status.certificate for id, status in found.items()}
     for id, certificate in sorted(certificates.items()):
@@ -233,7 +236,10 @@ def different_versions(found: Mapping[int, NodeStatus]) -> list[str]:
 
 
 def different_levels(found: Mapping[int, NodeStatus], members: Collection[int]) -> list[str]:
-    """Return a warning if the members' feature levels differ, even under one version number."""
+    """Return a warning if some members support a lower feature level than others.
+
+    This can happen even if they all report the same software version.
+    """
     # A member of an older version reports its level only to its peers.
     levels = {p.node: p.level for s in found.values() for p in s.peers if p.level is not None}
     levels |= {id: status.level for id, status in found.items() if status.level is not None}
@@ -258,10 +264,11 @@ def slow_disks(syncs: Mapping[str, float]) -> list[str]:
 
 
 def wrong_clocks(errors: Mapping[str, int], voters: Collection[int]) -> list[str]:
-    """Return a warning for each wrong clock, and one if cluster time itself is wrong.
+    """Return a warning for each member whose clock is wrong, and one if the replicated cluster time
+    is wrong.
 
-    `errors` has the ms by which each member's clock is ahead of cluster time.  If the clocks of a
-    majority agree with each other, they are taken to be right.
+    `errors` maps each member's name to how far its clock is ahead of cluster time, in ms.  If a
+    majority of the voters' clocks agree with each other, they are assumed to be right.
     """
     notes = []
     shown = [errors[name] for id in voters if (name := f"n{id}") in errors]

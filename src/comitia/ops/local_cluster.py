@@ -152,7 +152,10 @@ class LocalCluster:
         return status if ready else None
 
     def _answers(self, id: int) -> bool:
-        """Return whether node `id` answers clients; it listens before its state is restored."""
+        """Return whether node `id` answers on its Redis port.
+
+        An open port is not enough, because a node listens before it has restored its state.
+        """
         return _answers(self.ports[id].redis)
 
     def wait_until_served(self, within_s: float = START_S) -> Iterator[NodeStatus]:

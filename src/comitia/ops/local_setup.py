@@ -39,10 +39,12 @@ def prepare_cluster(
     frontends: str,
     warn: Callable[[str], None],
 ) -> LocalCluster:
-    """Return a cluster that is ready to start, with the data in `data` if there are any.
+    """Return a local cluster that is ready to start.  It reuses any existing node directories in
+    `data`.
 
     `settings` are those of `comitia serve`.  `port` is the first Redis port, from which all other
-    ports are derived, and `frontends` has the form of `--doors`.  Raises SetupError.
+    ports are derived, and `frontends` chooses the ports of front ends, as in `name=port,name=off`.
+    Raises SetupError.
     """
     settings = dict(settings)
     if stored := stored_identities(data):
@@ -104,9 +106,10 @@ def parse_frontend_ports(text: str, offered: Collection[str]) -> dict[str, int |
 def default_frontend_ports(
     names: Iterable[str], port: int, size: int, used: Sequence[int], warn: Callable[[str], None]
 ) -> dict[str, int]:
-    """Return the first node's port for each front end in `names` whose default ports are free.
+    """Return the default port of each front end in `names` on the first of `size` nodes.
 
-    The user has not asked for these front ends, so a port that is taken causes only a warning.
+    If a front end's port is taken for any node, `warn` is called and that front end is left out.
+    This is no error, because the user did not ask for these front ends.
     """
     found = {}
     for name in (name for name in names if name in FRONTEND_PORT_OFFSETS):
@@ -154,8 +157,9 @@ def stored_identities(data: Path) -> dict[int, Identity]:
 def cluster_size(data: Path, nodes: int | None, stored: dict[int, Identity]) -> int:
     """Return the number of nodes of the existing cluster in `data`.
 
-    A node whose directory is missing counts too: it starts, and its peers refuse it until it is
-    replaced.  Raises SetupError if no majority is left, or if `nodes` is another number.
+    Nodes whose data directory is missing are counted too.  Such a node is started, but its peers
+    refuse it until the operator replaces it.  Raises SetupError if no majority of the directories
+    is left, or if the requested size `nodes` differs from the existing size.
     """
     try:
         known = [identity_file.read(data / f"n{id}") for id in stored]

@@ -122,8 +122,8 @@ def _find_successor(
 ) -> Successor:
     """Find the running node that is to replace the lost `member`.  Raises MembershipError.
 
-    That is node `successor_id` if given, and otherwise the node that now runs in the place of
-    `member`.
+    If `successor_id` is given, look for that node.  Otherwise look for a node that was started with
+    the id or at the address of `member`.
     """
     found, failed, where = cluster_status(nodes)
     was_at = next((peer.http for peer in coordinator.peers if peer.node == member), None)

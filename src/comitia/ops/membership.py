@@ -177,8 +177,8 @@ def change_members(
 def _request_from_all(status: NodeStatus, at: str, body: object, leaving: int) -> None:
     """Send a membership change to every voter of a Byzantine cluster.
 
-    There, no member trusts another one to relay an operator's request.  Raises ChangeRejected or
-    ChangeOutcomeUnknown unless at least f + 1 voters confirm the change.
+    Each voter must get the request directly, because it does not trust other members to relay it.
+    Raises ChangeRejected or ChangeOutcomeUnknown unless at least f + 1 voters confirm the change.
     """
     others = [peer for peer in status.peers if peer.node in status.voters and peer.node != leaving]
     members = [at, *(peer.http for peer in others if peer.http is not None)]
@@ -207,7 +207,7 @@ def tolerated_faults(status: NodeStatus, voters: int) -> int:
 def check_changeable(nodes: tuple[str, ...], leaving: int = 0) -> None:
     """Raise OperationError if the cluster cannot change its membership at present.
 
-    To find out, request a change to the same members as now, which has no effect.
+    This is tested with a no-op change, which requests exactly the current members.
     """
     status, _ = find_coordinator(nodes, leaving)
     change_members(nodes, status.voters, status.learners, leaving=leaving)
@@ -216,9 +216,10 @@ def check_changeable(nodes: tuple[str, ...], leaving: int = 0) -> None:
 def add_voter(
     nodes: tuple[str, ...], id: int, address: str | None, on_progress: OnProgress, leaving: int = 0
 ) -> None:
-    """Make node `id`, whose peer address is `address`, a voter that replaces `leaving`, if given.
+    """Add node `id`, whose peer address is `address`, as a voter.  Raises OperationError.
 
-    If `leaving` is a learner, the new member stays a learner too.  Raises OperationError.
+    If `leaving` is given, the new node replaces that member.  If `leaving` is only a learner, the
+    new node becomes a learner too.
     """
     addresses = {} if address is None else {id: address}
     status, _ = find_coordinator(nodes, leaving)

@@ -90,11 +90,11 @@ def check_empty(data: Path) -> None:
 
 
 def origins_of(backup: Backup, lost: bool) -> tuple[SourceCluster, ...]:
-    """Return the origins to record in a cluster that is restored from `backup`.
+    """Return the source clusters to record in a new cluster that is restored from `backup`.
 
-    The result has one element, the cluster of which the backup was taken; it is empty if the backup
-    lacks that cluster's ID.  `lost` declares that old cluster lost: any of its nodes that reaches
-    the new cluster then stops serving.
+    The result holds only the cluster that was backed up, and is empty if the backup lacks its ID.
+    If `lost` is true, that old cluster is marked as lost: an old node that contacts the new cluster
+    then stops serving.
     """
     header = backup.header
     return (SourceCluster(header.cluster_id, header.cluster, lost),) if header.cluster_id else ()

@@ -16,8 +16,8 @@ from comitia.service.member import options
 def protocol_options(protocol: Protocol, given: str) -> str:
     """Check the `given` value of `--options`, and return it with defaults for a local cluster.
 
-    In a Byzantine protocol, members by default may not submit writes of their own.  Raises
-    ConfigError.
+    The only such default is `members_ask=false` for a Byzantine protocol: only clients may submit
+    writes, and members may not.  Raises ConfigError.
     """
     chosen = pairs(given)
     if protocol.lies is not None:
@@ -35,8 +35,8 @@ def temporary_cluster(
 ) -> LocalCluster:
     """Return a cluster of the protocol `name` on free ports, not started yet.
 
-    It has `nodes` members, but at least enough to tolerate one fault.  A Byzantine cluster also
-    gets a gateway for its clients.  Raises ConfigError.
+    It has `nodes` members, or more if the protocol needs more to tolerate one fault.  A Byzantine
+    cluster also gets a gateway for its clients.  Raises ConfigError.
     """
     protocol = protocols.load(name)
     ports = Ports.free(max(nodes, min_cluster_size(protocol)) + 1)

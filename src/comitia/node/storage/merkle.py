@@ -1,8 +1,8 @@
 """A Merkle tree over the fixed-size pieces of a file: the root hash suffices to verify each piece
 on its own (Merkle, 1987).
 
-PBFT sends states in this way: TOCS 2002, section 5.3.  **Differs**: all pieces are sent, also those
-that have not changed since the receiver's last state.
+PBFT's state transfer uses such a tree (TOCS 2002, section 5.3).  **Differs**: here all pieces are
+sent, even those that the receiver already has from an earlier state.
 """
 
 from __future__ import annotations
@@ -68,8 +68,9 @@ def _root(size: int, top: bytes) -> bytes:
 
 
 def verify_piece(piece: bytes, offset: int, size: int, path: Sequence[bytes], root: bytes) -> bool:
-    """Return whether `path` proves that `piece` is at `offset` in the file with this size
-    and root.
+    """Return whether the Merkle proof `path` shows that `piece` lies at `offset` in a file.
+
+    The file has `size` bytes and the Merkle root `root`.
     """
     if offset % PIECE_BYTES or not 0 < len(piece) == min(PIECE_BYTES, size - offset):
         return False

@@ -1,8 +1,9 @@
 """Gives a node whose disk was lost a new node id.
 
 The node has forgotten its votes and promises, so it must never vote under its old id again.  Its
-peers refuse it until an operator assigns an unused id.  The disk identity stores that id, which
-overrides the configured one; so the configuration may stay as it is.
+peers refuse it until an operator assigns an unused id.  The new id is stored in the identity file
+of the node's data directory.  It overrides the configured id, so the configuration need not be
+edited.
 """
 
 from __future__ import annotations

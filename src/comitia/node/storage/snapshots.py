@@ -56,8 +56,8 @@ class SnapshotWriter:
     def __init__(self, directory: Path, slot: Slot, compared: bool = True) -> None:
         """Create the temporary file for the snapshot of `slot`.  Raises OSError.
 
-        Set `compared` if members compare their snapshots.  Only then is a digest computed, because
-        that doubles the cost.
+        If `compared` is true, also compute a digest by which members can compare their snapshots.
+        The digest is optional because it doubles the cost of writing.
         """
         self._directory, self.slot = directory, slot
         self._path = directory / f"{slot:016x}{datadir.WRITING_SUFFIX}"
@@ -118,9 +118,8 @@ class SnapshotWriter:
     def abandon(self) -> None:
         """Abort the snapshot: close and remove its temporary file.
 
-        If `finish` has already given the file its final name, it is kept until a later snapshot
-        replaces it.  The rename may have overwritten an identical snapshot that the write-ahead log
-        still needs.
+        If `finish` has already renamed the file to its final name, the file is not removed.  It may
+        have replaced an identical snapshot file to which the write-ahead log still refers.
         """
         self._close()
         self._path.unlink(missing_ok=True)
@@ -129,8 +128,8 @@ class SnapshotWriter:
 def to_sync(size: int, more: int) -> bool:
     """Return whether to sync a file of `size` bytes after appending `more` bytes.
 
-    A large file is synced while it grows: if the disk had to write all of it at the end, the logs
-    of all nodes on this disk would have to wait, and their clients.
+    A large file is synced while it grows: one big sync at the end would stall the write-ahead log
+    of every node on this disk, and so delay clients.
     """
     return (size + more) // SYNC_BYTES > size // SYNC_BYTES
 
@@ -208,7 +207,7 @@ def identify(path: Path, slot: Slot) -> SnapshotId:
 
     Only the end of the file is read.
 
-    Raises SnapshotError if there is none.
+    Raises SnapshotError if the file is missing or unreadable.
     """
     try:
         with path.open("rb") as file:

@@ -5,8 +5,9 @@ metadata to write), given its header, synced, renamed, and the directory synced.
 shorter than its header says has lost its end and is refused.
 
 Data that recovery reads may exist only in the page cache: a killed process leaves them there, and
-after a failed sync the kernel assumes that they were written.  So `recover` writes the last frame
-again, the only one in doubt, and syncs it and the directories before anything relies on it.
+after a failed sync the kernel marks the unwritten pages as clean.  Only the last frame can be
+affected.  So `recover` writes that frame again, and syncs it and the directories before the node
+relies on it.
 """
 
 from __future__ import annotations
@@ -78,10 +79,11 @@ class Wal:
     def recover(self) -> Iterator[tuple[int, tuple[Item, ...]]]:
         """Yield every frame on disk with its segment's id; afterwards the log takes appends.
 
-        Segments before a gap are skipped: a crash interrupted their removal.
+        If the segment ids have a gap, the segments before the gap are skipped: they are left from a
+        removal that a crash interrupted.
 
-        The caller must exhaust it.  Raises CorruptLog for anything but a torn last frame,
-        ValueError if the log belongs to another node, and OSError.
+        The caller must exhaust the iterator.  Raises CorruptLog for any damage except a torn last
+        frame, ValueError if the log belongs to another node, and OSError.
         """
         self.directory.mkdir(parents=True, exist_ok=True)
         for spare in self.directory.glob(f"{datadir.SPARE}*"):
@@ -200,7 +202,7 @@ class Wal:
         self._frames = 0
 
     def append(self, items: list[Item]) -> int:
-        """Make `items` durable as one frame; return its bytes.
+        """Append `items` to the log as one frame, and sync it; return the frame's size in bytes.
 
         Raises OSError.  After a full disk (`ENOSPC`) the same call may be repeated: the frame is
         written again at the same place.
@@ -290,8 +292,8 @@ def _segments(directory: Path) -> list[Path]:
 def _zeroed(path: Path, size: int, written: bool) -> Iterator[None]:
     """Create a file of `size` zero bytes in small synced steps, and yield after each step.
 
-    If `written` is false and the file system can preallocate space, do only that, and write no
-    zeros.
+    If `written` is false, the file is only preallocated, provided that the file system supports
+    that.
     """
     fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o640)
     try:

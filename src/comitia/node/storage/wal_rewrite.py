@@ -3,14 +3,14 @@ replays the log.  The state is written in parts, interleaved with new changes:
 
     STATE_BEGIN part   CHANGE   STATE_PART part   CHANGE   ...   STATE_END
 
-The parts make up the state at the beginning of the rewriting; after the end, the changes in between
-are applied on top.  A part may hold a newer value for a key of a `Table`; that is harmless, because
-those changes set the key again.  So no older version of a table is needed, which would cost its
-size to read.
+A replay first assembles the parts.  At STATE_END it applies the CHANGE records logged since
+STATE_BEGIN on top.  A part may already contain the effect of such a change on a key of a `Table`;
+that is harmless, because the change sets the key again.  So the writer can read each table's
+current version, and avoids the cost of reading an old one.
 
-After that, all segments before the beginning may be removed.  So the oldest remaining segment may
-begin anywhere, even within an earlier rewriting: parts and an end count only after their own
-beginning, and changes only after a beginning or the log's very first record.
+Once STATE_END is written, all segments before its STATE_BEGIN may be removed.  The remaining log
+may therefore start in the middle of an earlier rewrite.  A replay ignores all records before the
+first STATE_BEGIN, unless the log still has its very first record.
 """
 
 from __future__ import annotations
@@ -36,9 +36,9 @@ PART_ITEMS = 1000
 def parts(codec: StableCodec, now: Callable[[], Values]) -> Iterator[bytes]:
     """Yield a node's full durable state as encoded chunks of about `PART_BYTES` each.
 
-    Applying the chunks in order rebuilds the state.  The callback `now` returns the current state,
-    which may change between chunks; so the caller must also log every change made after the first
-    chunk.
+    Applying the chunks in order rebuilds the state.  The callback `now` returns the node's current
+    state.  That state may change between chunks, so the caller must also write every change made
+    after the first chunk to the write-ahead log.
     """
     values = now()
     state = tuple(_emptied(value) for value in values)
@@ -80,10 +80,10 @@ def _parts_of_table(
 
 
 def _weight(item: object) -> int:
-    """Return the size of `item` in bytes, for splitting the state into chunks of about
-    `PART_BYTES`.
+    """Return the size in bytes with which `item` counts when the state is split into chunks of
+    about `PART_BYTES`.
 
-    Every item is measured, since sizes vary.  A minimum size limits a chunk to `PART_ITEMS` items.
+    A small item is rounded up to a minimum size, so that no chunk has more than `PART_ITEMS` items.
     """
     return max(_size(item), PART_BYTES // PART_ITEMS)
 

@@ -161,8 +161,8 @@ def read_frames(
 ) -> Iterator[tuple[tuple[Item, ...], int]]:
     """Yield (items, end offset) for each frame of the segment `data`, up to the offset `end`.
 
-    With `end` None, for the newest segment, the last valid frame is the end.  Raises CorruptLog if
-    a frame before `end`, or with a valid one behind it, is broken.
+    For the newest segment, pass None as `end`: reading then stops after the last valid frame.
+    Raises CorruptLog if a damaged frame lies before `end`, or is followed by a valid frame.
     """
     offset = FIRST
     while offset != end and (found := framing.read(data, offset)) is not None:

@@ -62,10 +62,11 @@ class Certificates:
     ) -> None:
         """Load the files in `folder`; the certificate must name one of the nodes `ids`.
 
-        With `optional`, others may also connect without TLS. A certificate that only some clients
-        accept is refused at a first start.  A node that already has data in the directory `data`
-        keeps using such a certificate, as earlier versions did, and `warning` reports the problem.
-        Raises CertificateError.
+        If `optional` is true, connections without TLS are accepted as well.
+
+        Raises CertificateError, also for a certificate that strict TLS clients would reject.  But
+        if the node's data directory `data` is already in use, such a certificate only sets
+        `warning`, so that a node still starts after an upgrade.
         """
         self._folder, self._ids, self.optional = folder, ids, optional
         self._peers = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
@@ -148,7 +149,7 @@ class Certificates:
 
     @property
     def trouble(self) -> str | None:
-        """Return why others do not accept this node's certificate any more; None while they do."""
+        """Return a message with advice if this node's certificate has expired; otherwise None."""
         return expiry_advice(self.end_s, self._folder) if has_expired(self.end_s) else None
 
     @property

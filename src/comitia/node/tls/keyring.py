@@ -178,8 +178,8 @@ class Keyring:
 
 
 def generate(directory: Path, ids: Iterable[NodeId], anew: bool = False) -> list[NodeId]:
-    """Create keys for those `ids` that have none, or with `anew` for all; return the ids that got
-    one.
+    """Create a key for each of `ids` that has none, and return the ids that got a new key.  If
+    `anew` is true, existing keys are replaced too.
 
     Raises KeysError, OSError.
     """
@@ -224,8 +224,9 @@ def _stamp(path: Path) -> tuple[int, int]:
 
 
 def generate_at_once(directory: Path, ids: Iterable[NodeId]) -> None:
-    """Create the keys of a local cluster atomically, since all its nodes may call this at the same
-    time.
+    """Create the signing keys of the nodes `ids` in `directory`, unless keys exist there already.
+
+    This is atomic, so all nodes of a local cluster may call it at the same time.
 
     Raises KeysError, OSError.
     """

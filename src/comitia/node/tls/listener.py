@@ -46,10 +46,11 @@ class TlsListener:
         optional: bool = False,
         most: Callable[[], int] = lambda: WAITING,
     ) -> None:
-        """`make` returns the protocol object for a connection; `most` returns the limit on pending
-        handshakes.
+        """Start to accept connections on the socket `listen`.
 
-        With `optional`, connections without TLS are accepted as well.
+        `make()` returns the asyncio protocol for a new connection.  `most()` returns the maximum
+        number of pending handshakes.  If `optional` is true, connections without TLS are accepted
+        as well.
         """
         self.sockets = (listen,)
         self._listen, self._make, self._most = listen, make, most

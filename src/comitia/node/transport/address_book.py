@@ -83,9 +83,9 @@ class AddressBook:
     def addresses(self, id: NodeId) -> tuple[Address, ...]:
         """Return the addresses to try for node `id`: the configured one, then the last one learned.
 
-        The result is empty if the node is no longer a member.  Either address may be the right one:
-        the configured one after all nodes have moved, and the learned one after only this node has
-        moved.
+        The result is empty if the node is no longer a member.  Either address may be the right one.
+        The configured address is right if the whole cluster has moved and was reconfigured.  The
+        learned address is right if only node `id` has moved.
         """
         place = self.place(id)
         if place is None:
@@ -96,8 +96,8 @@ class AddressBook:
     def note(self, places: Iterable[AddressEntry], now_ms: int) -> None:
         """Store the address entries `places`, with `now_ms` as their timestamp.
 
-        If the previous entry of a node has that timestamp or a later one, because some clock was
-        ahead, the new entry gets a still higher one, and so always wins.
+        A new entry must win over the node's previous entry, even if clocks differ.  So its
+        timestamp is raised above the previous entry's where necessary.
         """
         known = self._places
         self.learn(
@@ -108,9 +108,9 @@ class AddressBook:
     def learn(self, places: Iterable[AddressEntry]) -> None:
         """Adopt those of `places` that are newer than the known entries, and try to save the book.
 
-        An entry without an HTTP address keeps the known one.  An operator who adds a node gives
-        only its peer address; the node announces the rest itself, at once or when it hears of its
-        entry.
+        An entry may lack the HTTP address, because an operator who adds a node gives only its peer
+        address.  If the peer address is unchanged, the known HTTP address is then kept.  Each node
+        fills in the HTTP address of its own entry.
         """
         changed = False
         for place in places:

@@ -64,7 +64,7 @@ def objection(theirs: Handshake, mine: Identity) -> str | None:
     """Check a peer's handshake, `theirs`, against this node's identity, `mine`.
 
     Return None if they are compatible.  Otherwise return the reason to refuse the peer, such as
-    another cluster name or protocol version.  That text begins with the name of the node concerned.
+    another cluster name or protocol version.  The reason begins with a node's name, such as "n2".
     """
     them = theirs.identity
     one, own = name_of(them.node), name_of(mine.node)

@@ -84,10 +84,13 @@ class PeerLinks:
         gate: AdmissionGate | None = None,
         keyring: PeerCredentials | None = None,
     ) -> None:
-        """`gate` checks the disk identities of peers; without it, every node with the same cluster
-        name and protocol is admitted.
+        """Set up the links of this node to the peers in the address book `book`.
 
-        With a `keyring`, peers authenticate by TLS.  Only in that case may clients connect as well.
+        `gate` admits or refuses a peer by the identity of its data directory.  Without a gate,
+        every node with the same cluster name and protocol is admitted.
+
+        With a `keyring`, connections are authenticated by TLS, and clients may connect as well as
+        peers.
         """
         self.identity, self.book, self.gate, self.keyring = identity, book, gate, keyring
         if isinstance(keyring, Keyring):
@@ -139,9 +142,9 @@ class PeerLinks:
         """Whether no connection is made or accepted any more."""
 
     async def start(self, listen: Address | socket.socket | None, receiver: Receiver) -> None:
-        """Listen, and dial all nodes in the book.  Raises OSError if the port is taken.
+        """Accept connections on `listen`, and dial all nodes in the address book.
 
-        A node that is alone need not `listen`.
+        `listen` may be None for a single-node cluster.  Raises OSError if the port is taken.
         """
         if isinstance(listen, Address):
             listen = socket.create_server((listen.host, listen.port))
@@ -160,8 +163,9 @@ class PeerLinks:
         self.dial(receiver)
 
     def dial(self, receiver: Receiver) -> None:
-        """Start to dial all nodes in the address book, without listening; a client needs
-        no more.
+        """Start to dial all nodes in the address book, without accepting inbound connections.
+
+        Clients call this instead of `start`, because nodes never dial a client.
         """
         self._receiver = receiver
         self.book.on_change = self._book_changed
@@ -381,9 +385,11 @@ class PeerLinks:
         return f"{name_of(peer)} has the key of {whose}"
 
     def _renumbered(self, proved: NodeId, said: Handshake) -> bool:
-        """Return whether a peer's two ids differ only because the peer was assigned a new node id.
+        """Return whether a peer's certificate still names its old id, from before it was given a
+        new one.
 
-        `proved` is the id in its certificate, and `said` is its handshake, which claims another id.
+        `proved` is the node id in the certificate.  `said` is the peer's handshake, which claims a
+        different id.
         """
         peer = said.identity.node
         return (
@@ -503,8 +509,9 @@ class PeerLinks:
         self.on_keys()
 
     def _disconnect(self, peer: NodeId) -> None:
-        """Close both connections with `peer`.  If it is now refused, it learns why
-        on reconnecting.
+        """Close the inbound and the outbound connection with `peer`.
+
+        If this node no longer admits the peer, the peer learns the reason when it reconnects.
         """
         for connection in (self._inbound.get(peer), self._outbound.get(peer)):
             if connection is not None:
@@ -579,9 +586,9 @@ def unknown_key_advice(peer: NodeId) -> str:
 def unknown(client: NodeId, peer: NodeId) -> str:
     """Return an error message which says that `peer` probably does not know the key of `client`.
 
-    It is for a peer that has closed the connection without a reply.  In TLS 1.3 that is the only
-    sign of an unknown key, because the client finishes its handshake before the server checks the
-    client's certificate.
+    Use it when the peer has closed the connection without a reply.  In TLS 1.3 a client gets no
+    other sign that its key was rejected, because the client finishes its handshake before the
+    server checks the client's certificate.
     """
     return (
         f"n{peer} hangs up on {name_of(client)} without a word, so its members.pem seems to lack "

@@ -48,9 +48,10 @@ class ConnectionOwner(Protocol):
         """Check whether the handshake `hello` comes from a node of the old cluster from which this
         cluster was restored.
 
-        Return None if it does not.  Otherwise return a pair: the reason to refuse that node, and a
-        cluster name to send it.  The name is this cluster's if the operator has declared the old
-        cluster lost, and otherwise empty.
+        Return None if it does not.  Otherwise return (reason for refusing the node, successor
+        name).  If the operator has declared the old cluster lost, the successor name is the name of
+        this cluster; it is sent to the old node to make it stop serving.  Otherwise the name is
+        empty.
         """
 
     def on_successor(self, peer: NodeId, name: str) -> None:
@@ -183,7 +184,8 @@ class InboundConnection(PeerConnection):
     def _show_life(self) -> None:
         """While a large frame is arriving, resend the last pong at intervals as a keepalive.
 
-        The sender's pings are queued behind that frame, so it would otherwise time out.
+        The peer's pings are queued behind the large frame and get no answer, so the peer would
+        otherwise consider the connection dead.
         """
         assert self.transport is not None
         if not self._reader.unfinished:

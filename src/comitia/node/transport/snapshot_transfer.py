@@ -97,8 +97,8 @@ class IncomingSnapshot:
     def __init__(self, offer: Offer, path: Path, digest: bytes, now_s: float) -> None:
         """Create the file at `path` that will receive the offered snapshot.
 
-        If members may be Byzantine, `digest` is the Merkle root against which each chunk is
-        verified; otherwise it is empty.
+        In a Byzantine protocol, `digest` is the Merkle root against which each chunk is verified.
+        In other protocols, `digest` is empty.
         """
         self.progress_s = now_s
         self.offer, self.path, self.digest = offer, path, digest
@@ -188,10 +188,11 @@ class SnapshotTransfers:
         self._send_offer(to, sending)
 
     def _is_unwanted(self, sending: OutgoingSnapshot) -> bool:
-        """Return whether the offer has gone unanswered, so that a newer snapshot may replace it.
+        """Return whether the peer has not taken up the offer of the snapshot `sending`, so that a
+        newer snapshot may be offered instead.
 
-        A peer does not answer if it is down, is receiving another snapshot, or cannot verify the
-        offer's digest.
+        A peer does not answer an offer if it is down, is receiving another snapshot, or cannot
+        verify the offer's digest.
         """
         in_vain = self._links.byzantine or not sending.acknowledged
         return in_vain and self._is_ready(sending) and sending.asked
@@ -449,9 +450,10 @@ class SnapshotTransfers:
         return src in self._done and self._done[src][0].slot == slot
 
     def accept(self, src: NodeId, slot: Slot) -> None:
-        """Rename the snapshot received from `src` to its final name, now that the node installs it.
+        """Give the snapshot file received from `src` its final name.  Raises OSError.
 
-        Renaming it earlier could let a forged snapshot replace a valid one.  Raises OSError.
+        Call this only when the node installs the snapshot.  An earlier rename could overwrite a
+        valid snapshot file with a forged one.
         """
         path = self._received(src, slot)
 
@@ -468,7 +470,10 @@ class SnapshotTransfers:
         del self._receiving[src]
 
     def _close(self, fd: int) -> None:
-        """Close `fd` after all queued work on it, since the descriptor may be reused at once."""
+        """Close `fd` on the I/O thread, after the work that is already queued there.
+
+        If it were closed earlier, its number could be reused, and that work would hit another file.
+        """
         self.files.submit(partial(os.close, fd))
 
     async def close(self) -> None:

@@ -29,9 +29,10 @@ class Differences:
         """Return whether these differences between source and target mean that an import or export
         has failed.
 
-        Missing or different entries always do.  Entries that only the target has are fine if this
-        was the `first` copy, since the target may have had data of its own.  After a repeated copy
-        they are a failure: they may be left from the earlier copy, and deleted at the source since.
+        A missing or different entry is always a failure.  An extra entry in the target is fine
+        after the `first` copy, since the target may have had data of its own.  After a repeated
+        copy it is a failure: an earlier copy may have written an entry that the source has deleted
+        since.
         """
         return bool(self.missing or self.different or (self.extra and not first))
 

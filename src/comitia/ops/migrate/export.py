@@ -25,7 +25,8 @@ def export_tree(
 ) -> None:
     """Copy the cluster's ZooKeeper tree to the ensemble at `url`.  Raises MigrationError.
 
-    No version or sequence counter at the destination is raised by more than `catch_up`.
+    The copy increments each znode's version and sequence counter until they match the source.  A
+    counter that would need more than `catch_up` increments is left as it is, and reported.
     """
     require_kazoo()
     from comitia.ops.migrate.zookeeper.tree_copy import Ensemble, TreeCopier

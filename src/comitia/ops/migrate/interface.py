@@ -22,8 +22,10 @@ class ClusterEndpoints(NamedTuple):
     """A directory whose client certificate identifies the migration to the etcd front end."""
 
     def of(self, frontend: str) -> Sequence[str]:
-        """Return the addresses that the user gave; without any, the default addresses of `frontend`
-        in a local cluster of three nodes.
+        """Return the addresses that the user gave.
+
+        If the user gave none, return the default addresses of `frontend` in a local cluster of
+        three nodes.
         """
         return self.addresses or [f"127.0.0.1:{FIRST_PORTS[frontend] + n}" for n in range(3)]
 

@@ -42,11 +42,10 @@ class MigrationReport:
     def __init__(
         self, unit: str, *, copying: bool = True, replacing: bool = False, replaceable: bool = True
     ) -> None:
-        """`unit` names what is counted: "keys" or "nodes".  `copying` is False if data are only
-        compared.
+        """Create an empty report.  `unit` names what is counted: "keys" or "nodes".
 
-        `replacing` says that existing entries are overwritten.  `replaceable` says that this kind
-        of migration offers the option to overwrite them.
+        `copying` is False if data are only compared.  `replacing` is True if this run overwrites
+        existing entries in the target.  `replaceable` is True if the user could ask for that.
         """
         self.unit, self.copying = unit, copying
         self._replacing, self._replaceable = replacing, replaceable

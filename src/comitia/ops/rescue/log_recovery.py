@@ -90,8 +90,8 @@ class LogRecovery(Bootstrap):
         """Commit and apply the surviving node's log, and write the resulting state to `path` as a
         backup.
 
-        `mark` is a unique value that is proposed to mark the end of that log.  The backup still
-        lacks its final `Seal` record.
+        `mark` is a unique value, which is proposed to mark the end of that log.  The backup is left
+        unsealed: its final record, with the digest of the state, is added later.
 
         Raises BootstrapError, OSError, and the errors of reading the data.
         """
@@ -132,7 +132,8 @@ class LogRecovery(Bootstrap):
         """Return whether `host` runs the surviving node, and that node has applied its whole old
         log.
 
-        The old log ends at the marker, an entry that the recovery itself proposes.
+        The old log is the log from before the recovery.  The recovery marks its end by proposing
+        one more entry.
         """
         application, view = host.application, host.view
         if not isinstance(application, SurvivorApplication):

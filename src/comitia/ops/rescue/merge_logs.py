@@ -51,10 +51,10 @@ def merge_logs(protocol: Protocol, nodes: Mapping[NodeId, Node]) -> Node:
 
 
 def count_overwritten(protocol: Protocol, newest: Node, node: Node) -> int:
-    """Return how many values in the log of `node` are missing from the log of `newest`, which the
-    rescue keeps.
+    """Return how many values in the log of `node` are lost if only the log of `newest` is kept.
 
-    A later leader has overwritten them.  Entries that either log has compacted are not compared.
+    These are values that a later leader has overwritten.  Entries that either log has compacted are
+    not compared.
     """
     ours, theirs = _log_of(newest), _log_of(node)
     if ours is None or theirs is None:
@@ -103,10 +103,11 @@ def _merge_acceptors(node: MultiPaxos, nodes: list[MultiPaxos]) -> MultiPaxos:
 
 
 def _merge_pbft_replicas(node: PbftReplica, nodes: list[PbftReplica]) -> PbftReplica:
-    """Return a copy of the PBFT replica `node`, with its log extended by the following batches that
-    any of `nodes` has prepared.
+    """Return a copy of the PBFT replica `node` whose log is extended with prepared batches.
 
-    If they have prepared different batches for one sequence number, that of the highest view wins.
+    For each sequence number after the end of the log, append the batch that any of `nodes` has
+    prepared, and stop at the first gap.  If they prepared different batches, the one from the
+    highest view wins.
     """
     gathered = node.clone()
     last = node.archive.last

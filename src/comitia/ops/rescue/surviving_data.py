@@ -68,7 +68,8 @@ class SurvivingData:
     ) -> None:
         """Copy `directories` to `scratch`, and recover the state.  Raises OperationError.
 
-        `load_protocol` returns the protocol with the name that the data record.
+        `load_protocol` looks up a protocol by name; it is called with the name stored in the
+        directories.
         """
         self._load_protocol = load_protocol
         self._scratch = scratch
@@ -220,7 +221,7 @@ class SurvivingData:
 
     def _decide_pending(self, newest: Node, path: Path) -> None:
         """Commit all pending entries in the log of `newest`, the most up-to-date surviving node, by
-        running the protocol in this process.
+        running the consensus protocol in this process.
 
         Write the resulting state to `path` as a backup.
         """
@@ -239,9 +240,11 @@ class SurvivingData:
         asyncio.run(recovery.write_backup(path, os.urandom(16)))
 
     def _replay(self, newest: PbftReplica, path: Path) -> None:
-        """Apply the batches in the merged log of a PBFT replica; write a backup to `path`.
+        """Apply the request batches in the log of the PBFT replica `newest`, and write the
+        resulting state to `path` as a backup.
 
-        PBFT cannot use stand-ins: copies of one replica share its key, so they form no quorum.
+        Other protocols are recovered by running copies of the surviving node as a quorum.  PBFT
+        cannot do that, because the copies would lack the signing keys of the lost replicas.
         """
         service, view = self._new_server().application, self.protocol.view(newest)
         if newest.snapshot:
@@ -330,7 +333,10 @@ class ApplyingOut(NullOut):
 
 
 def _check_one_cluster(identities: Mapping[NodeId, tuple[Path, Identity]]) -> None:
-    """Raise ValueError if the directories belong to several clusters, even of the same name."""
+    """Raise ValueError if the data directories in `identities` belong to different clusters.
+
+    Two clusters that have the same name are distinguished by their cluster IDs.
+    """
     found: dict[object, Path] = {}
     for directory, identity in identities.values():
         own = _read_identity(directory)
@@ -352,10 +358,9 @@ def _read_identity(directory: Path) -> DiskIdentity | None:
 
 
 def _nodes_that_saw_newer(id: NodeId, admissions: Mapping[NodeId, Admission]) -> list[NodeId]:
-    """Return the nodes that have seen a later state of the disk of node `id` than its surviving
-    copy holds.
+    """Return the peers whose records prove that the surviving data directory of node `id` is stale.
 
-    Any such node proves that the copy is stale.
+    Each of these peers has seen node `id` in a later state than the directory holds.
     """
     return [
         other

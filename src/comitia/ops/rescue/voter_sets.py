@@ -51,7 +51,10 @@ class NullOut(Out):
 
 
 def started_copy(node: N) -> N:
-    """Return a started copy of the stored `node`; starting reads the members from its log."""
+    """Return a copy of `node` on which `on_start` has run, with all its outputs discarded.
+
+    A node that was loaded from disk knows the cluster's members only after it has started.
+    """
     started = node.clone()
     started.on_start(NullOut())
     return started
@@ -75,8 +78,10 @@ def electorates(protocol: Protocol, node: Any) -> tuple[tuple[NodeId, ...], ...]
 def missing_voters(
     electorates: Iterable[tuple[NodeId, ...]], left: Collection[NodeId]
 ) -> tuple[NodeId, ...]:
-    """Return the lost voters that must be added to the surviving nodes `left`, so that each set of
-    voters in `electorates` has a majority.
+    """Return the lost voters that are needed to make up a majority.
+
+    `left` are the surviving nodes.  Together with the result, they form a majority of each set of
+    voters in `electorates`.
     """
     present = set(left)
     for voters in electorates:

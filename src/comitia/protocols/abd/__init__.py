@@ -15,8 +15,8 @@ timestamp behind.
 
 **Differs** Quorums are those of any `QuorumSystem`: phase 1 takes read quorums, phase 2 write
 quorums.  Members crash and recover, so their copies are on disk, and so is the highest counter that
-a writer has used: a writer that forgot it could give two values the same timestamp.  Requests for
-one key that wait at one member share the next two phases.
+a writer has used: a writer that forgot it could give two values the same timestamp.  A member
+batches the queued requests for a key into one run of the two phases.
 """
 
 from comitia.kernel import Codec, Protocol

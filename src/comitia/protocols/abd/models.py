@@ -14,10 +14,9 @@ KEY = b"k"
 
 
 def racing(system: QuorumSystem, node: type[Abd] = Abd, crashes: int = 0) -> Model:
-    """Return a model for the model checker in which two members write to one key concurrently, and
-    the first then reads it.
+    """Return a model in which two members write to one key concurrently.
 
-    No message is retransmitted.
+    One of the two then reads the key.  No message is retransmitted.
     """
     voters = tuple(system)
     first, second = voters[0], voters[-1]

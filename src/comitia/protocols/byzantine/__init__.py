@@ -12,11 +12,11 @@ for the model checker; `message_counts.py` the numbers of messages.
 **Left out**: networks in which some generals cannot reach each other directly (section 5); orders
 other than ATTACK and RETREAT.
 
-**Differs**: a signature is the name of its signer, and `adversary.py` keeps traitors from writing
-another's (assumption A4); PBFT signs for real.  Generals pass messages on at the end of the round
-in which they came, and the recursion of OM(m) is laid out by rounds along paths.  SM(m) accepts a
-value that bears more signatures than rounds have passed.  Whether a faster clock caused that or
-traitors who signed for each other, there is still time to pass the value on.
+**Differs**: a signature is only the name of its signer, without cryptography; `adversary.py`
+ensures that traitors forge none (assumption A4).  Generals pass messages on at the end of the round
+in which they came, and the recursion of OM(m) is unrolled into rounds.  SM(m) accepts a value that
+bears more signatures than rounds have passed.  Such a value comes from a general with a faster
+clock, or from traitors who signed for each other.  In both cases enough rounds remain to relay it.
 """
 
 from __future__ import annotations
@@ -42,7 +42,8 @@ def make(
     m: int = 1,
     **options: Any,
 ) -> General:
-    """Return a loyal general who copes with `m` traitors; `options` are those of `General`.
+    """Return a loyal general who copes with `m` traitors; further keyword arguments are passed to
+    `General`.
 
     Raises ValueError when there are too few generals for `m` (theorems 1 and 2).
     """

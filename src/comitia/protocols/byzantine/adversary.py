@@ -1,14 +1,14 @@
 """An exhaustive search of all that traitors can do, in the paper's synchronous rounds.
 
-The traitors are one coalition, not separate nodes.  It reads all that loyal generals send in a
-round before it sends its own messages (it *rushes*), may send each loyal general something else,
-and decides which of several signed messages with one value a general receives first.  It cannot
-send in another's name (A2) nor sign with it (A4).  Silence needs no case of its own in OM, where it
-means RETREAT.
+The traitors are one coalition, not separate nodes.  The coalition is a *rushing* adversary: in each
+round it reads the loyal generals' messages before it sends its own.  It may send each loyal general
+something different.  If several signed messages have the same value, it chooses which arrives
+first.  It cannot impersonate a loyal general (assumption A2) or forge his signature (A4).  With
+oral messages, silence counts as RETREAT, so it is not searched separately.
 
 The loyal generals are the same classes that the simulator runs.  States that are equal after a
-round are merged.  In the last round each general's messages are chosen independently, so the orders
-that it can be brought to obey are found one general at a time.
+round are merged.  In the last round, what one general receives no longer affects the others, so
+each general's possible decisions are searched separately.
 """
 
 from __future__ import annotations
@@ -38,7 +38,10 @@ Heard = tuple[Sent, ...]
 
 
 class Outbox(Out):
-    """An output that collects a general's messages; the search, not a timer, ends its rounds."""
+    """An output sink (`Out`) that collects the messages which a general sends.
+
+    It ignores the general's timer, because the search itself ends each round.
+    """
 
     def __init__(self, src: NodeId) -> None:
         self.src = src
@@ -52,8 +55,10 @@ class Outbox(Out):
 
 
 class Silent(Out):
-    """The `Out` that a general gets while it receives a message.  It expects no output, because
-    generals send only at the end of a round.
+    """An output sink (`Out`) that supports no operation.
+
+    It is passed to a general's message handler, which must not send anything: generals send only at
+    the end of a round.
     """
 
 
@@ -74,8 +79,9 @@ class Search:
 
 
 class _Battle(NamedTuple):
-    """One state of the search, at the start of a round: the loyal generals' states, and the
-    messages that they have sent.
+    """One state in the search for a winning strategy of the traitors.
+
+    It holds the loyal generals' states at the start of a round, and their messages in flight.
     """
 
     generals: tuple[General, ...]
@@ -86,8 +92,9 @@ class _Battle(NamedTuple):
 
     @property
     def key(self) -> object:
-        """Return a key that is equal for states with the same possible futures, so that the search
-        can merge them.
+        """Return a hashable key by which the search merges equivalent states.
+
+        Two states have the same key if they differ only in the history that led to them.
         """
         return tuple(map(_state, self.generals)), self.in_flight, self.signed
 
@@ -103,9 +110,10 @@ def exhaust(
     traitors: Collection[NodeId],
     command: str = ATTACK,
 ) -> Search:
-    """Search everything that `traitors` among the generals 1 to `n` can do against `kind`(m).
+    """Search all strategies of the `traitors` among the generals 1 to `n`, and return the result.
 
-    Stops at the first run that breaks IC1 or IC2.
+    The loyal generals are of the class `kind`, and are set up to tolerate `m` traitors.  The search
+    stops at the first run that violates interactive consistency (IC1 or IC2).
     """
     ids = tuple(range(1, n + 1))
     assert set(traitors) <= set(ids)
@@ -201,9 +209,9 @@ def _signed(general: General, honest: Heard, orders: Iterable[Signed]) -> list[l
     """Return what the traitors can make `general` receive in this round of the signed-messages
     algorithm.
 
-    The result has one list of alternatives per value (ATTACK, RETREAT): the messages with that
-    value that could arrive first.  Each is one of the traitors' own `orders`, or one of the
-    messages `honest` from loyal generals.
+    The result has one list for ATTACK and one for RETREAT.  Each list holds the messages with that
+    value which the traitors could let arrive first.  The candidates are `orders`, which the
+    traitors can sign, and `honest`, which loyal generals have sent.
     """
     choices: list[list[Heard]] = []
     for value in VALUES:
@@ -218,9 +226,9 @@ def _signable(battle: _Battle, traitors: Collection[NodeId]) -> list[Signed]:
     """Return all signed orders that the traitors can produce without forging a loyal general's
     signature.
 
-    Each starts from an unsigned ATTACK or RETREAT, or from an order signed earlier with a prefix of
-    its signatures.  Traitors then append their own signatures in any sequence; the last one may
-    also sign twice.
+    The traitors start from an unsigned ATTACK or RETREAT, or from an order that a loyal general has
+    signed, optionally with its last signatures cut off.  They then append their own signatures in
+    any sequence; the last traitor may also sign twice.
     """
     stems: set[tuple[str, tuple[NodeId, ...]]] = {(value, ()) for value in VALUES}
     for order in battle.signed:
@@ -266,8 +274,9 @@ def _commands(general: General) -> bool:
 def _heard(lieutenants: list[list[_Way]], chosen: dict[NodeId, _Way]) -> Heard:
     """Return all messages that the loyal lieutenants receive in one round of a counterexample.
 
-    `lieutenants` lists the possible outcomes of the round for each lieutenant.  The outcome in
-    `chosen` is used for a lieutenant that has one there, and the first outcome for every other.
+    `lieutenants` has, for each lieutenant, a list of his possible outcomes of the round; an outcome
+    includes the messages that he received.  `chosen` selects the outcome for some lieutenants, by
+    id.  For the others, the first outcome in the list is used.
     """
     taken = (chosen.get(some[0].general.id, some[0]) for some in lieutenants)
     return tuple(sent for way in taken for sent in way.heard)

@@ -37,8 +37,10 @@ class OralGeneral(General):
         command: str = RETREAT,
         round_ms: int | None = 1_000,
     ) -> None:
-        """As `General`, but if `round_ms` is None, a round ends when all its messages have come,
-        which a silent traitor can prevent.
+        """Take the same arguments as `General`, except that `round_ms` may be None.
+
+        A round then has no timeout, and ends when all its messages have arrived.  So a silent
+        traitor can block it for ever.
         """
         super().__init__(id, generals, m, command)
         self.round_ms = round_ms

@@ -13,12 +13,12 @@ in one change.
 the state includes.  So a proposer that tries again after a conflict sees whether an earlier try
 took effect, and each change is applied once.  The paper leaves that to the client's change
 function.  Changes of one key that wait at one proposer are applied together and accepted as one
-state.  A tombstone is not erased while a greater ballot is promised on that acceptor: without the
-promise two proposers could pass phase 1 in the wrong order.  And a proposer that learns of a
-deletion restarts its phase 1 for that key, as it also forgets its cache.  Every key is rewritten
-before a cluster with an even number of members *shrinks*, too, not only before it grows.  The
-members agree on the next configuration in a register.  The ages of section 3.1 fence a member that
-is removed without its consent.
+state.  An acceptor does not erase a tombstone while it has promised a greater ballot for the key,
+because it must not forget that promise.  A proposer that learns of a deletion not only drops its
+cache, but also restarts phase 1 for that key.  A cluster with an even number of members rewrites
+every key before it *shrinks*, not only before it grows.  The members agree on the next
+configuration in a register.  The proposers' age counters (section 3.1) also serve to fence off a
+removed member that is still running.
 """
 
 from comitia.kernel import Codec, Protocol

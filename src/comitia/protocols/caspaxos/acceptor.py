@@ -84,10 +84,12 @@ class Acceptor(Section):
         out.send(src, Erased(message.number, kept))
 
     def erase(self, key: Key, ballot: Ballot) -> bool:
-        """Forget `key` if it holds the tombstone of `ballot` and no greater ballot is promised.
+        """Erase `key` if it holds the tombstone written in `ballot`; return whether the key is
+        gone.
 
-        A promise must not be forgotten with the tombstone: two proposers could then both pass phase
-        1 on this acceptor in the wrong order, and one would overwrite a state it never read.
+        The key is kept if a greater ballot has been promised for it, because erasing it would
+        forget that promise.  A proposer with a lower ballot could then pass phase 1, and one
+        proposer could overwrite a state that it never read.
         """
         register = self.registers.get(key)
         if register is None:

@@ -1,13 +1,17 @@
-"""A small change function, for demonstrations, models and tests: a byte string and a number."""
+"""A small CASPaxos change function for demonstrations, models and tests.
+
+It treats a register's value as a byte string or as a counter.
+"""
 
 from __future__ import annotations
 
 
 def register(value: bytes | None, command: bytes) -> tuple[bytes | None, object]:
-    """Apply `command`, whose first byte is the operation; return the new value and a reply.
+    """Apply `command` to a register's `value`; return the new value and a reply.
 
-    Empty: read.  `=v`: write v.  `+n`: add n to the number (none counts as 0).  `-`: delete.  `<v`:
-    append v.  `?v`: write v if there is no value.  Any other command gets an error as its reply.
+    An empty command reads the value.  `=v` writes v, `<v` appends v, and `?v` writes v only if
+    there is no value.  `+n` adds the number n to the value, or to 0 if there is none.  `-` deletes
+    the value.  Any other command gets an error as its reply.
     """
     verb, rest = command[:1], command[1:]
     match verb:

@@ -22,9 +22,9 @@ from comitia.protocols.caspaxos.operation import ACCEPTING
 class Chain(Invariant):
     """Acknowledged states of a key form a chain of descendants.
 
-    Once a client has its confirmation all later states descend from that one.  It does *not* hold
-    that each acknowledged state is f(the acknowledged one before): states of unknown outcome may
-    lie between them.
+    Once a state has been acknowledged to a client, all later states derive from it.  An
+    acknowledged state need not derive *directly* from the previous acknowledged one: unacknowledged
+    states may lie between them.
     """
 
     watch: ClassVar = ("operations",)

@@ -1,8 +1,8 @@
 """Changes of membership, one node at a time (section 2.3).
 
-The members agree on the next configuration in a register of its own, so that two operators cannot
-cause different changes.  Then every proposer learns of it, and only then does the next step follow
-(`membership_steps.py`).
+The members agree on the next configuration through a dedicated register, so that two operators
+cannot make conflicting changes.  Every proposer must learn that configuration before the change
+proceeds to its next step (`membership_steps.py`).
 """
 
 from __future__ import annotations
@@ -69,18 +69,19 @@ class Membership(Section):
     def fences(self, now: Configuration) -> bool:
         """Return whether this acceptor has fenced off a member of the configuration `now`.
 
-        An attempt to remove a member fences it off: acceptors refuse its messages from then on.
+        To fence off a member is to refuse its messages.  Acceptors do that when the member's
+        removal begins.
         """
         age = (now.version + 1) << FENCE_SHIFT
         return any(self.ages.get(member, 0) >= age for member in now.members)
 
     def lift_fences(self, out: Out) -> None:
-        """After a restart, readmit any member whose removal was left unfinished, and whose messages
-        this acceptor therefore still refuses.
+        """After a restart, readmit any member whose removal was begun but not finished.
 
-        The removal's coordinator, perhaps this node, may have crashed.  To readmit the member, this
-        node requests a membership change to the current members.  If the coordinator is in fact
-        still at work, only one of the two changes takes effect.
+        A removal begins by fencing the member: acceptors refuse its messages.  If the node that
+        coordinates the removal crashes, the fence would stay for ever.  So this node requests a
+        membership change that keeps all current members, which lifts the fence.  If the removal is
+        in fact still running, only one of the two changes takes effect.
         """
         now = self.current
         if self.proposes and now.prepare == now.accept and self.fences(now):
@@ -93,11 +94,12 @@ class Membership(Section):
         return value, now
 
     def on_claimed(self, wanted: Configuration, now: Configuration, out: Out) -> None:
-        """Continue the membership change after reading or trying to update the register in which
-        the members agree on their configuration.
+        """Continue a membership change once an operation on the configuration register has
+        completed.
 
-        `wanted` is the configuration that this node proposed, and `now` the one that the register
-        holds.
+        The configuration register is the key in which the members agree on the cluster's
+        configuration.  `wanted` is the configuration that this node proposed, and `now` is the one
+        that the register holds.
         """
         if (w := self.walk) is None:
             return
@@ -149,8 +151,8 @@ class Membership(Section):
         """Refuse the membership change `request`, because the configuration has changed to `now`
         since the request was made.
 
-        Carrying it out late could undo the changes made in between, perhaps long after their
-        operator saw them complete.
+        Executing such a stale request could undo newer membership changes that have already
+        completed.
         """
         self.walk = None
         out.cancel_timer(STEP)
@@ -160,8 +162,8 @@ class Membership(Section):
             self.lift_fences(out)
 
     def next_step(self, out: Out) -> None:
-        """Begin the next step of the membership change; if none is left, answer the request for the
-        change.
+        """Begin the next step of the membership change; if no step is left, report success to
+        whoever requested the change.
         """
         w = self.walk
         assert w is not None
@@ -324,8 +326,9 @@ class Membership(Section):
     def on_list_keys(self, src: NodeId, message: ListKeys, out: Out) -> None:
         """Send `src` this acceptor's keys, partitioned by hash into several `Keys` messages.
 
-        The partition of a key depends only on its hash and the number of partitions, so the
-        receiver can combine messages from repeated answers.
+        A key always falls into the same partition, as long as the number of partitions is the same.
+        So if a message is lost, the receiver can take that partition from the answer to a repeated
+        request.
         """
         parts = 1 << (len(self.registers) // KEYS_A_MESSAGE).bit_length()
         keys: list[list[Key]] = [[] for _ in range(parts)]
@@ -347,8 +350,8 @@ class Membership(Section):
     def on_join(self, src: NodeId, message: Join, out: Out) -> None:
         """Prepare this node to become a member, and acknowledge that to `src`.
 
-        Its acceptor drops all registers.  Its proposer raises its age (deletion counter) and its
-        ballot counter to those in `message`.
+        The node drops all registers that it holds as an acceptor.  It also raises its ballot
+        counter and its age (a counter of key deletions) to at least the values in `message`.
         """
         version = message.version
         if version > self.joined:

@@ -3,10 +3,10 @@
 A change is a sequence of configurations, chosen so that any two consecutive ones can safely be in
 use at the same time.
 
-Removing a member from a cluster of odd size can leave a value on one acceptor fewer than a quorum.
-So a cluster of even size first writes every key again ("rescan") before it changes.  The paper
-demands this before the cluster grows.  It is just as necessary before it shrinks: going from 3 to 2
-to 1 members would lose the keys that only the second removed member held.
+After a cluster has shrunk from an odd to an even size, a value may be stored on less than a quorum.
+So a cluster of even size rewrites every key ("rescan") before its next change.  The paper demands
+this only before adding a member, but removing one needs it too.  Otherwise, shrinking from 3 to 2
+to 1 members would lose the values that the last member never received.
 """
 
 from __future__ import annotations
@@ -90,22 +90,25 @@ class Walk(Record):
     def waits_for(self) -> frozenset[NodeId]:
         """The members that must acknowledge the announced configuration next.
 
-        At first these are the members that stay.  Once all of them have answered, they are the new
-        members.
+        First the membership change waits for the existing members that remain in the cluster.  Once
+        those have all answered, it waits for the joining members.
         """
         return self.joining if self.done >= self.staying else self.staying
 
     @property
     def is_agreed(self) -> bool:
-        """Whether the final configuration of this membership change is decided, so that it only
-        remains to announce it to the members.
+        """Whether the members have agreed on the final configuration of this membership change.
+
+        The only remaining step is then to announce that configuration to all of them.
         """
         return self.step == "configure" and len(self.steps) == 1
 
     @property
     def has_begun(self) -> bool:
-        """Whether the membership change is past its preliminary step, which only announces the
-        existing configuration again.
+        """Whether the membership change has started on its real steps.
+
+        This is False only during the preliminary step, in which the existing configuration is
+        announced to the members again.
         """
         now = self.steps[0] if self.step == "configure" else None
         return not isinstance(now, Configuration) or now.version > self.version

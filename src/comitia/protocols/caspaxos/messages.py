@@ -18,8 +18,8 @@ class State(Record):
     """The state of a register: its value, and a record of the changes that the value includes.
 
     `marks` has, for each proposer, the ballot of its last included change.  A proposer that retries
-    a change sees there whether its earlier attempt took effect, and so never applies a change
-    twice.
+    a change checks `marks` to see whether its earlier attempt took effect, and so never applies a
+    change twice.
     """
 
     value: bytes | None = None
@@ -231,8 +231,10 @@ class Fence(Message):
 
 
 class Join(Message):
-    """Asks a node that joins the cluster to drop all its registers, so that it looks like an
-    acceptor that has always been down (section 2.3).
+    """Asks a node that is joining the cluster to drop all its registers.
+
+    To the other members it then looks like an acceptor that has been down from the start, and has
+    missed every message (section 2.3).
     """
 
     version: int
@@ -256,8 +258,9 @@ class ListKeys(Message):
 
 
 class Keys(Message):
-    """The answer to ListKeys, split into `parts` messages: this one, number `part`, carries some of
-    the acceptor's keys.
+    """The answer to ListKeys: some of the acceptor's keys.
+
+    The full list is split into `parts` messages, and `part` is the index of this one.
     """
 
     version: int

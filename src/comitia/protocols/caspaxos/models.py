@@ -18,8 +18,10 @@ KEY = b"k"
 
 
 class Rival(CasPaxos):
-    """A proposer for model checking.  Unlike a real member it is no acceptor, and it retries with
-    the next ballot number instead of skipping some.
+    """A simplified proposer for model checking.
+
+    Unlike a real member, it does not also act as an acceptor.  On a retry it uses the next ballot
+    number, whereas a real member skips several.
     """
 
     leap = 0
@@ -36,8 +38,9 @@ def changing(
     one_round_trip: bool,
     breaks: str = "",
 ) -> Model:
-    """Return a model with one proposer for each sequence in `commands`; each proposer applies its
-    commands to the same key, in order.
+    """Return a model with one proposer per list of commands in `commands`.
+
+    Each proposer applies its commands in order, and all proposers use the same key.
     """
     acceptors = tuple(system)
     first = max(acceptors) + 1
@@ -102,8 +105,8 @@ def one_round_trip(acceptors: int = 2, rounds: int = 3) -> Model:
 
 
 def quorums_that_miss(acceptors: int = 2, quorum: int = 1, rounds: int = 1) -> Model:
-    """Must fail: quorums need not overlap, so two acknowledged changes can be applied to the same
-    state, and one of them is lost.
+    """Must fail: with quorums that do not overlap, two acknowledged changes can start from the same
+    state, and one change is lost.
     """
     members = members_of(range(1, acceptors + 1))
     system = ReadWrite.unchecked(choose(quorum, members), choose(quorum, members))

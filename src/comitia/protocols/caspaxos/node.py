@@ -1,5 +1,6 @@
-"""A member: it combines the mixins that implement the protocol's parts, and calls them in order at
-the end of each event-loop turn.
+"""The node class of CASPaxos, composed of mixins that each implement one part of the protocol.
+
+It calls the mixins in a fixed order at the end of each event-loop turn.
 """
 
 from __future__ import annotations

@@ -65,8 +65,8 @@ class Proposer(Section):
                 self.begin(key, operation, out)
 
     def begin(self, key: Key, operation: Operation, out: Out) -> None:
-        """Start a round for the requests queued for `key`.  Skip phase 1 if the acceptors have
-        already promised a ballot to this proposer, with its previous change.
+        """Start a round for the requests queued for `key`.  Skip phase 1 if the acceptors promised
+        this proposer's next ballot when they accepted its previous change.
         """
         operation = Operation(batch=operation.queue)
         cached = self.cache.get(key)
@@ -82,9 +82,10 @@ class Proposer(Section):
     def prepare(self, key: Key, operation: Operation, out: Out) -> None:
         """Phase 1: send Prepare for `key`, in a ballot never used before.
 
-        Each retry skips more ballot numbers (`leap`).  With the one-round-trip optimisation, a
-        competing proposer already holds promises for its next ballot.  A retry just above the
-        ballot that it was seen to use would therefore always lose.
+        Each retry skips more ballot numbers than the last (see `leap`).  The reason is the
+        one-round-trip optimisation: whenever a competing proposer writes, acceptors also promise
+        that competitor's next ballot.  A retry that only just exceeded the competitor's last known
+        ballot would therefore always lose.
         """
         self.round += 1 + self.leap * operation.tries
         ballot = Ballot(self.round, self.id)
@@ -138,10 +139,11 @@ class Proposer(Section):
     def accept(
         self, key: Key, operation: Operation, base: Ballot, current: State, out: Out
     ) -> None:
-        """Phase 2: apply the batch to the current state and have the result accepted.
+        """Phase 2: apply the batched requests to the `current` state, and ask the acceptors to
+        accept the result.
 
-        A state that is only read is accepted again, too: until a quorum holds it, a later read
-        might not see it.
+        This is done even if the requests only read.  Until a quorum holds the state that a read
+        returns, a later read might miss that state.
         """
         ballot, state, attempts = operation.ballot, current, operation.attempts
         replies = dict(attempts).get(current.mark(self.id))
@@ -199,9 +201,11 @@ class Proposer(Section):
         self.on_vote(src, key, message.ballot, out)
 
     def finish(self, key: Key, operation: Operation, out: Out) -> None:
-        """Finish the accepted batch of requests for `key`: answer them, and start a round for those
-        queued meanwhile.  If a quorum has promised the next ballot in advance, cache it to skip
-        phase 1.
+        """Complete the round for `key` after a quorum has accepted its new state.
+
+        Answer the round's requests, and start another round for any requests queued meanwhile.  If
+        a quorum has already promised this proposer's next ballot, cache that ballot, so that the
+        next round can skip phase 1.
         """
         # The next phase 1 is complete only if a read quorum has promised `next`.
         if operation.next != ZERO and self.system.is_read_quorum(operation.votes):
@@ -237,8 +241,9 @@ class Proposer(Section):
         first.
 
         The proposer does not wait for a quorum of refusals, because the members that have not
-        answered may be dead.  With one of three members dead, two proposers that refused each other
-        would both wait `retry_ms` for it, and serve no client meanwhile.
+        answered may be dead.  Suppose that one of three members is dead, and the other two refuse
+        each other's ballots.  Both would then wait `retry_ms` for the dead member, and serve no
+        client meanwhile.
         """
         self.round = max(self.round, message.seen.round)  # fast-forward (section 2.1)
         if (operation := self.asked(message, PREPARING, ACCEPTING)) is None:
@@ -259,8 +264,8 @@ class Proposer(Section):
     def restart_rounds(self, out: Out) -> None:
         """Forget all answers counted so far, and restart the operations in flight with phase 1.
 
-        A garbage collection of tombstones that is in flight is abandoned, since new members would
-        not know of it.
+        This is needed when the members change.  A running garbage collection of tombstones is
+        abandoned too, because new members have missed its earlier steps.
         """
         self.cache, self.collection = Table(), None
         for key, operation in self.operations.items():

@@ -91,12 +91,12 @@ class Member(Sections):
         step_ms: tuple[int, int] = (500, 1_000),
         one_round_trip: bool = True,
     ) -> None:
-        """`system` applies until the first change of members; the default is
-        majorities of `voters`.
+        """Create a member.  `system` is the quorum system until the first membership change; the
+        default is majorities of `voters`.
 
-        `retry_ms`: how long to wait for a quorum; `backoff_ms`: how long to wait after a conflict;
-        `collect_ms`: when to erase tombstones; `step_ms`: when to repeat a step of a change of
-        members.
+        `retry_ms` is the timeout for a quorum's answers, and `backoff_ms` the delay after a
+        conflict.  `collect_ms` is the delay before tombstones are erased.  `step_ms` is the
+        retransmission interval during a membership change.
         """
         super().__init__(id)
         self.initial: QuorumSystem = Majority(voters) if system is None else system
@@ -138,7 +138,7 @@ class Member(Sections):
 
     @property
     def members(self) -> tuple[NodeId, ...]:
-        """The members as this proposer knows them; an operator can ask any of them for a change."""
+        """The cluster's members, according to this proposer's current configuration."""
         return tuple(self.system.members)
 
     @property

@@ -9,8 +9,9 @@ LOOK = Appearance(epoch="", fields=("registers",))
 
 
 def view(node: CasPaxos) -> View:
-    """Return the state of a member; `epoch` is the version of the configuration;
-    there is no leader.
+    """Summarise the state of `node` in the status format that all protocols share.
+
+    CASPaxos has no leader, and reports the version of its membership configuration as the `epoch`.
     """
     return View(
         role="member" if node.id in node.system.members else "spare",

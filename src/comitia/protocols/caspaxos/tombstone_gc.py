@@ -1,10 +1,10 @@
 """Garbage collection of tombstones, which completes a deletion (section 3.1).
 
 The collector handles some keys at a time: (a) each tombstone is accepted by every acceptor; (b)
-every proposer forgets its cached promises, moves its counter past the tombstones' ballots and
-increments its age; (c) every acceptor refuses messages with lower ages; (d) every acceptor erases
-the registers.  Each step may be repeated.  A member that is down stops the collection, never a
-client: the keys stay tombstones until later.
+every proposer forgets its cached promises, raises its ballot counter above the tombstones' ballots,
+and increments its *age*, a counter that all its messages carry; (c) every acceptor refuses messages
+with lower ages; (d) every acceptor erases the registers.  Each step may be repeated.  While a
+member is down, the collection stalls and the tombstones remain, but clients are not affected.
 """
 
 from __future__ import annotations
@@ -56,8 +56,8 @@ class Collector(Section):
         """Start a garbage collection of the oldest tombstones.  Its first step, (a), writes each
         tombstone to every acceptor.
 
-        If the previous collection is unfinished, it is abandoned, and this one begins with other
-        keys.
+        An unfinished previous collection is abandoned; its keys have moved to the back of the
+        queue.
         """
         some: dict[Key, None] = {}
         position = self.waiting.first
@@ -87,8 +87,9 @@ class Collector(Section):
             self.step_a(replace(c, votes=(*votes, tomb)), out)
 
     def on_vote(self, src: NodeId, key: Key, ballot: Ballot, out: Out) -> None:
-        """Record that `src` has accepted a tombstone, even after a quorum has: garbage collection
-        needs the acceptance of every acceptor.
+        """Record that the acceptor `src` has accepted the tombstone of `key`.
+
+        Answers beyond a quorum count too, because garbage collection waits for every acceptor.
         """
         if (c := self.collection) and c.step == "a":
             votes = tuple(
@@ -120,13 +121,14 @@ class Collector(Section):
 
     @received(Invalidate)
     def on_invalidate(self, src: NodeId, message: Invalidate, out: Out) -> None:
-        """Step (b) of tombstone garbage collection, at each proposer: drop the cached promises for
-        the keys, and increment `age`, by which acceptors will reject this proposer's older
-        messages.
+        """Handle step (b) of tombstone garbage collection, as a proposer.
 
-        The reply lists a key as busy while the outcome of a change to it is unknown.  Erasing that
-        key would remove the record of the change (`State.marks`), which could then be applied
-        twice.
+        Drop the cached promises for the deleted keys.  Increment `age`, the counter by which
+        acceptors will recognise and reject this proposer's earlier messages.
+
+        The reply lists a key as busy, and not to be erased, while the outcome of a change to it is
+        unknown.  Erasing the key would remove the record of applied changes (`State.marks`), so a
+        retry could apply the change twice.
         """
         number, tombs = message.number, message.tombs
         if message.version not in (-1, self.version):

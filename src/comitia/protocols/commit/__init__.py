@@ -6,8 +6,8 @@ on Transaction Commit", 2006 (Paxos Commit); C. Mohan, Bruce Lindsay, Ron Oberma
 Management in the R* Distributed Database Management System", 1986 (presumed abort).  The package
 `consus` has transactions across data centres.
 
-**Left out**  The election of a new coordinator of three-phase
-commit (its timeouts alone decide); Paxos Commit's optimisation of bundled messages.
+**Left out**  In three-phase commit, the election of a new coordinator (here each node decides by
+its own timeout); Paxos Commit's optimisation of bundled messages.
 
 **Differs** A prepared resource manager of two-phase commit asks for the outcome repeatedly, and a
 transaction manager that has restarted answers.  `Transactions` implements presumed abort: it counts

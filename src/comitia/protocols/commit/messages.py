@@ -16,7 +16,9 @@ WORKING, PREPARED, PRECOMMITTED, COMMITTED, ABORTED = (
 
 
 class Begin(Request):
-    """Commit the transaction if every resource manager can; the answer is the outcome."""
+    """A client's request to commit the transaction, provided that every resource manager is able
+    to.  The answer is the outcome.
+    """
 
     token: int
 

@@ -56,8 +56,8 @@ def two_phase(managers: int = 3, crashes: int = 0) -> Model:
 
 
 def two_phase_blocks(managers: int = 2) -> Model:
-    """Must fail: all have voted and the manager may die, so prepared resource managers
-    wait for ever.
+    """Must fail: the transaction manager may crash after all have voted, and then the prepared
+    resource managers wait for ever.
     """
     last = managers + 1
     ids = tuple(range(1, last))
@@ -76,7 +76,9 @@ def _undecided(id: NodeId, managers: tuple[NodeId, ...]) -> TransactionManager:
 
 
 def three_phase_splits(managers: int = 2) -> Model:
-    """Must fail: a timeout mistakes a late message for a crash, and the outcomes differ."""
+    """Must fail: a node times out on a message that is only late, and assumes a crash.  Some nodes
+    then commit while others abort.
+    """
     return _world(ThreePhaseManager, ThreePhaseResource, managers, breaks="Consistency")
 
 
@@ -100,8 +102,8 @@ def paxos_commit(
     system: QuorumSystem | None = None,
     breaks: str = "",
 ) -> Model:
-    """Paxos Commit with two leaders.  The second may begin a higher ballot at any time; with
-    `both`, the first may too.
+    """Paxos Commit with two leaders.  The second leader may begin a higher ballot at any time.  If
+    `both` is true, the first leader may do so too.
     """
     rms = tuple(range(1, managers + 1))
     accs = tuple(range(managers + 1, managers + acceptors + 1))
@@ -129,8 +131,8 @@ def paxos_commit(
 
 
 def paxos_commit_quorums_that_miss() -> Model:
-    """Must fail: a quorum is one of two acceptors, so quorums need not overlap, and two leaders
-    decide differently.
+    """Must fail: each of two acceptors is a quorum on its own, so two leaders can decide
+    differently.
     """
     members = members_of((3, 4))
     system = ReadWrite.unchecked(choose(1, members), choose(1, members))

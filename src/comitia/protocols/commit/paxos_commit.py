@@ -1,7 +1,8 @@
 """Paxos Commit (Gray and Lamport, "Consensus on Transaction Commit", 2006).
 
-One instance of Paxos for each resource manager decides whether it is prepared; ballot 0 belongs to
-that manager.  Any leader can finish every instance, so no member waits for a dead one.
+One instance of Paxos for each resource manager decides whether it is prepared; only that resource
+manager proposes in ballot 0.  Any leader can finish every instance with a higher ballot, so a
+crashed node does not block the transaction.
 """
 
 from __future__ import annotations

@@ -5,9 +5,9 @@ manager has acknowledged that its application knows of the commit.  Other member
 coordinator which of its transactions are over (`Past`).  A member that still waits for the outcome
 of such a transaction has missed an abort.
 
-So the stored transactions are bounded by those in flight, however long a process is down.  The
-transactions that it had prepared are kept until it returns, and no new transaction that includes it
-can commit without its vote.
+So storage stays bounded, however long a member is down.  Only the transactions that the member had
+already prepared must be kept until it returns.  New transactions that include the member cannot
+commit without its vote, so they are aborted and forgotten.
 """
 
 from __future__ import annotations
@@ -90,8 +90,9 @@ class Ending(Seats):
         """Is this transaction known to be over for all members, even if this member has no record
         of it?
 
-        If so, this member must not start any role in it again: an acceptor that had forgotten its
-        votes would let a leader abort a transaction that others committed.
+        If so, this member must not take part in the transaction again.  It may have forgotten its
+        votes as an acceptor, and could then let a leader abort a transaction that others have
+        committed.
         """
         if coordinator == self.id:
             return number <= self.begun and number not in self.mine
@@ -123,9 +124,10 @@ class Ending(Seats):
                 self.forget(coordinator, number, out)
 
     def forget(self, coordinator: NodeId, number: int, out: Out) -> None:
-        """Drop this member's state for a transaction that is finished on all members.  The state of
-        its resource manager stays until the application has carried out the commit or abort (see
-        `finish`).
+        """Drop this member's state for a transaction that all members have finished.
+
+        The state of the local resource manager is kept until the application has carried out the
+        commit or abort (see `finish`).
         """
         for role in (MANAGER, LEADER, ACCEPTOR):
             self.drop((coordinator, number, role))
@@ -184,8 +186,8 @@ class Ending(Seats):
         """Choose which of the unacknowledged commits in `owed` get a reminder now, and return their
         transaction numbers.
 
-        Each call returns at most REMINDED of them, round-robin, since a commit may stay
-        unacknowledged for days.
+        Each call returns at most `REMINDED` numbers.  Successive calls go round-robin, so that
+        commits which stay unacknowledged for days do not starve the others.
         """
         known = [number for number in owed if number <= self.reminding]
         found = [number for number in known if number > self.reminded] or known
@@ -201,8 +203,8 @@ class Ending(Seats):
             out.send(manager, Of(about, Commit()))
 
     def owing(self, about: Transaction) -> tuple[NodeId, ...]:
-        """Return the resource managers that have not acknowledged the commit of `about`, a
-        transaction that this member coordinates.
+        """Return the resource managers that have not yet acknowledged the commit of the transaction
+        `about`.  This member is the transaction's coordinator.
         """
         heard = self.acknowledged.get(about.number, frozenset())
         return tuple(manager for manager in about.managers if manager not in heard)
@@ -212,8 +214,9 @@ class Ending(Seats):
         return len(self.mine) >= MOST_OPEN
 
     def owed(self) -> str:
-        """Return the error text for a transaction that is refused because too many are unfinished;
-        it says what the oldest one waits for.
+        """Return the error message for refusing a new transaction because too many are unfinished.
+
+        The message says what the oldest unfinished transaction is waiting for.
         """
         number, role = next(iter(self.mine.items()))
         kept = self.kept[self.id, number, role]

@@ -48,9 +48,10 @@ def read(path: Path) -> tuple[EtcdSnapshot, bytes]:
 
 
 def _verified(content: mmap.mmap) -> bytes:
-    """Return the SHA-256 of the database, after checking it against the one at the file's end.
+    """Verify the checksum of an etcd snapshot file's `content`, and return that SHA-256.
 
-    A copy of a member's own database file has no such trailer.
+    A snapshot is a database followed by its SHA-256.  A plain copy of an etcd member's database
+    file has no such trailer; its hash is returned unchecked.
     """
     size = len(content) - (HASH_BYTES if len(content) % 512 else 0)
     with memoryview(content) as view:
@@ -85,8 +86,9 @@ def _snapshot(database: bolt.BoltReader, path: Path) -> EtcdSnapshot:
 
 
 def write(path: Path, snapshot: EtcdSnapshot) -> None:
-    """Write `snapshot` to `path` atomically, in etcd's snapshot format, without the history before
-    its revision.
+    """Write `snapshot` to `path` atomically, in etcd's snapshot format.
+
+    The file holds only the latest value of each key, not its earlier revisions.
     """
     part = path.with_name(f".{path.name}.{os.getpid()}.part")
     try:

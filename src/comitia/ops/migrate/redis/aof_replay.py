@@ -40,9 +40,10 @@ _FIRST_KEY: Final = frozenset(
 
 
 class UnknownValue(bytes):
-    """A placeholder for a value that the replay could not compute; its bytes give the reason.
+    """A placeholder for a key's value that the replay of an append-only file could not compute.
 
-    Commands can delete, rename and overwrite it, but any other use is a type error.
+    Its content is a text that gives the reason.  Redis commands can delete, rename and overwrite
+    such a key, but any other use is a type error.
     """
 
 

@@ -263,7 +263,11 @@ def _of_value(key: bytes, value: object) -> Iterator[Probe]:
 
 
 def _of_stream(key: bytes, stream: Stream) -> Iterator[Probe]:
-    """Yield the probes for a stream; they ignore delivery times, which a replay cannot restore."""
+    """Yield the read commands, with their expected replies, that verify the copy of a Redis stream.
+
+    Delivery times of pending entries are not compared: the replay of an append-only file cannot
+    restore them.
+    """
 
     def ends(reply: list[Any]) -> tuple[int, bytes]:
         return _fields(reply)[b"length"], _fields(reply)[b"last-generated-id"]

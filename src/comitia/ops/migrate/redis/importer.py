@@ -258,9 +258,10 @@ class RedisImporter:
 
 
 async def check_reachable(targets: Sequence[Address]) -> int:
-    """Return the cluster time in ms from the first node that answers; 0 if it refuses TIME.
+    """Check that one of the nodes `targets` answers, and return its reply to TIME in ms.
 
-    Raises MigrationError at once if no node answers, since the addresses are then probably wrong.
+    Return 0 if that node rejects the TIME command.  Raises MigrationError if no node answers; there
+    is no retry, since the addresses are then probably wrong.
     """
     reasons = []
     for at in targets:

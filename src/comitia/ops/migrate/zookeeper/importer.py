@@ -69,8 +69,9 @@ class SourceTree:
     ) -> None:
         """Select the subtree at `root` from `nodes`.
 
-        `knows_kinds` says whether `nodes` show which znodes are containers or have a TTL.
-        ZooKeeper's files show that, but a running ensemble does not.
+        `knows_kinds` is True if container and TTL znodes can be recognised in `nodes`.  That is the
+        case if they were read from ZooKeeper's files, but not if they were read from a running
+        ensemble.
         """
         inside = root.rstrip(b"/") + b"/"
         self.root, self.knows_kinds = root, knows_kinds
@@ -118,8 +119,9 @@ class TreeImporter:
         """Import the ZooKeeper tree into the cluster; return the differences that remain.  Raises
         MigrationError.
 
-        While its children are imported, a znode's ACL temporarily grants all permissions to the
-        first USER:PASSWORD in `digests`, or to everybody if there is none.
+        `digests` lists credentials as USER:PASSWORD.  So that a znode's children can be imported,
+        its ACL temporarily grants all permissions to the first of these users, or to everybody if
+        the list is empty.
         """
         source, report = self._source, self._report
         owner = access.digest_of(digests[0].encode()) if digests else access.ANYONE

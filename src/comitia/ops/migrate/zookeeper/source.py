@@ -108,9 +108,10 @@ def require_kazoo() -> None:
 
 
 def operator_digests() -> list[str]:
-    """Return the operator's USER:PASSWORD for the ZooKeeper front end, if there is a password.
+    """Return the operator's login for the ZooKeeper front end as ["USER:PASSWORD"], or [] without a
+    password.
 
-    The cluster's own password logs in as `super`, which passes all ACLs.
+    The user `default` is translated to ZooKeeper's `super`, who bypasses all ACLs.
     """
     user = "super" if credentials.user == "default" else credentials.user
     return [f"{user}:{credentials.password}"] if credentials.password else []

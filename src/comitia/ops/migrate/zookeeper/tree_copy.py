@@ -224,8 +224,10 @@ class TreeCopier(TreeReader):
         replace: bool,
         catch_up: int,
     ) -> None:
-        """`catch_up` limits how far the copy increments a znode's version or sequence counter; one
-        that would need more stays as it is, and is reported.
+        """Prepare to copy a tree from the ZooKeeper client `source` to `target`.
+
+        The copy increments each znode's version and sequence counter until they match the source.
+        A counter that would need more than `catch_up` increments is left as it is, and reported.
         """
         super().__init__(source, report, on_progress)
         self._target, self._replace, self._catch_up = target, replace, catch_up
@@ -287,8 +289,9 @@ class TreeCopier(TreeReader):
     def _fits(self, node: SourceNode) -> bool:
         """Return whether the target accepts a znode of this size; if not, report it as left out.
 
-        ZooKeeper disconnects on an oversized request, so a large znode is tested with a transaction
-        of the same size that cannot commit.
+        ZooKeeper disconnects on an oversized request, and its limit is unknown here.  So a large
+        znode is first sent in a trial transaction that is built to fail, to see whether the
+        connection survives.
         """
         if (size := len(node.data or b"")) <= REQUEST_BYTES:
             return True
@@ -314,8 +317,10 @@ class TreeCopier(TreeReader):
                         self._report.differences.extra[path] = ""
 
     def _may_exist(self, result: Any, node: SourceNode) -> bool:
-        """Return whether the target already has `node`, whose creation has failed with `result`; if
-        not, report it as left out.
+        """After the creation of the znode `node` has failed, return whether it exists in the
+        target.
+
+        `result` is the failed request.  If the znode does not exist, report it as not copied.
         """
         if isinstance(result.exception, errors.NodeExistsError):
             return True
@@ -327,8 +332,9 @@ class TreeCopier(TreeReader):
     def _compare(self, nodes: list[SourceNode], counts: Counter[str]) -> None:
         """Handle the source's znodes `nodes`, which already exist in the target.
 
-        An equal znode is kept.  A different one is overwritten with `--replace`, or if it is the
-        unused root; otherwise it is reported as left out.
+        If the target's znode has the same data and ACL, it is kept.  Otherwise it is overwritten if
+        the user gave `--replace`, or if it is a root that was never modified.  In all other cases
+        it is reported as not copied.
         """
         target = self._target
         asked = [(target.get_async(node.path), target.get_acls_async(node.path)) for node in nodes]
@@ -398,11 +404,11 @@ class TreeCopier(TreeReader):
             _answer(result)
 
     def _raising(self, node: SourceNode, data: bytes | None, stat: Any) -> Any:
-        """Return a transaction that increments the target znode's version or sequence counter
-        toward that of the source's `node`.
+        """Return a ZooKeeper transaction that moves a target znode's version or sequence counter
+        closer to the value in the source znode `node`.
 
-        `data` and `stat` are the target's current ones.  The transaction is empty if nothing is
-        left to increment.
+        `data` and `stat` describe the target znode as it is now.  The transaction is empty if
+        nothing is left to increment.
         """
         transaction = self._target.transaction()
         versions = self._gap(node, "version", node.stat.version % (1 << 32), stat.version)
@@ -424,8 +430,10 @@ class TreeCopier(TreeReader):
         return transaction
 
     def _gap(self, node: SourceNode, name: str, wanted: int, reached: int) -> int:
-        """Return by how much a version or counter must be incremented to go from `reached` to
-        `wanted`; if that exceeds `catch_up`, report it and return 0.
+        """Return how many increments a znode's version or sequence counter needs to get from
+        `reached` to `wanted`.
+
+        If that exceeds the limit `catch_up`, note the counter in the migration report and return 0.
         """
         if wanted - reached > self._catch_up:
             why = f"it is {wanted:,} at the source; --catch-up {wanted} raises it so far"

@@ -2,16 +2,17 @@
 
 Source: Robert Escriva and Robbert van Renesse, "Consus: Taming the Paxi", 2016.
 
-Every centre holds all data.  A transaction runs in one of them, its home, and commits if a majority
-of the centres would have run it the same way.  Read `messages.py`, `data_centre.py` (the commit),
-then `anti_entropy.py`.
+Every centre holds all data.  A transaction runs in one centre, called its home.  It commits if a
+majority of the centres validate its reads.  Read `messages.py`, `data_centre.py` (the commit), then
+`anti_entropy.py`.
 
 **Left out**  The replication inside a centre, which is one node here; changes of the centres.
 
-**Differs** The paper collects the votes with generalized Paxos, whose fast quorums need all of
-three centres.  Votes of different centres never conflict, so here each vote has its own instance of
-Paxos, and a majority suffices.  A centre that cannot lock a key at once votes no; it never waits
-and never takes a lock away.  The home locks when the transaction commits, not while it runs.
+**Differs** The paper collects the votes with generalized Paxos, where a fast quorum of three
+centres needs all three.  Votes of different centres never conflict, so here each vote has its own
+instance of Paxos, and a majority suffices.  A centre that cannot lock a key at once votes no; it
+never waits and never takes a lock away.  The home takes its locks when the commit begins, not while
+the transaction runs.
 """
 
 from comitia.kernel import Codec, Protocol, Request

@@ -1,8 +1,9 @@
 """Anti-entropy: data centres send each other the transaction outcomes that they have missed, and
 forget the outcomes that all centres know.
 
-Any centre that knows an outcome passes it on, so the centre that began the transaction may stay
-down for ever.  While one centre is down, the others keep the record of every transaction for it.
+Any centre that knows an outcome passes it on, so outcomes spread even if the centre that began the
+transaction never recovers.  While a centre is down, the others keep the record of every
+transaction, so that it can catch up later.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
-"""The commit protocol of Consus: every centre votes, accepts votes, and learns.
+"""The commit protocol of Consus.  Every data centre votes on each transaction, and also acts as a
+Paxos acceptor and learner for the votes of all centres.
 
-A centre counts its own acceptance without a message to itself.  That is safe, because everything
-that follows from it leaves the node only when the step is on disk.
+A centre counts its own acceptance at once, before it is on disk.  That is safe, because the node's
+resulting messages and answers are held back until it is on disk.
 """
 
 from __future__ import annotations
@@ -58,8 +59,10 @@ class Consus(CatchingUp):
     def begin(
         self, request: Request, reads: Reads, writes: Writes, result: bytes | None, out: Out
     ) -> None:
-        """Start a transaction in this data centre, which becomes its home.  The other centres
-        receive the transaction only if this centre votes yes; otherwise `request` is refused.
+        """Start to commit a client's transaction, with this data centre as its origin (its *home*).
+
+        If this centre can vote yes, it sends the transaction to the other centres.  Otherwise it
+        refuses `request` at once.
         """
         versions = {key: self.version(key) for key, _ in writes} | dict(reads)
         execution = Execution(self.id, self.begun + 1, tuple(sorted(versions.items())), writes)
@@ -75,8 +78,9 @@ class Consus(CatchingUp):
             self.see(execution, out)
 
     def owed(self) -> str:
-        """Return the error text for a transaction that is refused because too many are unfinished;
-        it says what those wait for.
+        """Return the error message for refusing a new transaction because too many are unfinished.
+
+        The message says what the unfinished transactions are waiting for.
         """
         unaware = {centre for name in self.ended for centre in self.unaware(name)}
         whom = ", ".join(f"n{centre}" for centre in sorted(unaware)) or "votes"
@@ -95,7 +99,10 @@ class Consus(CatchingUp):
         )
 
     def see(self, execution: Execution, out: Out) -> Kept | None:
-        """Vote on a transaction if it is new here; return its state, or None if it has ended."""
+        """Vote on the transaction `execution` if this data centre sees it for the first time.
+
+        Return the centre's record of the transaction, or None if the outcome is already known.
+        """
         name = execution.name
         if name not in self.open and not self.knows(name):
             can = self.can(execution)

@@ -66,8 +66,9 @@ class OneOutcome(Invariant):
 
 
 class Serializable(Invariant):
-    """Each transaction has read the writes of all that committed before it, and every centre that
-    knows of a commit has its writes, or later ones."""
+    """Each committed transaction has read the latest committed version of its keys.  A data centre
+    that knows of a commit stores that transaction's writes, or newer versions of the same keys.
+    """
 
     released: ClassVar[bool] = True
 

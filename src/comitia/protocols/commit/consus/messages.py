@@ -18,7 +18,8 @@ Votes = tuple[tuple[NodeId, bool], ...]
 class Execution(Record):
     """The reads and writes of a transaction, as recorded by its home: the data centre that ran it.
 
-    `reads` includes the keys in `writes`: a write creates the version after the one that was read.
+    Every key in `writes` also appears in `reads`, with its version.  The write creates the next
+    version of that key.
     """
 
     home: NodeId
@@ -37,11 +38,11 @@ class Execution(Record):
 
 
 class Vote(Message):
-    """A data centre's vote on a transaction, which the sender has already accepted as a Paxos
-    acceptor.
+    """A data centre's vote on whether to commit a transaction.  The message also implies that the
+    sender, as a Paxos acceptor, has accepted this vote.
 
-    A commit takes three wide-area message delays.  The first is the vote of the data centre that
-    ran the transaction, and the second is the votes of the others.
+    Votes make up the first two of a commit's three wide-area message delays.  First the data centre
+    that ran the transaction sends its vote; then the other centres send theirs.
     """
 
     execution: Execution
@@ -49,8 +50,10 @@ class Vote(Message):
 
 
 class Accepted(Message):
-    """Phase 2b: the data centres' votes on a transaction that the sender has accepted in `ballot`.
-    This is the last of a commit's three wide-area message delays.
+    """Phase 2b of Paxos: the sender has accepted, in `ballot`, these commit votes of the data
+    centres on a transaction.
+
+    A commit takes three wide-area message delays, and this message is the third.
     """
 
     execution: Execution
@@ -115,8 +118,8 @@ class Look(Request):
 
 
 class Transact(Request):
-    """Commit `writes` if the versions in `reads` are still current.  If the request is refused, the
-    transaction was aborted.
+    """A client's request to commit `writes`, provided that the key versions in `reads` are still
+    current.  If the request is refused, the transaction was aborted.
     """
 
     token: int

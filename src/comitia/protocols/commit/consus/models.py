@@ -14,8 +14,9 @@ from comitia.protocols.commit.consus.state import TIDY, timer_of
 
 
 class Modelled(Consus):
-    """A data centre of a model: it never discards finished transactions, and it always votes no if
-    `refuses` is true.
+    """A Consus data centre, simplified for model checking.
+
+    It never discards finished transactions.  If `refuses` is true, it always votes no.
     """
 
     def __init__(self, id: NodeId, voters: tuple[NodeId, ...], refuses: bool) -> None:
@@ -45,8 +46,9 @@ def ended(nodes: Nodes) -> bool:
 def world(
     centres: int, clients: tuple[Script, ...], taker: NodeId, refuser: NodeId = 0, **more: Any
 ) -> Model:
-    """Return a model in which each data centre begins at most one transaction.  Centre `taker` may
-    take a transaction over with one higher ballot, and centre `refuser` always votes no.
+    """Return a model in which each data centre begins at most one transaction.  The centre with id
+    `taker` may start one higher Paxos ballot to decide a transaction.  The centre with id `refuser`
+    always votes no.
     """
     ids = tuple(range(1, centres + 1))
 
@@ -72,8 +74,10 @@ BEGUN: Script = ((1, WRITE),)
 
 
 def consus(centres: int = 3, taker: int = 0, refuser: int = 3, crashes: int = 0) -> Model:
-    """Return a model of one transaction.  The data centre with id `refuser` votes no, and the one
-    with id `taker` may start a higher ballot to decide it.  An id of 0 means no data centre.
+    """Return a model of one transaction.
+
+    The data centre with id `refuser` votes no.  The one with id `taker` may start a higher ballot
+    to decide the transaction.  An id of 0 selects no data centre.
     """
     sometimes = {"the transaction commits": lambda nodes: True in outcomes(nodes)}
     return world(
@@ -85,8 +89,10 @@ RACE: tuple[ScriptedStep, ...] = (*BEGUN, (2, Vote, 1), (3, Vote, 1), (3, timer_
 
 
 def consus_take_over(in_order: bool = True) -> Model:
-    """Return a model in which two data centres have voted yes on a transaction, and the third
-    starts a higher ballot to decide it while those votes are in flight.
+    """Return a model of a takeover that races with the votes on a transaction.
+
+    Two data centres have voted yes.  While their votes are in flight, the third centre starts a
+    higher Paxos ballot to decide the transaction.
     """
     sometimes = {
         "the transaction commits": lambda nodes: True in outcomes(nodes),

@@ -110,5 +110,8 @@ class State(Sections):
 
 
 def timer_of(name: Name) -> str:
-    """Return the name of the timer whose expiry makes a centre take transaction `name` over."""
+    """Return the name of the takeover timer of transaction `name`.
+
+    When that timer expires, the data centre starts a higher ballot to decide the transaction.
+    """
     return f"{name[0]}.{name[1]}"
