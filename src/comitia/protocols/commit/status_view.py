@@ -45,7 +45,9 @@ def view(node: ResourceManager | TransactionManager | Acceptor | Leader | Consus
 
 
 def transactions_view(node: Transactions) -> View:
-    """Return the state of a member of many transactions, which have no leader and no slots."""
+    """Summarise the transactions of `node` for status displays: how many it takes part in, and how
+    many of those are prepared, committed or aborted.
+    """
     own = [kept for seat, kept in node.kept.items() if seat[2] == RESOURCE]
     return View(
         role="member",

@@ -1,7 +1,8 @@
 """Three-phase commit (Skeen, "Nonblocking Commit Protocols", 1981).
 
-No member waits for a dead manager, provided that every silent member is dead.  If messages may
-merely be late, one side of a partition commits and the other aborts.
+Unlike two-phase commit, it does not block when the transaction manager crashes.  But it assumes
+that a silent member has crashed.  If messages are merely late, as in a partition, one side may
+commit while the other aborts.
 """
 
 from __future__ import annotations

@@ -1,11 +1,11 @@
 """A member of many concurrent transactions, built from the single-transaction classes.
 
 A member coordinates the transactions that it begins, and is the resource manager for its own parts
-of all transactions.  For Paxos Commit it is also an acceptor and a leader.  Each role in each
-transaction is a seat, see `role_instances.py`.  This node stores the seats' state on disk, and
-sends their messages in an envelope that names the transaction.  Through `Attend` the application
-that owns a part is asked whether it can commit, and learns the outcome.  `presumed_abort.py` says
-when a transaction may be forgotten.
+of all transactions.  For Paxos Commit it is also an acceptor and a leader.  One role in one
+transaction is called a *seat*, see `role_instances.py`.  This node stores the seats' state on disk,
+and sends their messages in an envelope that names the transaction.  The application polls this node
+with `Attend` requests; the answers ask it whether it can commit, and tell it the outcome.
+`presumed_abort.py` says when a transaction may be forgotten.
 """
 
 from __future__ import annotations
@@ -86,8 +86,8 @@ class Transactions(Ending):
         self.attending: Attend | None = None
 
     def on_start(self, out: Out) -> None:
-        """After a restart, resume this member's roles in undecided transactions.  Acceptors, and
-        roles that know their outcome, only wait for messages.
+        """After a restart, resume this member's roles in undecided transactions.  Acceptors need no
+        resuming, since they only react to messages; nor do roles that already know the outcome.
         """
         for coordinator, number, role in self.kept:
             if coordinator == self.id and role in (MANAGER, LEADER):
@@ -143,7 +143,8 @@ class Transactions(Ending):
 
     def finish(self, seat: Seat, out: Out) -> None:
         """Record that the application has carried out a transaction's outcome.  Acknowledge a
-        commit to the coordinator, and drop the transaction's state if it is over for all members.
+        commit to the coordinator, and drop the transaction's state if all members have finished the
+        transaction.
         """
         if (kept := self.kept.get(seat)) is None:
             return
@@ -247,8 +248,9 @@ class Transactions(Ending):
                 self.be_ready_to_lead(about, out)
 
     def be_ready_to_lead(self, about: Transaction, out: Out) -> None:
-        """Start this member's Paxos Commit leader and acceptor for transaction `about`, unless they
-        exist, so that it can finish the transaction if the coordinator fails.
+        """Create this member's leader and acceptor roles (Paxos Commit) for the transaction
+        `about`, unless they exist.  With them, the member can finish the transaction if the
+        coordinator fails.
         """
         for role in (LEADER, ACCEPTOR):
             if about.seat(role) not in self.kept:

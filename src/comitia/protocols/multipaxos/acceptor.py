@@ -1,9 +1,9 @@
 """Acceptors: figure 4 of PMMC.  An acceptor remembers what it promised and what it accepted.
 
 It also grants leases (Paxos Made Live, section 5.2): after a message from a leader it promises
-nothing to others for `lease_ms`, counted from the arrival of the message.  It may have granted a
-lease just before a restart, so after one it waits that long again: only the leader of the ballot it
-had promised can hold that lease.
+nothing to others for `lease_ms`, counted from the arrival of the message.  A restart erases the
+record of a running lease.  So a restarted acceptor grants a full new lease to the only leader that
+can hold one: the leader of the ballot that it last promised.
 """
 
 from __future__ import annotations
@@ -118,7 +118,7 @@ class Acceptor(Section):
         """Start the election timer, after which this member tries to lead.  The timeout is random,
         so that few members try at once.
 
-        It is longer if phase 1 must first transfer `size` bytes of accepted pvalues.
+        The timeout grows with `size`, the bytes of accepted proposals that phase 1 has to transfer.
         """
         self.patient = True
         more = size // BYTES_A_MS

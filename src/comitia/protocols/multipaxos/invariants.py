@@ -33,7 +33,7 @@ Nodes = Mapping[NodeId, MultiPaxos]
 class PromisesGrow(Invariant):
     """A1: an acceptor's promise and a leader's ballot never decrease.
 
-    Nor does a replica's slot_out while it runs.
+    A replica's next slot to execute (slot_out) never decreases either, except in a restart.
     """
 
     watch: ClassVar[tuple[str, ...]] = ("ballot_num", "leader_ballot_num", "slot_out")
@@ -56,7 +56,7 @@ class PromisesGrow(Invariant):
 
 
 class BallotsLeadOnce(Invariant):
-    """C1: only one leader proposes in a ballot, and it never reuses it after a restart."""
+    """C1: only one leader proposes in a ballot, and no ballot is reused after a restart."""
 
     watch: ClassVar[tuple[str, ...]] = ("active", "leader_ballot_num")
 
@@ -165,7 +165,9 @@ class ChosenStays(Acceptances):
 
 
 class PerformedAgree(DeliveriesAgree):
-    """R1 and R2: no two replicas perform different values at a slot, each performs all in order."""
+    """R1 and R2: no two replicas execute different values at the same slot, and each replica
+    executes the slots in order, without gaps.
+    """
 
     watch: ClassVar[tuple[str, ...]] = ("snapshot",)
 

@@ -1,10 +1,11 @@
-"""Leaders: figure 7 of PMMC, and their commanders (figure 6).
+"""The leader role and phase 2: figures 7 and 6 of "Paxos Made Moderately Complex", which calls the
+part of a leader that runs phase 2 a commander.
 
-One commander handles all slots proposed in one event-loop turn, with one P2a to each acceptor and
-one answer from each: one round trip.  The P2a leaves before it is on this member's own disk.  This
-is safe for two reasons.  The P2a claims nothing about this member's own acceptor, which is counted
-only when its answer has passed through the disk.  And the ballot was on disk before its scout went
-out, so no restart uses it again.
+One commander handles all slots proposed in one event-loop turn, in one round trip: a P2a to each
+acceptor, and an answer from each.  The P2a is sent before its commands are on the leader's own
+disk.  This is safe for two reasons.  The vote of the leader's own acceptor is counted only once it
+is on disk.  And the ballot was on disk before phase 1 began, so a restarted leader never uses it
+again.
 """
 
 from __future__ import annotations
@@ -91,8 +92,8 @@ class Leader(Section):
             self.requests += (Command(request.value),)
 
     def propose(self, out: Out) -> None:
-        """At the end of the leader's event-loop turn, propose all commands that the window
-        allows.
+        """At the end of the leader's event-loop turn, propose the queued commands, as far as the
+        limits on slots and bytes in flight allow.
         """
         while commands := self.next_commands():
             first, last = self.slot_in, self.slot_in + len(commands) - 1
@@ -158,8 +159,8 @@ class Leader(Section):
 
     def tell_decided(self, out: Out) -> None:
         """Send the replicas a `Decision` message if a heartbeat is due, or if newly decided slots
-        have not been announced yet.  Announcing them cannot wait, because clients wait for those
-        slots.
+        have not been announced yet.  New decisions are sent without waiting for the next heartbeat,
+        because clients wait for them.
         """
         if self.round_due or self.decision_due or self.told < self.performed:
             asked = self.round if self.round_due or self.decision_due else 0
@@ -172,7 +173,9 @@ class Leader(Section):
 
     @received(P2b)
     def on_p2b(self, src: NodeId, message: P2b, out: Out) -> None:
-        """Count the acceptor towards a write quorum of the slot's configuration, in this ballot."""
+        """Handle an acceptor's phase 2b answer: count its vote for the proposed slots, which are
+        chosen once a write quorum has voted.  Answers for other ballots are ignored.
+        """
         if not self.active or message.ballot_num != self.leader_ballot_num:
             return
         commanders, first = self.commanders, message.first
@@ -241,8 +244,9 @@ class Leader(Section):
         """Resend each overdue P2a to the acceptors that have answered a later heartbeat without
         accepting that P2a.
 
-        To the other acceptors it may still be in flight.  Large commands, and those queued behind
-        them, are overdue only after several heartbeats: copies would only delay them.
+        The other acceptors may simply not have received it yet.  A P2a with large commands, or one
+        queued behind such commands, is overdue only after several heartbeats: resending it sooner
+        would only add to the delay.
         """
         a_beat = BYTES_A_MS * self.options.heartbeat_ms
         aged: list[Commander] = []

@@ -28,9 +28,10 @@ class LeadershipTransfer(Section):
 
     def may_be_told(self, request: Transfer) -> bool:
         """May the leader ask its successor to take over now?  It may once no slot is in flight and
-        the successor has performed all decided slots.
+        the successor has executed all decided slots.
 
-        A successor that joined recently and still lags would not know yet that it may lead.
+        A successor that lags may not have executed the membership change that added it, and so
+        would not know that it may lead.
         """
         if self.transfer_told or self.slot_in != self.slot_out:
             return False
@@ -40,8 +41,8 @@ class LeadershipTransfer(Section):
         """Send TakeOver to the target of the leadership transfer, now that all proposals are
         decided.
 
-        This leader gives up its lease, because acceptors may promise the target's ballot as soon as
-        the message is sent.
+        This leader gives up its lease, because TakeOver lets acceptors promise the target's ballot
+        without waiting for that lease to expire.
         """
         self.transfer_told = True
         self.lease_given_up = True
@@ -55,7 +56,9 @@ class LeadershipTransfer(Section):
 
     @fired("transfer")
     def on_transfer_timer(self, out: Out) -> None:
-        """The transfer timed out: keep leading, under a new ballot if the lease was given up."""
+        """Abort a leadership transfer that has timed out.  If this leader has already asked its
+        successor to take over, and so given up its lease, it starts phase 1 with a new ballot.
+        """
         if self.active and self.transfer is not None:
             told = self.transfer_told
             self.end_transfer("what was proposed was not decided in time", out)

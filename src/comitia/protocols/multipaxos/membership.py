@@ -152,8 +152,8 @@ class Membership(Section):
     # Removed members may be the only ones that know who the new acceptors are.
 
     def tell_heirs(self, out: Out) -> None:
-        """As a removed member that hears from no leader, tell the new configuration's acceptors
-        that they are acceptors now; repeat this until a quorum of them answers.
+        """Notify the acceptors of the new configuration that it has taken effect.  A removed member
+        does so when it hears from no leader, and repeats it until a quorum of them answers.
 
         The leader that completed the change may have died before it notified any of them.
         """

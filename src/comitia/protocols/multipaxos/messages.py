@@ -12,7 +12,9 @@ from comitia.quorums import Majority
 
 
 class Configuration(Record):
-    """The members that decide the slots from `since` to the next configuration (section 2.1)."""
+    """A set of members.  They decide all slots from `since` on, until the next configuration takes
+    effect (section 2.1).
+    """
 
     since: Slot
     voters: tuple[NodeId, ...]
@@ -59,8 +61,8 @@ class PValue(Record):
 
 
 def size_of(pvalue: PValue | None) -> int:
-    """Return the size in bytes of the command in `pvalue`.  Use it only for performed slots, whose
-    pvalues are never None.
+    """Return the size in bytes of the command in `pvalue`.  `pvalue` must not be None, which is
+    guaranteed for slots that have been executed.
     """
     assert pvalue is not None, "what was performed is held until it is collected"
     return len(pvalue.command.value)
@@ -98,7 +100,8 @@ class P1a(Message):
 
 class P1b(Message):
     """Phase 1b: the acceptor promises `ballot_num`.  `pvalues` are the proposals that it has
-    accepted, from slot `first` on; those up to slot `decided` are left out.
+    accepted, from slot `first` on.  Slots up to `decided` are left out, because the acceptor knows
+    that they are decided.
     """
 
     ballot_num: Ballot
@@ -118,7 +121,9 @@ class Preempted(Message):
 
 
 class P2a(Message):
-    """Accept `commands` for the slots from `first` on; every slot up to `decided` is decided."""
+    """Phase 2a: asks an acceptor to accept `commands` for consecutive slots, starting at `first`.
+    It also announces that all slots up to `decided` are decided.
+    """
 
     ballot_num: Ballot
     first: Slot
@@ -137,8 +142,9 @@ class P2b(Message):
 
 
 class Decision(Message):
-    """The leader announces that every slot up to `decided` is decided.  For each of these slots, a
-    command proposed in `ballot_num` is the decided command.
+    """The leader announces that every slot up to `decided` is decided.  A receiver that has
+    accepted a command for such a slot in ballot `ballot_num` thus knows that this command is the
+    decision.
 
     This is also the heartbeat: replicas answer every new `round`.
     """
@@ -151,10 +157,10 @@ class Decision(Message):
 
 
 class Heard(Message):
-    """The answer to heartbeat `round`: when it arrived, the sender knew no later ballot than
-    `ballot_num`.
+    """A replica's answer to the leader's heartbeat `round`.  It confirms that the replica knew no
+    ballot higher than `ballot_num` when the heartbeat arrived.
 
-    The sender has performed all slots up to `performed`.
+    The sender has executed all slots up to `performed`.
     """
 
     ballot_num: Ballot
@@ -172,7 +178,9 @@ class CatchUp(Message):
 
 
 class Decisions(Message):
-    """The answer to CatchUp: consecutive decisions; the sender knows all up to `decided`."""
+    """The answer to CatchUp: the decided commands (`pvalues`) of consecutive slots.  The sender
+    knows the decisions of all slots up to `decided`, which may be more than it sends.
+    """
 
     pvalues: tuple[PValue, ...]
     decided: Slot
@@ -207,7 +215,9 @@ class Inherit(Message):
 
 
 class Inherited(Message):
-    """The answer to Inherit: the sender has caught up, and so knows that it is an acceptor."""
+    """The answer to `Inherit`: the sender has executed the membership change that made it an
+    acceptor.  It has executed all slots up to `performed`.
+    """
 
     performed: Slot
 
@@ -223,7 +233,9 @@ class ReadRequest(Message):
 
 
 class ReadReply(Message):
-    """Reads that began before ReadRequest `sequence` may be served once `slot` is performed."""
+    """The leader's answer to the ReadRequest number `sequence`.  Reads that began before that
+    request may be served once `slot` is executed.
+    """
 
     lifetime: int
     sequence: int

@@ -1,8 +1,8 @@
 """Multi-Paxos as bounded models: every order of messages, timeouts and crashes.
 
-A model has no clock, so leases and rounds are left out: they matter only to reads and to waiting
-times.  Acceptors promise to any leader at any moment, and a leader leads until it is preempted.
-Each member tries to lead at most once, so a run may end anywhere.
+A model has no clock, so leases and heartbeat rounds are left out: they affect only reads and
+timing.  Acceptors promise to any leader at any moment, and a leader leads until it is preempted.
+Each member tries to lead at most once, so a run may end without a decision.
 """
 
 from __future__ import annotations
@@ -43,13 +43,15 @@ class Timeless(MultiPaxos):
         """Begin no rounds."""
 
     def behind(self, wanted: Configuration) -> tuple[NodeId, ...]:
-        """Report no voter as lagging: members of this model do not report their progress."""
+        """Return no voters, so that a membership change never waits for a lagging one.  Members of
+        this model do not report their progress.
+        """
         return ()
 
 
 class Silent(Timeless):
-    """A member that never announces decisions.  This is legal behaviour, since to its peers the
-    announcements only seem delayed.
+    """A member that never announces decisions.  A correct protocol must tolerate this, since its
+    peers cannot tell it from a member whose announcements are delayed.
     """
 
     def end_of_turn(self, out: Out) -> None:
@@ -57,7 +59,9 @@ class Silent(Timeless):
 
 
 class ThinQuorums(Silent):
-    """Must fail: one acceptor fewer than a majority suffices to promise and to accept."""
+    """A deliberately broken member: its quorums, in both phases, are one acceptor short of a
+    majority.
+    """
 
     def is_enough(self, configuration: Configuration, promised: frozenset[NodeId]) -> bool:
         return len(promised) >= configuration.quorum.size - 1
@@ -75,7 +79,9 @@ class Forgetful(Silent):
 
 
 class Hasty(Timeless):
-    """Must fail: a new configuration takes effect at the next slot, not WINDOW slots later."""
+    """A deliberately broken member: it applies a new configuration at the next slot, not WINDOW
+    slots later.
+    """
 
     def takes_effect(self, slot: Slot) -> Slot:
         return slot + 1
@@ -155,7 +161,9 @@ def reconfiguration(member: type[MultiPaxos] = Timeless, breaks: str = "") -> Mo
 
 
 def window_not_kept() -> Model:
-    """Must fail: if a change takes effect at once, old and new acceptors decide the same slot."""
+    """Must fail: if a membership change takes effect at once, old and new acceptors decide the same
+    slot.
+    """
     return reconfiguration(Hasty, "ChosenStays")
 
 

@@ -86,8 +86,8 @@ class Reads(Section):
         return 0 <= out.now - self.lease_from < lasts_ms * 1000
 
     def settle(self, out: Out) -> None:
-        """Set `settled` if this leader has performed every command that earlier leaders may have
-        decided; then serve the reads that waited for this.
+        """Set the flag `settled`, which allows this leader to serve reads, if it has executed every
+        command that earlier leaders may have decided.  Then serve the waiting reads.
         """
         self.settled = self.performed >= max(self.ahead, self.pmax_last) and all(
             map(self.has_promised, self.configurations)

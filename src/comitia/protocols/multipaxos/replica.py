@@ -1,9 +1,10 @@
-"""Replicas: figure 1 of PMMC.  A replica performs the decided commands, slot by slot.
+"""The replica role, which executes (performs) the decided commands slot by slot: figure 1 of "Paxos
+Made Moderately Complex".
 
-`slot_in` belongs to the leader here, since the runtime (`Host`) sends clients' commands to it
-alone.  A leader announces decisions as one number: every slot up to `decided` is decided, and where
-its ballot proposed a command, that is the decision.  A replica that accepted them needs no more;
-another one asks for them.
+Unlike in the paper, only the leader assigns slots (`slot_in`), since the runtime (`Host`) sends
+clients' commands to it alone.  The leader announces decisions without their commands, by saying
+that every slot up to `decided` is decided.  A replica that accepted those slots in the leader's
+ballot already has the commands.  Any other replica asks for them.
 """
 
 from __future__ import annotations
@@ -60,7 +61,9 @@ class Performer(Section):
             self.on_in_force(out)
 
     def learn_decided(self, src: NodeId, ballot_num: Ballot, decided: Slot, out: Out) -> None:
-        """Perform the slots that `src` announces as decided, or ask it for the missing ones."""
+        """Handle the announcement by `src` that all slots up to `decided` are decided.  Execute
+        those whose commands this replica knows, and ask `src` for the others.
+        """
         accepted, before = self.accepted, self.slot_out
         while self.slot_out <= min(decided, accepted.last):
             pvalue = accepted[self.slot_out]
@@ -133,8 +136,8 @@ class Performer(Section):
         """Execute the decided command in `pvalue`, a (ballot, slot, command) triple, and store it
         as accepted.
 
-        It replaces only a pvalue of a lower ballot, which no longer matters.  A pvalue of a higher
-        ballot stays: Paxos guarantees that it holds the same command.
+        If the acceptor already holds a pvalue of a higher ballot for that slot, it keeps that one:
+        Paxos guarantees that the command is the same.  A pvalue of a lower ballot is replaced.
         """
         held = self.pvalue_at(pvalue.slot)
         if held is None or held.ballot_num < pvalue.ballot_num:

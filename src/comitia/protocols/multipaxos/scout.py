@@ -1,13 +1,14 @@
-"""Scouts: figure 6 of PMMC, and when a leader sends one out (figure 7).
+"""Phase 1 of Multi-Paxos.  "Paxos Made Moderately Complex" calls the part of a leader that runs it
+a scout (figures 6 and 7).
 
-A leader whose scout has heard a majority proposes, for every reported slot, the command of the
-highest ballot.  A slot without a report cannot have been decided, and gets a no-op (Paxos Made
-Simple, section 3).  Acceptors report only slots that they do not know to be decided, so a scout
-first catches up with the acceptor that knows most decisions.
+Once a majority has promised, the leader proposes again, for every slot that the acceptors reported,
+the command with the highest ballot.  A slot without a report cannot have been decided, and gets a
+no-op (Paxos Made Simple, section 3).  Acceptors report only slots that they do not know to be
+decided, so a scout first catches up with the acceptor that knows most decisions.
 
-Different configurations may decide different slots, and each has to promise.  A leader becomes
-active once the configuration of the next slot has promised.  It proposes for the slots of a later
-configuration once that one has promised, too.
+Different configurations may decide different slots, and a majority of each has to promise.  A
+leader becomes active once the configuration of the next slot has promised.  It proposes for the
+slots of a later configuration once that one has promised, too.
 """
 
 from __future__ import annotations
@@ -36,7 +37,8 @@ class Scout(Section):
     def stand(self, given_up: Ballot, out: Out) -> None:
         """Start phase 1 (a scout, in PMMC) with a ballot higher than all that this member has seen.
 
-        `given_up` is the ballot whose leader has handed over and so waived its lease, or ZERO.
+        In a leadership transfer, `given_up` is the ballot of the old leader, who has given up its
+        lease; otherwise it is ZERO.
         """
         seen = max(self.ballot_num, self.leader_ballot_num, self.preempted)
         self.step_down("a new ballot begins", out)
@@ -51,10 +53,12 @@ class Scout(Section):
         self.try_adopt(out)
 
     def send_p1a(self, out: Out) -> None:
-        """Send P1a to the acceptors that have not promised; this member's own is asked last.
+        """Send the phase 1 request (P1a) to the acceptors that have not promised yet.  This
+        member's own acceptor is asked last, after others have promised.
 
-        Otherwise a member that is cut off would promise itself ever higher ballots, and lock its
-        acceptor out of the ballot that the others still use.
+        If it were asked first, a partitioned member would make its own acceptor promise ever higher
+        ballots.  After the partition, that acceptor would reject the ballot that the others still
+        use.
         """
         for acceptor in sorted({n for c in self.electorates for n in c.voters}):
             last = acceptor == self.id and not self.active
@@ -117,10 +121,11 @@ class Scout(Section):
 
     @received(Preempted)
     def on_preempted(self, src: NodeId, message: Preempted, out: Out) -> None:
-        """An acceptor has promised a higher ballot: a scout stops, and retries later.
+        """Handle an acceptor's report that it has promised a higher ballot.  If this member is
+        still in phase 1, it stops and retries later.
 
-        A leader that a majority follows carries on, and wins that acceptor back with a higher
-        ballot of its own, see `on_heartbeat_timer`.
+        An active leader carries on as long as a majority follows it.  It later moves to a higher
+        ballot, which that acceptor can promise (`on_heartbeat_timer`).
         """
         if message.ballot_num > max(self.leader_ballot_num, self.preempted):
             self.preempted = message.ballot_num

@@ -52,7 +52,9 @@ class Section(State, ABC):
 
     @abstractmethod
     def learn_decided(self, src: NodeId, ballot_num: Ballot, decided: Slot, out: Out) -> None:
-        """Perform the slots that `src` announces as decided, or ask it for the missing ones."""
+        """Handle the announcement by `src` that all slots up to `decided` are decided.  Execute
+        those whose commands this replica knows, and ask `src` for the others.
+        """
 
     @abstractmethod
     def catch_up(self, of: NodeId, out: Out) -> None:
@@ -74,8 +76,9 @@ class Section(State, ABC):
 
     @abstractmethod
     def stand(self, given_up: Ballot, out: Out) -> None:
-        """Start phase 1 with a new ballot.  `given_up` is the ballot whose leader has waived its
-        lease, or ZERO.
+        """Try to become leader: start phase 1 with a new ballot.  In a leadership transfer,
+        `given_up` is the ballot of the old leader, who has given up its lease; otherwise it is
+        ZERO.
         """
 
     @abstractmethod
@@ -172,8 +175,8 @@ class Section(State, ABC):
 
     @abstractmethod
     def tell_heirs(self, out: Out) -> None:
-        """As a removed member that hears from no leader, tell the new configuration's acceptors
-        that they are acceptors now.
+        """Notify the acceptors of the new configuration that it has taken effect.  A removed member
+        does so when it hears from no leader.
         """
 
     # leadership_transfer.py

@@ -171,8 +171,9 @@ class State(Replica):
         return self.slot_out - 1
 
     def config_at(self, slot: Slot) -> Configuration:
-        """Return the configuration that decides `slot`.  From slot_out + WINDOW on, a membership
-        change that is not performed yet may still alter the result.
+        """Return the configuration whose acceptors decide `slot`.  The result is final only for
+        slots less than WINDOW ahead of the next slot to execute (`slot_out`).  For later slots, a
+        membership change may still alter it.
         """
         for configuration in reversed(self.configurations):
             if configuration.since <= slot:
@@ -200,7 +201,9 @@ class State(Replica):
         return any(self.id in c.voters for c in self.configurations)
 
     def pvalue_at(self, slot: Slot) -> PValue | None:
-        """Return the acceptor's pvalue for `slot`, if any; the slot must not be collected yet."""
+        """Return the proposal (pvalue) that this acceptor has accepted for `slot`, or None.  The
+        slot must not have been discarded by log compaction.
+        """
         assert slot >= self.accepted.first, (slot, self.accepted.first)
         return self.accepted[slot] if slot <= self.accepted.last else None
 

@@ -1,9 +1,10 @@
 """Fast Paxos: in a fast round acceptors vote for values that proposers send them directly, without
 the coordinator.
 
-Two message delays from a proposal to a choice, where Paxos needs three, at the price of bigger
-quorums and of collisions: acceptors that saw different proposals first.  A member is proposer,
-coordinator of its own rounds, acceptor and learner.
+A value is chosen two message delays after it is proposed, where classic Paxos needs three.  The
+price is bigger quorums, and collisions: acceptors may receive different proposals first, and split
+their votes.  Every member is a proposer, an acceptor, a learner, and the coordinator of its own
+rounds.
 """
 
 from __future__ import annotations
@@ -57,7 +58,8 @@ class FastPaxos(Node):
         """Classic rounds use the quorums of `system`, and fast rounds the write quorums of `fast`.
         Any two fast quorums and any read quorum of `system` must have a member in common.
 
-        By default majorities and, as fast quorums, the fewest votes that satisfy this.
+        By default, classic quorums are majorities, and fast quorums are the smallest that meet this
+        requirement.
         """
         super().__init__(id)
         self.system = Majority(voters) if system is None else system
@@ -162,7 +164,9 @@ class FastPaxos(Node):
             out.broadcast(self.system, Phase2a(self.crnd, v))
 
     def count(self, rnd: Round, out: Out) -> None:
-        """Count votes as a learner; the coordinator also detects a collision in its fast round."""
+        """Count the votes of round `rnd`, and learn the value if one is chosen.  If the votes of a
+        fast round have collided, its coordinator starts a classic round to recover.
+        """
         cast = frozenset(vote for vote in self.votes if vote[1] == rnd)
         v = chosen(cast, self.fast if rnd.fast else self.system)
         if v is not None:

@@ -43,8 +43,8 @@ class Nontriviality(Invariant):
 class Chosen(Invariant):
     """Only a single value is chosen, whether or not anybody learns it.
 
-    Stricter than `Agreement`, and violated earlier: a value is chosen when a write quorum has
-    accepted it in one ballot.
+    A value counts as chosen once a write quorum has accepted it in one ballot.  So this check
+    detects a violation earlier than `Agreement`, which waits until learners disagree.
     """
 
     watch: ClassVar = ("max_vbal",)

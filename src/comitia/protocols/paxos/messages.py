@@ -8,9 +8,10 @@ Value = bytes
 
 
 class Decide(Request):
-    """Choose a value: `value`, unless another was chosen.  The answer is the chosen value.
+    """A client's request to propose `value`.  The answer is the chosen value, which may be another
+    client's.
 
-    None proposes no value: the request only waits until one is chosen.
+    If `value` is None, the request proposes nothing, and only waits until a value is chosen.
     """
 
     token: int

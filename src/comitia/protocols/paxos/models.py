@@ -87,9 +87,9 @@ def quorums_that_miss(acceptors: int = 2, quorum: int = 1) -> Model:
 class VotesForItsCoordinator(FastPaxos):
     """A member that sends its vote only to the round's coordinator.
 
-    Other learners need votes only to detect the choice, which `FastChosen` detects at once.  A
-    member that has not learnt the choice goes on proposing, so the model covers more
-    behaviour, not less.
+    This keeps the model small and hides no violation.  The invariant `FastChosen` inspects the
+    votes directly, so it needs no learner.  And a member that has not learnt the chosen value goes
+    on proposing, which only adds behaviours to check.
     """
 
     def cast(self, v: Value, out: Out) -> None:
@@ -109,7 +109,8 @@ def fast(
     """Return a model in which proposals race in a fast round.  If `fast_quorum` is not 0, it
     overrides the size of fast quorums, even with an unsafe one.
 
-    The first of the `coordinators` begins with the fast round, the others with classic ones.
+    The first `coordinators` members may start rounds.  Member 1 coordinates the initial fast round,
+    and the others begin with classic rounds.
     """
     voters: tuple[NodeId, ...] = tuple(range(1, acceptors + 1))
     terms = members_of(voters)

@@ -87,8 +87,8 @@ class Proposer(Node):
         """Phase 2(a): propose the value of the highest-numbered vote reported, or else the
         proposer's own.
 
-        That value may have been chosen, since every quorum that chose it overlaps this one.  A
-        value with a lower number may have been replaced since.
+        The reported value may already be chosen: any quorum that chose a value overlaps the quorum
+        that has now promised.  Votes with lower numbers are superseded by the highest one.
         """
         _, vbal, val = max(self.promises, key=lambda report: report[1])
         self.v = self.wish if vbal == ZERO else val

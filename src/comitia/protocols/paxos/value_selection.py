@@ -63,8 +63,9 @@ def pick(reports: frozenset[Vote], fast: QuorumSystem) -> Value | None:
     """Return the value that an earlier round has chosen or may yet choose, which the coordinator
     then must propose; None if it is free to choose.
 
-    `reports` come from a read quorum, and the highest round `k` with a vote decides: in a classic
-    round all votes are for one value, in a fast one the rule is the paper's O4(v).
+    `reports` are the phase 1 answers of a read quorum.  Only the highest round in which any of them
+    voted matters.  If that round was classic, all its votes are for one value, which is returned.
+    If it was fast, the paper's rule O4(v) selects the value.
     """
     k = max(vrnd for _, vrnd, _ in reports)
     if k == NO_ROUND:
@@ -76,8 +77,8 @@ def pick(reports: frozenset[Vote], fast: QuorumSystem) -> Value | None:
 
 
 def favourite(reports: Iterable[Vote]) -> Value | None:
-    """Return the value with the most votes in `reports`, or None if there are no votes.  Some
-    proposer has proposed it, so a coordinator that is free to choose may pick it.
+    """Return the value with the most votes in `reports`, or None if there are no votes.  The
+    coordinator proposes this value when no earlier round forces its choice.
     """
     by_value = _by_value(reports)
     return max(by_value, key=lambda value: len(by_value[value]), default=None)

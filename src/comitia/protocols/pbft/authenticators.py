@@ -86,8 +86,8 @@ class Authenticators(Section):
         """Resend this replica's votes to the stalled replica `to`, for the batches after the stable
         checkpoint that are executed here but not there.
 
-        `to` could also catch up from f + 1 matching reports of a batch, but fewer replicas than
-        that may have executed it.
+        `to` could instead accept a batch that f + 1 replicas report as executed.  But fewer
+        replicas may have executed the batch, and then `to` needs the votes.
         """
         for number, proposal in self.accepted.items():
             chosen = proposal.pre_prepare
@@ -154,12 +154,12 @@ class Authenticators(Section):
         return Stable((Checkpoint(sequence, b"", self.id),) if sequence else ())
 
     def forget_prepared(self) -> None:
-        """Discard the records of prepared batches up to the latest checkpoint that is stable both
-        here and at a quorum.
+        """Discard the records of prepared batches up to the latest checkpoint that both this
+        replica and a quorum of replicas consider stable.
 
-        A checkpoint that is stable only here is not enough.  The next view may start from an
-        earlier one, and then needs a quorum to report all batches prepared since
-        (`view_change_macs.py`).
+        It is not enough that this replica alone considers the checkpoint stable.  The next view may
+        start from an earlier checkpoint, and a quorum must then report all batches prepared after
+        that one (`view_change_macs.py`).
         """
         told = sorted((self.low, *(self.lows.get(id, 0) for id in self.others)), reverse=True)
         kept = min(self.low, told[self.quorum - 1])

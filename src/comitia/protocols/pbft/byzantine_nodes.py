@@ -1,8 +1,8 @@
 """Byzantine replicas for simulations: correct replicas whose messages an attack rewrites.
 
 A Byzantine node signs with its own key only, and knows the other Byzantine nodes.  Its own state is
-correct, so its messages are plausible; its attacks determine what others receive.  A node may not
-use random numbers, so its choices follow from the seed and a counter.
+correct, so its messages are plausible; its attacks determine what others receive.  Protocol code
+must be deterministic, so the node derives its choices from a seed and a counter.
 """
 
 from __future__ import annotations
@@ -515,9 +515,10 @@ def make_liar(
     seed: int,
     attacks: tuple[str, ...],
 ) -> Liar:
-    """Return a Byzantine replica that cycles through `attacks`; without any, the seed chooses.
+    """Return a Byzantine replica that cycles through `attacks`.
 
-    Half of all seeds choose all attacks, the others only one.
+    If `attacks` is empty, `seed` selects them: all attacks for an odd seed, a single one for an
+    even seed.
     """
     names = tuple(ATTACKS)
     if not attacks:

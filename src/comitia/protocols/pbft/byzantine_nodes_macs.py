@@ -31,7 +31,10 @@ def hiding(liar: Liar, message: Message) -> Message:
 
 
 def fabricated(liar: Liar, message: Message) -> Message:
-    """Return `message` with fabricated prepared batches, checkpoints or acknowledgements."""
+    """Return a forged copy of a view change `message`, for a Byzantine node to send.  A VIEW-CHANGE
+    claims batches that never prepared, an acknowledgement gets a wrong digest, and a NEW-VIEW
+    proposes empty batches.  Other messages are returned unchanged.
+    """
     if isinstance(message, UnsignedViewChange):
         view = message.view - 1
         prepared = {proof.pre_prepare.sequence: proof for proof in message.prepared}

@@ -1,8 +1,9 @@
 """Execution, checkpoints and garbage collection: sections 4.2 and 4.3.
 
-The runtime (`Host`) runs the state machine and supplies no digest of it.  But the batches determine
-its state, so a digest of all batches replaces one of the state; it also covers the table of
-executed timestamps.
+The paper's checkpoints contain a digest of the state machine's state, but the runtime (`Host`)
+supplies none.  Since the executed batches determine that state, checkpoints here contain a digest
+of all those batches instead.  This digest also covers the table of timestamps that detects
+duplicate requests.
 """
 
 from __future__ import annotations
@@ -55,12 +56,13 @@ class Checkpoints(Section):
         return due or self.has_ended
 
     def keep_state(self, out: Out) -> None:
-        """At a checkpoint, ask the runtime (`Host`) for a snapshot if one is due: when enough bytes
-        were executed since the last one, or when the membership has changed, since new members need
-        one.
+        """At a checkpoint, ask the runtime (`Host`) for a snapshot if one is due.  One is due when
+        enough bytes were executed since the last snapshot.  One is also due after a membership
+        change, for the new members to start from.
 
-        This depends only on the executed batches, so it is due at the same checkpoint on all
-        replicas.  A replica that writes too slowly skips some snapshots (`snapshot_schedule.py`).
+        Both conditions depend only on the executed batches, so a snapshot is due at the same
+        checkpoint on all replicas.  A replica that writes too slowly skips some snapshots
+        (`snapshot_schedule.py`).
         """
         if not self.pass_moment():
             return
@@ -89,8 +91,8 @@ class Checkpoints(Section):
         """After a restart, deliver the executed batches that are stored on disk (`archive`) to the
         state machine again.
 
-        They all come at once, so there is time to write only one of the snapshots that fall due
-        among them.  A first pass over the batches chooses that snapshot.
+        Several snapshots may fall due during this replay, but there is time to write only one.  A
+        first pass over the batches chooses which.
         """
         self.adopt(self.base)
         self.moments = begun = self.moments.after(self.base.slot)
@@ -108,8 +110,8 @@ class Checkpoints(Section):
         self.resumed = None
 
     def answer_asked(self, timestamp: int, slot: int, out: Out) -> None:
-        """Answer waiting reads with the read index `slot`.  This replica orders reads by submitting
-        a no-op request, and the one with `timestamp` has now been executed.
+        """Answer the reads that waited for this replica's no-op request with `timestamp`, which has
+        now been executed.  Their read index is `slot`.
         """
         for asked, question in self.asked:
             if asked == timestamp:
@@ -152,8 +154,9 @@ class Checkpoints(Section):
     def stabilise(self, stable: Stable) -> None:
         """Section 4.3: adopt the checkpoint `stable`, and discard the proposals and votes up to it.
 
-        Does nothing if this replica has not executed that far: it may still need the batches that
-        it holds, and other replicas repeat the checkpoint's proof to one that lags (`CatchingUp`).
+        Does nothing if this replica has not executed that far, since it may still need those
+        proposals.  It will receive the checkpoint's proof again later, by retransmission
+        (`CatchingUp`).
         """
         if not self.low < stable.sequence <= self.executed.sequence:
             return

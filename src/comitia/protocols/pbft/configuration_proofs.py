@@ -1,12 +1,13 @@
 """Configuration proofs: how a replica that missed membership changes learns the current members.
 
-A replica verifies messages against the members that it knows, and few of those may be left.  So the
-members of each configuration, once they have executed its last batch, sign which one follows it.  A
-successor that f + 1 of them have signed is right, because one of them is correct; and the members
-named there vouch for the next.  This lineage is kept for ever: it takes a few hundred bytes for
-each change.
+A replica verifies messages against the members that it knows, but most of those may have been
+replaced while it was away.  So the members of each configuration, once they have executed its last
+batch, sign a statement that names the next configuration.  The statement is proved when f + 1
+members have signed it, because at least one signer is correct.  The next configuration vouches for
+its own successor in turn.  This chain of proofs, the *lineage*, is kept for ever: it takes a few
+hundred bytes for each change.
 
-A member agrees to the next change only when the last one is in the lineage.
+A member agrees to a further change only when it holds the proof of the previous change.
 """
 
 from __future__ import annotations
@@ -33,9 +34,9 @@ class Successions(Section):
 
     @property
     def believed(self) -> tuple[tuple[tuple[NodeId, ...], Keys], ...]:
-        """The configurations whose members this replica believes when f + 1 of them agree, each as
-        (members, public keys).  These are its current configuration and, if it has the proof of a
-        newer one, the newest.
+        """Return the configurations that this replica trusts, each as (members, public keys): the
+        current one, and the newest one for which it has a proof.  It believes a statement that f +
+        1 members of one such configuration have made.
         """
         present = self.members, self.keys
         if len(self.lineage) <= self.configuration.epoch:
@@ -69,8 +70,9 @@ class Successions(Section):
         )
 
     def tell_succession(self, out: Out) -> None:
-        """As a member of the previous configuration, broadcast a signed SUCCESSION that names the
-        current one, unless this replica already holds its proof.
+        """Broadcast a signed statement (SUCCESSION) that the current configuration replaced the
+        previous one.  Only members of the previous configuration do so, and only until they have
+        collected enough such signatures for a proof.
         """
         before = self.former
         if before is None or self.is_proved:

@@ -98,8 +98,8 @@ class StatesAgree(Invariant):
         self.reached: Map[NodeId, int] = Map()
 
     def on_restart(self, node: Any) -> None:
-        """After `node` has crashed, forget the states recorded for sequence numbers that no replica
-        has executed any more.  No other replica relies on them.
+        """After `node` restarts, forget the recorded states of sequence numbers that only `node`
+        had executed, and that it lost in the crash.  No other replica relies on those states.
 
         The invariant `ExecutedAgree` still checks the operations that `node` delivered before the
         crash.

@@ -5,17 +5,17 @@ here the bound is a view.  A replica has promised never to accept two batches at
 of a view, never to vote in a view that it has left, and to report in its VIEW-CHANGEs every batch
 that has prepared there.  A replica that has forgotten these promises keeps them as follows.
 
-- *It votes only in later views than it can have known.* It entered a view only after a quorum had
-  moved to it, and on its own it moved on by one view at most.  Any quorum of others includes a
-  correct replica that has been in that view.  So the view after the highest one in such a quorum is
-  late enough; and the lowest such quorum counts, because Byzantine nodes exaggerate.
-- *It changes views only when it can again report what has prepared.* The NEW-VIEW by which it
-  enters repeats everything that can have committed before: once all of this has prepared here in
-  this view, or is stable, the replica cannot hide anything.
+- *It votes only in views later than any that it can have been in.* Before the loss, it entered a
+  view only after a quorum had moved to that view, and on its own it advanced by one view at most.
+  So any quorum of other replicas includes a correct one that has been in the view last entered.
+  The replica takes the highest view that such a quorum reports, and votes only in later views.  It
+  uses the quorum with the lowest reports, because Byzantine nodes may exaggerate.
+- *It joins a view change only when it can again report what has prepared.* The NEW-VIEW by which it
+  enters a view repeats every batch that can have committed before.  Once all these batches have
+  prepared at this replica, or are stable, its VIEW-CHANGE can omit none of them.
 
 Until then it counts as one of the f faulty replicas.  Meanwhile it fetches the state like any
-replica that was away, and the others begin the next view for its sake when the present one has
-lasted for a while.
+replica that was away, and after a while the others start a view change, so that it can vote again.
 
 **Differs** from the paper, where no replica loses its disk, and the bound is a sequence number.
 """
@@ -51,9 +51,10 @@ class Rejoining(Section):
         return len(told) >= self.quorum and view > told[self.quorum - 1]
 
     def hear_of_view(self, src: NodeId, message: Status, out: Out) -> None:
-        """Handle the view in a STATUS from `src`.  Start a view change if `src` has caught up but
-        is locked out of the current view, because it lost its disk or left the view on its own.
-        Otherwise one more crash would stall the cluster until the replicas found a common view.
+        """Handle the view number in a STATUS from `src`.  Start a view change if `src` has caught
+        up but cannot vote in the current view, because it lost its disk or left the view on its
+        own.  The new view lets `src` vote again; until then, one more crash could stall the
+        cluster.
 
         If this replica has lost its own disk, it only records the reported view.
         """
@@ -71,8 +72,8 @@ class Rejoining(Section):
             self.start_view_change(self.view + 1, out)
 
     def remember(self) -> None:
-        """End the recovery from a lost disk, if this replica has prepared and executed all batches
-        that the current view's NEW-VIEW carried over.
+        """End this replica's recovery from a lost disk, if it has prepared and executed all batches
+        that the current view took over from earlier views.
         """
         if not self.forgotten or not self.entered or self.new_view is None:
             return

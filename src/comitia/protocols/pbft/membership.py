@@ -1,17 +1,17 @@
 """Changes of membership, through the log.
 
-A member whose operator asks for a change submits a *wish*, a request for that change.  When f + 1
-members have wished for the same change, one of them is correct, and it takes effect.  So neither a
-Byzantine node nor an attacker who controls one machine can choose the members.
+A member whose operator asks for a change submits a *wish*, a request for that change.  The change
+takes effect when f + 1 members have wished for it, which includes at least one correct member.  So
+neither a Byzantine node nor an attacker who controls one machine can choose the members.
 
-The batch that completes a change is the last of its configuration, and a checkpoint.  Every replica
-that executes it knows the members from there on, since the executed batches determine them.
-Batches that the old members accepted or even committed after it are void, and their requests are
-ordered anew.  The old votes belong to views of the old configuration (`VIEWS`) and count for
-nothing in the new one.
+The batch that completes a change is the last batch of the old configuration, and every replica
+takes a checkpoint there.  The executed batches determine the members, so a replica that executes
+this batch knows the new ones.  Any later batches that the old members accepted or even committed
+are void, and their requests are ordered again.  Each configuration has its own range of view
+numbers (`VIEWS`), so old votes count for nothing in the new configuration.
 
-A newcomer copies the state before it becomes a member.  A removed member goes on sending others
-what it has until its operator stops it.  Neither has a vote.
+A newcomer copies the state before it becomes a member.  A removed member keeps serving its data to
+lagging replicas until its operator stops it.  Neither has a vote.
 
 **Differs** from the paper, whose replicas are fixed.
 """
@@ -211,10 +211,12 @@ class Membership(Section):
 
     @fired("members")
     def on_members_timer(self, out: Out) -> None:
-        """Time out a membership change, and withdraw this member's request for it if no other
-        member has made the same request.
+        """Handle the timeout of a pending membership change.  If the change was not submitted yet,
+        refuse the operator's request.  If this member has voted for the change and it still lacks
+        enough votes, withdraw that vote.
 
-        Otherwise a Byzantine node could support that request long afterwards.
+        A vote that stayed in the log would let a Byzantine node complete the change long
+        afterwards, by adding its own.
         """
         request, wished = self.reconfigure, self.wished
         if request is None:

@@ -198,7 +198,7 @@ class Stable(Message):
 class Saved(Message):
     """SAVED: the sender has stored a snapshot at `sequence`.
 
-    `digest` covers the snapshot and its `Executed`.
+    `digest` covers both the state machine's data and the protocol state (`Executed`) at that point.
     """
 
     sequence: int
@@ -208,9 +208,10 @@ class Saved(Message):
 
 
 class State(Message):
-    """A state transfer: the replicas' shared `Executed`, delivered together with its snapshot.
+    """A state transfer message, which accompanies a snapshot of the state machine.  `executed` is
+    the protocol state at that snapshot.
 
-    `proof` holds matching SAVEDs of f + 1 members.
+    `proof` holds the matching signed digests (SAVED messages) of f + 1 members.
     """
 
     executed: Executed
@@ -247,7 +248,7 @@ class Succession(Message):
 
 class Lineage(Message):
     """The proofs of all membership changes so far.  Each proof consists of matching `Succession`
-    messages, signed by f + 1 members of the configuration before the change.
+    messages from f + 1 members of the outgoing configuration.
     """
 
     successions: tuple[tuple[Succession, ...], ...]
@@ -257,8 +258,9 @@ class Lineage(Message):
 
 
 class ViewChange(Message):
-    """VIEW-CHANGE to `view`: the sender's last stable checkpoint with its proof (n and C), and the
-    batches prepared there since (P), ascending.
+    """VIEW-CHANGE: asks to move to `view`.  It carries the sender's last stable checkpoint with its
+    proof (the paper's n and C).  It also carries the later batches that the sender has prepared
+    (P), in order of sequence number.
     """
 
     view: int
@@ -282,8 +284,8 @@ class NewView(Message):
 
 
 class UnsignedViewChange(Message):
-    """VIEW-CHANGE to `view`: the batches prepared (P) and pre-prepared (Q) at the
-    sender, ascending.
+    """A VIEW-CHANGE to `view` for replicas that use MACs.  It lists the batches that the sender has
+    prepared (P) and pre-prepared (Q), in order of sequence number.
     """
 
     view: int
@@ -299,7 +301,9 @@ class UnsignedViewChange(Message):
 
 
 class ViewChangeAck(Message):
-    """VIEW-CHANGE-ACK: the sender received the VIEW-CHANGE with this digest from `sender`."""
+    """VIEW-CHANGE-ACK: `replica` confirms that it received, directly from `sender`, the VIEW-CHANGE
+    with this digest.
+    """
 
     view: int
     sender: NodeId
@@ -333,7 +337,7 @@ def carried_by(view_changes: Iterable[ViewChange | UnsignedViewChange]) -> int:
 class Status(Message):
     """STATUS: the sender's progress, from which other replicas see what it lacks.
 
-    It proves nothing about any replica but its sender.
+    Receivers believe it only as a statement about the sender, which may be Byzantine.
     """
 
     view: int

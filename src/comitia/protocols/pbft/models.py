@@ -73,7 +73,7 @@ class Impatient(Bounded):
 
 
 class Remaining(Bounded):
-    """A replica that remains a member in the model of a membership change.
+    """A correct replica for the model in which a membership change removes the Byzantine primary.
 
     To keep the model small, n2 and n3 send only to each other, and n4 receives only from the
     Byzantine node.
@@ -128,7 +128,8 @@ def _executed(nodes: Nodes) -> bool:
 
 
 def view_change(replica: type[Bounded] = Impatient) -> Model:
-    """Return a model of a view change after the primary n1 has executed a request and crashed.
+    """Return a model of a view change that begins after the primary n1 has executed a request and
+    crashed.
 
     The Byzantine n4 voted for that request, but now claims that no batch was prepared, and also
     votes for a different batch at the same sequence number.
@@ -167,11 +168,12 @@ def view_change(replica: type[Bounded] = Impatient) -> Model:
 
 
 def acknowledged(replica: type[Bounded] = Impatient, hides: bool = False) -> Model:
-    """Return a model of a view change with MACs, after the primary n1 has executed a batch and
-    crashed.
+    """Return a model of a view change with MACs.  It begins after the primary n1 has executed a
+    batch and crashed.
 
-    The Byzantine n4 acknowledges the VIEW-CHANGE of n3, and reports that it accepted that batch.
-    With `hides` it omits this report, and then the next view must not begin.
+    The Byzantine n4 acknowledges the VIEW-CHANGE of n3, and reports that it accepted the batch that
+    n1 executed.  With `hides`, n4 omits this report.  Too few replicas then vouch for the batch, so
+    the next view must not begin.
     """
     first = (_signer(1).signed(ClientRequest(1, 1, b"x")),)
     other = (_signer(4).signed(ClientRequest(4, 1, b"y")),)
@@ -227,8 +229,8 @@ def _succeeded(nodes: Nodes) -> bool:
 
 def succession(replica: type[Bounded] = Remaining) -> Model:
     """Return a model in which n2 and n3 remove the Byzantine primary n1 from the cluster.  n1 has
-    also collected their votes for a batch after the membership change.  That batch is void,
-    although n2 and n3 are a quorum of the new configuration.
+    also collected their votes for a batch that is ordered after this change.  That batch must not
+    be executed, although n2 and n3 are a quorum of the new configuration.
     """
     liar = _signer(1)
     wish = operation_of(Wish(0, (2, 3, 4)))

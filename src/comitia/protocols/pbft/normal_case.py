@@ -1,9 +1,9 @@
 """The normal case: section 4.2.  The primary orders requests, and a quorum votes in two rounds.
 
 All requests of an event-loop turn go into one batch, and several batches are in flight at once.  A
-replica counts its own votes in the step that casts them, since all resulting messages wait for the
-disk together with the votes.  So a replica that learns late of a batch, together with the others'
-votes, handles all of it in one turn.
+replica counts its own votes at once, before they are on disk.  This is safe, because no resulting
+message is sent until they are.  So a replica that receives a batch together with the others' votes
+can prepare and commit it in one turn.
 """
 
 from __future__ import annotations
@@ -60,11 +60,11 @@ class NormalCase(Section):
             self.check(self.last, out)
 
     def lacks_checkpoint(self) -> bool:
-        """Should the primary propose null requests to reach the next checkpoint?  Asked when a
-        large batch does not fit until a checkpoint frees log space.
+        """Should the primary propose null requests (no-ops) up to the next checkpoint?  Called when
+        a large batch has to wait for a checkpoint to free log space.
 
-        If too little was executed since the last checkpoint and no batch is in flight, the next one
-        would otherwise never come.
+        Checkpoints are taken only as batches execute.  So with no batch in flight, the large batch
+        would wait for ever.
         """
         if self.last % self.options.checkpoint_every == 0 or not self.executed.unchecked:
             return False
@@ -159,8 +159,8 @@ class NormalCase(Section):
         not arrived yet.
 
         At most one vote is kept per member and sequence number, whatever a Byzantine node sends.
-        `late` means that there are enough votes already; then `vote` is only checked for
-        equivocation.
+        `late` means that there are enough votes already.  Then `vote` is not added, but only
+        checked for a conflict with its sender's earlier vote (equivocation).
         """
         there = votes.get(vote.sequence, Map())
         known = there.get(vote.replica)

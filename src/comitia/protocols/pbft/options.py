@@ -7,8 +7,8 @@ from comitia.kernel import Record
 
 class Options(Record, kw_only=True):
     """The protocol's options; times are in ms and sizes in bytes.  All members must run with equal
-    `checkpoint_every`, `window`, `snapshot_bytes`, `members_ask`, `cluster`, `epoch` and, for ever,
-    `authenticator`.
+    `checkpoint_every`, `window`, `snapshot_bytes`, `members_ask`, `cluster`, `epoch` and
+    `authenticator`.  A cluster can never change its `authenticator`.
     """
 
     cluster: str = "comitia"

@@ -1,7 +1,8 @@
 """Checks of certificates: sets of signed votes that convince a replica that trusts no sender.
 
-A correct replica never sends a false proof.  So a message that contains one is dropped as a whole,
-as if its sender were silent, and cannot hide what others prove.
+A correct replica never sends a false proof.  So a message that contains a false proof is dropped as
+a whole, as if its sender were silent.  Such a message thus cannot displace the valid proofs of
+other replicas.
 """
 
 from __future__ import annotations
@@ -42,8 +43,9 @@ class Proofs(State):
         )
 
     def proof_of(self, votes: tuple[V, ...], needed: int) -> tuple[V, ...]:
-        """Return those of `votes` that are worth storing: `needed` signed votes, which form a
-        certificate, or a single vote if they are unsigned (MACs) and so prove nothing to others.
+        """Return as many of `votes` as are worth storing.  If they are signed, that is the first
+        `needed`, which form a certificate.  Unsigned votes (with MACs) prove nothing to others, so
+        only one is kept.
         """
         provable = not self.by_macs or all(vote.signature for vote in votes)
         return votes[: needed if provable else 1]
@@ -51,7 +53,7 @@ class Proofs(State):
     def is_genuine(self, batch: Batch) -> bool:
         """Is every request of `batch` signed by its client?
 
-        Requests that already wait here were checked when they arrived.
+        Requests that are already queued at this replica are not verified again.
         """
         return all(self.is_awaited(request) or self.is_signed(request) for request in batch)
 

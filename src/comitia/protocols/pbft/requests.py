@@ -30,8 +30,9 @@ class Requests(Section):
     def is_full(self) -> bool:
         """Has this replica reached its limit of own requests in flight?
 
-        Replicas remember only CLIENT_WINDOW timestamps of each client, so after one more request
-        they could mistake its oldest waiting request for an executed one.
+        Replicas detect duplicates by remembering the last CLIENT_WINDOW timestamps of each client.
+        With more requests in flight, they could mistake this replica's oldest waiting request for a
+        duplicate.
         """
         own = [timestamp for client, timestamp in self.waiting if client == self.id]
         return bool(own) and self.timestamp + 1 - min(own) >= CLIENT_WINDOW
@@ -81,7 +82,7 @@ class Requests(Section):
 
     def send_requests(self, out: Out) -> None:
         """At the end of an event-loop turn, broadcast this replica's new client requests.  If reads
-        are waiting, add one no-op request; they are served when it is executed.
+        are waiting, add one no-op request; the reads are served once that no-op is executed.
         """
         if self.question_due and not self.is_full:
             self.question_due = False

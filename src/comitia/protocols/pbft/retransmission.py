@@ -139,8 +139,9 @@ class CatchingUp(Section):
         made go to all replicas; the others are forwarded to the primary.
 
         Even a request that came from the primary is forwarded, because a Byzantine client may have
-        sent it to only some replicas.  This replica's own requests go to all, because it may have
-        left the view on its own, and then has no primary while the others continue.
+        sent it to only some replicas.  This replica broadcasts its own requests because it may be
+        alone in a view change, with no primary to send to, while the others continue in the old
+        view.
         """
         passes_on, told = self.entered and not self.is_primary, 0
         for arrival, request in sorted(self.waiting.values(), key=lambda item: item[0]):
@@ -166,8 +167,8 @@ class CatchingUp(Section):
             self.send_executed(src, message, message.executed > before, out)
 
     def tell_where_we_are(self, src: NodeId, message: Status, out: Out) -> None:
-        """Answer a STATUS from `src` with what it lacks: the proof of the stable checkpoint, the
-        current NEW-VIEW and, with MACs, this replica's votes.
+        """Answer a STATUS by sending `src` whichever of these it lacks: the proof of the stable
+        checkpoint, the current NEW-VIEW, and (if replicas use MACs) this replica's votes.
         """
         if src in self.members and self.id in self.members:
             self.hear_of_view(src, message, out)
@@ -185,7 +186,8 @@ class CatchingUp(Section):
     def send_executed(self, src: NodeId, message: Status, goes_on: bool, out: Out) -> None:
         """Send `src` the batches that it lacks, or a snapshot.
 
-        `goes_on` is true if it has made progress since its last STATUS.
+        `goes_on` is true if `src` has made progress since its last STATUS; otherwise a single large
+        batch is resent less often.
         """
         first = message.executed + 1
         self.write_archive()

@@ -103,8 +103,8 @@ class Section(Proofs, ABC):
 
     @abstractmethod
     def answer_asked(self, timestamp: int, slot: int, out: Out) -> None:
-        """Answer waiting reads with the read index `slot`.  This replica orders reads by submitting
-        a no-op request, and the one with `timestamp` has now been executed.
+        """Answer the reads that waited for this replica's no-op request with `timestamp`, which has
+        now been executed.  Their read index is `slot`.
         """
 
     @abstractmethod
@@ -115,15 +115,17 @@ class Section(Proofs, ABC):
 
     @abstractmethod
     def stabilise(self, stable: Stable) -> None:
-        """Discard everything up to the stable checkpoint, if this replica has reached it."""
+        """Adopt the stable checkpoint `stable`, and discard the proposals and votes up to it.  Does
+        nothing if this replica has not executed that far.
+        """
 
     # state_transfer.py
 
     @property
     @abstractmethod
     def unproved(self) -> Slot:
-        """The slot of this replica's newest snapshot, if it still waits for other replicas to write
-        and sign the same snapshot; otherwise 0.
+        """Return the slot of this replica's newest snapshot if that snapshot still lacks the f + 1
+        signatures that prove it, and can still get them.  Otherwise return 0.
         """
 
     @abstractmethod
@@ -159,8 +161,8 @@ class Section(Proofs, ABC):
     @property
     @abstractmethod
     def believed(self) -> tuple[tuple[tuple[NodeId, ...], Keys], ...]:
-        """The configurations whose members this replica believes when f + 1 of them agree, each as
-        (members, public keys).
+        """Return the configurations that this replica trusts, each as (members, public keys).  It
+        believes a statement that f + 1 members of one such configuration have made.
         """
 
     @property

@@ -6,13 +6,13 @@ take longer than the time to the next moment.  If each replica took the next sna
 was free, no two replicas might ever have the same one.  Then no snapshot could be proved by f + 1
 signatures, and no log could be compacted.
 
-So each moment has a priority, its *rank*.  Ranks vary like the marks of a ruler: every second one
-is higher than its neighbours, every fourth is higher than the three before it, and so on.  A
+So each moment has a priority, its *rank*.  Ranks vary like the marks of a ruler: every second
+moment ranks higher than its neighbours, every fourth higher than the three before it, and so on.  A
 replica that has time for one snapshot in four, say, takes those that rank higher than the three
 before.  Faster replicas take these as well.
 
-The slots determine the rank: it is the highest power of two that has a multiple between the
-previous moment and this one.
+All replicas compute the same rank from the slot numbers.  It grows with the highest power of two
+that has a multiple between the previous moment and this one.
 """
 
 from __future__ import annotations
@@ -45,8 +45,9 @@ class Moments(Record):
         return Moments(((slot, HIGHEST),), self.share)
 
     def then(self, before: Slot, slot: Slot) -> Moments:
-        """Return a copy of the schedule, extended by a snapshot that is due at `slot`.  Its
-        priority is computed from `slot` and `before`, the slot at which the previous one was due.
+        """Return a copy of this snapshot schedule, with one more snapshot due at `slot`.  `before`
+        is the slot at which the previous snapshot was due.  The two slots determine the new
+        snapshot's priority, by which slow replicas choose which snapshots to skip.
         """
         rank = (before ^ slot).bit_length()
         return Moments((*self.passed, (slot, rank))[-REMEMBERED:], self.share)
@@ -59,7 +60,8 @@ class Moments(Record):
         """Should this replica take the snapshot that has just become due, or skip it?
 
         `unproved` is the slot of an earlier snapshot that still waits for the signatures of other
-        replicas, or 0.  For a while, only a snapshot with a higher priority may replace that one.
+        replicas, or 0.  While that wait is recent, the new snapshot is taken only if its priority
+        is higher than that of the waiting one, and of every snapshot that fell due in between.
         """
         waited = self.since(unproved) if unproved else 0
         among = max(self.share, waited + 1 if waited <= WAIT else 1)
@@ -69,8 +71,8 @@ class Moments(Record):
     def written(self, slot: Slot) -> Moments:
         """Return a copy of the schedule, adapted to how long the snapshot at `slot` took to write.
 
-        If n more snapshots became due meanwhile, this replica now takes only one in n + 1.  A
-        quarter of n is added as a margin.
+        If n more snapshots became due during the write, this replica will from now on take only one
+        of every n + 1 that are due.  For a margin, n is first increased by a quarter.
         """
         missed = self.since(slot)
         return Moments(self.passed, missed + missed // 4 + 1)

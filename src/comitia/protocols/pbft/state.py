@@ -3,8 +3,8 @@
 The log of the paper is in three parts.  `accepted` and `prepared` hold the batches above the last
 stable checkpoint; section 4.3 discards the older ones.  `archive` holds the executed batches, each
 with the proof that it is committed, for replicas that lag and for this one when it restarts.  The
-last executed batches may be in `unwritten` instead, and be lost in a crash.  They have prepared at
-a quorum and are on its disks, so this replica receives them again.
+last executed batches may be in `unwritten` instead, and be lost in a crash.  That loss is harmless:
+a quorum has those batches on disk, so this replica receives them again.
 """
 
 from __future__ import annotations
@@ -89,7 +89,8 @@ def is_new(latest: tuple[int, ...], timestamp: int) -> bool:
 
     A client may have several requests in flight, and a primary may order a later one first, so it
     is not enough to remember the highest timestamp.  A request older than all remembered ones
-    counts as executed; clients avoid this (`Requests.is_full`).
+    counts as executed; clients limit their requests in flight so that this never hits a new one
+    (`Requests.is_full`).
     """
     if not latest or timestamp > latest[-1]:
         return True
@@ -372,8 +373,8 @@ class State(Replica):
         return self.height(self.checkpoint)
 
     def height(self, stable: Stable) -> int:
-        """Return the sequence number of the checkpoint `stable`, but at least the sequence number
-        at which the current configuration began.
+        """Return the sequence number of the checkpoint `stable`, or the one at which the current
+        configuration began if that is higher.
         """
         return max(stable.sequence, self.configuration.since)
 
@@ -400,8 +401,9 @@ class State(Replica):
         return NEW_VIEW_BYTES // self.quorum
 
     def has_room(self, batch: Batch, room: int) -> bool:
-        """Do `batch` and the batches accepted since the stable checkpoint fit into `room` bytes
-        together?  If none were accepted, any batch of up to LARGEST_BATCH bytes fits.
+        """Is the total size of `batch` and the batches accepted since the stable checkpoint at most
+        `room` bytes?  If there are no such batches, `room` is ignored.  A batch larger than
+        LARGEST_BATCH never fits.
         """
         held = [weight_of(self.accepted[number].batch) for number in self.accepted]
         weight = weight_of(batch)
@@ -429,8 +431,8 @@ class State(Replica):
 
     @property
     def by_macs(self) -> bool:
-        """Do replicas authenticate messages with MACs instead of signatures?  If so, a forwarded
-        message proves nothing.
+        """Do replicas authenticate messages with MACs instead of signatures?  A MAC convinces only
+        the receiver, so a forwarded message then proves nothing.
         """
         return self.options.authenticator == "macs"
 
@@ -459,16 +461,19 @@ class State(Replica):
         return known and self.is_signed_by(self.keys, message, signer)
 
     def is_signed_by(self, keys: Keys, message: Signed, signer: NodeId = 0) -> bool:
-        """Is `message` signed by the replica or client that it names, according to `keys`?"""
+        """Does `message` carry a valid signature of the replica or client that it names as its
+        sender?  The public key is taken from `keys`.
+        """
         if not isinstance(message, ClientRequest):
             signer = message.replica
         text = statement(message, self.options.cluster, self.options.epoch)
         return keys.verify(signer, text, message.signature)
 
     def may_ask(self, request: ClientRequest) -> bool:
-        """May the client named in `request` request that operation?
+        """Is the client of `request` authorised to submit its operation?
 
-        Every client may send an empty request.
+        An empty operation (a no-op) needs no permission.  Only members may request a membership
+        change.
         """
         client, operation = request.client, request.operation
         if not operation or operation.startswith(WISH):

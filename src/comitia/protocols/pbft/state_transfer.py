@@ -1,8 +1,9 @@
 """State transfer, for replicas that need batches the others have dropped: TOCS 2002, section 5.3.
 
-At some checkpoints all replicas take a snapshot and sign its digest.  A digest that f + 1 have
-signed is right, because one of them is correct.  So a replica can install a snapshot without
-trusting its sender, and a replica with a proved snapshot needs no batch before it.
+At some checkpoints all replicas take a snapshot and sign its digest.  A digest that f + 1 replicas
+have signed can be trusted, because at least one signer is correct.  So a replica can install a
+snapshot without trusting its sender, and a replica that holds such a signed snapshot can discard
+the batches that the snapshot covers.
 """
 
 from __future__ import annotations
@@ -22,9 +23,9 @@ class StateTransfer(Section):
     def on_compact(self, request: Compact, out: Out) -> None:
         """Announce to the other replicas a snapshot that the runtime (`Host`) has written to disk.
 
-        It replaces the previous snapshot only once f + 1 replicas have signed it.  Until then, a
-        lagging replica is sent the previous one, since replicas of different speeds may have taken
-        different snapshots.
+        The new snapshot replaces the previous one only once f + 1 replicas have signed the new one.
+        That may never happen, since slower replicas skip some snapshots.  Until then, lagging
+        replicas are sent the previous snapshot.
         """
         if not request.trailing:
             self.begin_with(request)
@@ -62,7 +63,8 @@ class StateTransfer(Section):
         """Announce one of this replica's older snapshots again, by resending its signed digest
         (SAVED).  The counter `number` selects the snapshot, round-robin.
 
-        A slow replica may still hold that snapshot, and need this signature to prove it.
+        A slow replica may have no newer snapshot, and needs f + 1 signatures before others accept
+        this one.
         """
         own = self.saves.get(self.id, ())
         older = [vote for vote in own if vote.sequence < self.saved.sequence]
@@ -81,10 +83,10 @@ class StateTransfer(Section):
 
     @property
     def unproved(self) -> Slot:
-        """The slot of this replica's newest snapshot, if it still lacks f + 1 signatures and enough
-        replicas may yet sign it; otherwise 0.
+        """Return the slot of this replica's newest snapshot if that snapshot still lacks the f + 1
+        signatures that prove it, and can still get them.  Otherwise return 0.
 
-        A replica that has announced a later snapshot, but not this one, will never sign it.
+        It gets no signature from a replica that has skipped it and announced a later snapshot.
         """
         if self.offered is None:
             return 0

@@ -27,7 +27,9 @@ class ViewChanges(Section):
             self.start_view_change(self.view + 1, out)
 
     def start_view_change(self, view: int, out: Out) -> None:
-        """Leave this view: from now on this replica accepts, prepares and commits nothing in it."""
+        """Leave the current view, and send a VIEW-CHANGE for the later `view`.  From now on this
+        replica accepts, prepares and commits nothing in the old view.
+        """
         assert view > self.view, (view, self.view)
         self.view, self.entered = view, False
         self.accepted = Table()
@@ -68,10 +70,11 @@ class ViewChanges(Section):
         self.begin_view(out)
 
     def follow_others(self, out: Out) -> None:
-        """Section 4.5.2: leave a view that f + 1 replicas have left, since one of them is correct.
+        """Join a view change once f + 1 replicas have asked for later views, since at least one of
+        those replicas is correct (section 4.5.2).
 
-        Start the timer of the next view only when a quorum has left, because it cannot
-        begin earlier.
+        The timeout for the new view starts only when a quorum has asked for that view or a later
+        one, because the view cannot begin earlier.
         """
         views = [message.view for message in self.view_changes.values()]
         higher = [view for view in views if view > self.view]
@@ -160,11 +163,12 @@ class ViewChanges(Section):
     def enter(
         self, stable: Stable, chosen: tuple[PrePrepare, ...], batches: tuple[Batch, ...], out: Out
     ) -> None:
-        """Enter this view, starting with the batches that may have committed before it.
+        """Enter the new view, starting with the `batches` that may have committed in earlier views.
 
-        A replica that has executed up to the view's starting checkpoint (min-s) uses it as its low
-        water mark h from now on.  So a primary finds no quorum for another batch at or below that
-        checkpoint, even if some replicas lag.
+        The view starts from the checkpoint `stable` (the paper's min-s).  A replica that has
+        executed that far makes the checkpoint its low water mark, and accepts no batch at or below
+        it.  So a faulty primary cannot gather a quorum for a conflicting batch there, even if some
+        replicas lag.
         """
         self.entered, self.timed, self.awaited = True, False, None
         self.entered_at = self.ticks

@@ -103,9 +103,10 @@ class AcknowledgedViewChanges(Section):
 
     def is_settled(self, view: int) -> bool:
         """Can view change messages for `view` be ignored?  They can if this replica has already
-        entered or passed that view, or if it belongs to another configuration.
+        entered or passed that view, or if the view belongs to another configuration.
 
-        A replica that missed the start of a view learns of it through STATUS.
+        A replica that missed the start of a view learns of the view through the periodic STATUS
+        messages.
         """
         return not self.is_current(view) or view < self.view or (view == self.view and self.entered)
 
@@ -156,8 +157,9 @@ class AcknowledgedViewChanges(Section):
     def decide(
         self, asking: Collection[UnsignedViewChange]
     ) -> tuple[int, tuple[Batch, ...]] | None:
-        """Return the checkpoint from which the view continues, and the batches after it; None if
-        more messages are needed.
+        """Decide how the new view starts, from the VIEW-CHANGEs in `asking`.  Return the sequence
+        number of its starting checkpoint, and the batches to propose again after it.  Return None
+        if more VIEW-CHANGEs are needed.
         """
         # One correct replica has this checkpoint, so f + 1 have executed all batches before it.
         begun = self.configuration.since
@@ -185,11 +187,13 @@ class AcknowledgedViewChanges(Section):
     def choose_one(
         self, said: Sequence[Prepared | None], seen: Sequence[dict[Digest, int]]
     ) -> Prepared | None:
-        """Return the batch that rules A1 and A2 select for one sequence number, because it may have
-        committed there; None if no batch satisfies both.
+        """Return the batch that the new view must keep at one sequence number, because it may have
+        committed there.  The paper's rules A1 and A2 select it; the result is None if no batch
+        satisfies both.
 
-        For each replica, `said` holds the batch that prepared there (P), and `seen` the last view
-        in which the replica accepted each digest (Q).
+        Both arguments have one item per replica.  `said` holds the batch that prepared at that
+        replica (P).  `seen` maps each digest that the replica accepted to the last view in which it
+        did so (Q).
         """
         told = [proof for proof in said if proof is not None]
         for proof in sorted(told, key=_latest, reverse=True):
@@ -224,7 +228,7 @@ class AcknowledgedViewChanges(Section):
 
     def is_right(self, offer: UnsignedNewView, saying: set[NodeId]) -> bool:
         """Is the NEW-VIEW `offer` authentic, and do its PRE-PREPAREs follow from its VIEW-CHANGEs?
-        `saying` are the members that have sent it.
+        `saying` holds the members from which this replica has received `offer`.
         """
         primary, asking = self.primary_of(offer.view), offer.view_changes
         if (

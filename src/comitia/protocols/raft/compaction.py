@@ -44,8 +44,8 @@ class Compaction(Section):
     def send_snapshot(self, peer: NodeId, progress: Progress, out: Out) -> None:
         """Chapter 5: send the snapshot to a follower that needs compacted entries.
 
-        The leader repeats this with every round as long as the follower answers, so an interrupted
-        transfer resumes.
+        The leader repeats this in every heartbeat round as long as the follower answers, so an
+        interrupted transfer resumes.
         """
         begun = progress.state == SNAPSHOT
         if begun and not self.round_due:
@@ -63,9 +63,9 @@ class Compaction(Section):
         self.progress = self.progress.set(peer, replace(progress, state=SNAPSHOT))
 
     def expected(self, src: NodeId, message: Message) -> bytes | None:
-        """Decide whether to download an offered snapshot.  Return None to decline one from the
-        leader of an older term, since it would be dropped on arrival.  Return b"" to accept any
-        other.
+        """Decide whether to download an offered snapshot.  Return None to decline it if it comes
+        from the leader of an older term.  Otherwise return b"", which accepts the snapshot without
+        requiring a particular digest.
         """
         outdated = isinstance(message, InstallSnapshot) and message.term < self.current_term
         return None if outdated else b""

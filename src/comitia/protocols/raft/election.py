@@ -1,10 +1,11 @@
 """Leader election: section 3.4, with the election restriction (3.6.1), PreVote (9.6), and the rule
 that no server grants a vote while it hears from a leader (4.2.3, 6.4.1).
 
-`leader_heard` says that less than an election timeout may have passed since the leader was heard:
-it is set when a new round of the leader arrives and at every start, and cleared by the election
-timer alone.  A timer measures elapsed time, so a clock that jumps cannot shorten it.  A server that
-crashes forgets which leader it heard, and so waits a whole timeout again.  Leases rest on this.
+The flag `leader_heard` means that the leader may have been heard within the last election timeout.
+It is set by each new heartbeat round, and only the election timer clears it.  That timer measures
+elapsed time, so a clock jump cannot shorten it.  The flag is also set at every start, because a
+restarted server does not know when it last heard a leader.  Read leases depend on this flag: they
+assume that a follower grants no vote while it is set.
 """
 
 from __future__ import annotations
@@ -122,7 +123,9 @@ class Election(Section):
         return (last_log_term, last_log_index) >= (self.log[last].term, last)
 
     def hears_a_leader(self) -> bool:
-        """May a current leader still be alive?  If so, grant no vote (sections 4.2.3 and 6.4.1)."""
+        """Is this server the leader, or may it have heard from one within the election timeout?  If
+        so, it grants no vote (sections 4.2.3 and 6.4.1).  Always False without CheckQuorum.
+        """
         return self.options.check_quorum and (self.leader_heard or self.role == LEADER)
 
     @received(RequestPreVote)

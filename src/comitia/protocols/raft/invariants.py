@@ -81,7 +81,8 @@ class LeaderAppendOnly(Invariant):
 class LogMatching(Invariant):
     """If two logs hold an entry of the same index and term, they are equal up to it.
 
-    Checked by induction: index and term determine the entry and the term of the previous one.
+    The check is inductive: an entry's index and term must determine both its content and the term
+    of the previous entry.
     """
 
     watch: ClassVar[tuple[str, ...]] = ("log",)
@@ -190,7 +191,8 @@ class CommittedOnAMajority(Invariant):
     """A leader commits an entry only when a majority holds it (section 3.5).
 
     This means a majority at that moment: servers that become voters later may lack committed
-    entries.  The log of a stopped server is unknown here, so it counts as holding the entry.
+    entries.  The check cannot read the log of a stopped server, and assumes that such a server
+    holds the entry.
     """
 
     watch: ClassVar[tuple[str, ...]] = ("commit_index",)
@@ -222,10 +224,11 @@ class CommittedOnAMajority(Invariant):
 class ElectableCompleteness(Committed):
     """No server that lacks a committed entry could win the next election.
 
-    That is, the running servers that would vote for it are no quorum of its configuration.  This is
-    checked while servers use different configurations, where it depends on majorities that overlap
-    (section 4.1).  It detects a violation of LeaderCompleteness before any election takes place,
-    for example after two leaders have each changed one member.
+    That is, the running servers that would vote for such a server do not form a quorum of its
+    configuration.  This is checked whenever servers use different configurations, because safety
+    then depends on overlapping majorities (section 4.1).  The check detects a violation of
+    LeaderCompleteness before any election takes place, for example after two leaders have each
+    changed one member.
     """
 
     watch: ClassVar[tuple[str, ...]] = ("configuration", "commit_index")
@@ -276,7 +279,9 @@ class LeaseExclusivity(Invariant):
 
 
 class StateMachineSafety(DeliveriesAgree):
-    """No two servers ever apply different values at one index; each applies all in order."""
+    """No two servers ever apply different values at the same index, and each server applies the
+    entries in order, without gaps.
+    """
 
     watch: ClassVar[tuple[str, ...]] = ("snapshot",)
 

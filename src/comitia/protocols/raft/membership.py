@@ -1,8 +1,10 @@
 """Cluster membership changes: chapter 4.
 
-A server uses a configuration as soon as it is in the log (section 4.1), committed or not, and drops
-it when its entry is removed.  One voter may be added or removed in one step.  Larger changes go
-through a joint configuration (section 4.3), which the leader leaves by itself once it is committed.
+A server uses a configuration as soon as it is in the log (section 4.1), committed or not, and
+reverts to the previous configuration if that log entry is removed.  One voter may be added or
+removed in one step.  Larger changes go through a joint configuration (section 4.3), in which both
+the old and the new voters count.  Once that is committed, the leader moves on to the new
+configuration automatically.
 """
 
 from __future__ import annotations
@@ -115,11 +117,11 @@ class Membership(Section):
                 self.send_append(peer, next_index - 1, (), out)
 
     def retire(self, out: Out) -> None:
-        """Section 4.2.2: a leader that was removed from the voters steps down when that is
-        committed.
+        """Step down as leader, now that this server's removal from the voters is committed (section
+        4.2.2).
 
-        It announces the commit to all members and asks the most advanced voter to take over at
-        once.
+        First announce the commit to all members, and ask the voter with the most complete log to
+        take over at once.
         """
         self.tell_commit(self.peers, out)
         heir = max(

@@ -89,8 +89,9 @@ class AppendEntriesResponse(Message):
 class AppendEntriesConflict(Message):
     """Rejection: the sender's log lacks `prev_log_index`, or has another entry there.
 
-    The leader's log can match it only at or before `hint_index`, where the sender's term is
-    `hint_term`.  The hint saves rejected AppendEntries (section 3.5, last but one paragraph).
+    The two logs can agree only at or before `hint_index`, where the sender's entry has term
+    `hint_term`.  With this hint the leader skips back over many entries at once (section 3.5, last
+    but one paragraph).
     """
 
     term: int
@@ -101,7 +102,9 @@ class AppendEntriesConflict(Message):
 
 
 class InstallSnapshot(Message):
-    """Delivered with the leader's snapshot, which ends at `last_included_index` (chapter 5)."""
+    """The message that accompanies the leader's snapshot to a follower (chapter 5).  The snapshot
+    covers the log up to `last_included_index`.
+    """
 
     term: int
     last_included_index: int
@@ -122,7 +125,9 @@ class ReadIndex(Message):
 
 
 class ReadIndexResponse(Message):
-    """Every read that began before ReadIndex `sequence` may be served at `read_index`."""
+    """The leader's answer to the ReadIndex request number `sequence`.  Reads that began before that
+    request may be served once the entry at `read_index` is applied.
+    """
 
     incarnation: int
     sequence: int

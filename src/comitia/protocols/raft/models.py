@@ -32,7 +32,9 @@ SUCCEEDED = "a later leader commits it too"
 
 
 def replication(servers: int = 3, terms: int = 2, entries: int = 1, crashes: int = 0) -> Model:
-    """n1 leads the odd terms and n2 the even ones, while clients send proposals to n1."""
+    """Return a model in which n1 leads the odd terms and n2 the even ones, while clients send
+    proposals to n1.
+    """
     sometimes = {COMMITTED: committed}
     if terms > 1:
         sometimes[SUCCEEDED] = lambda nodes: committed(nodes) and nodes_lead(nodes, 2)
@@ -93,7 +95,9 @@ def figure_8(terms: int = 4, crashes: int = 0) -> Model:
 
 
 def reads(rounds: int = 2) -> Model:
-    """Clients read from two leaders, and the old leader does not know of the new one."""
+    """Return a model in which clients read from two leaders, and the old leader does not know of
+    the new one.
+    """
     return Model(
         nodes=_servers(3),
         clients=(((1, Read(1)),), ((2, Read(2)),)),
@@ -104,7 +108,9 @@ def reads(rounds: int = 2) -> Model:
 
 
 def snapshots(rounds: int = 2) -> Model:
-    """A leader compacts its log, while a former leader holds conflicting entries in that range."""
+    """Return a model in which a leader compacts its log, while a former leader holds entries that
+    conflict with the compacted ones.
+    """
     value = Propose(b"0")
     return Model(
         nodes=_servers(3),
@@ -116,8 +122,9 @@ def snapshots(rounds: int = 2) -> Model:
 
 
 def members(terms: int = 2) -> Model:
-    """Return a model of joint consensus: the leader n1 replaces n2 and n3 by n4 and n5 in one
-    change, while n2 and n3 may elect n2 in the old configuration.
+    """Return a model of joint consensus.  The leader n1 replaces the members n2 and n3 with n4 and
+    n5 in one change.  Meanwhile n2 may win an election in the old configuration, with the vote of
+    n3.
     """
     change = Reconfigure(1, frozenset({1, 4, 5}))
     sometimes = {"the change is done": lambda nodes: nodes[1].configuration.voters == (1, 4, 5)}
@@ -134,7 +141,9 @@ def members(terms: int = 2) -> Model:
 
 
 def elections(servers: int = 3, terms: int = 1, crashes: int = 1) -> Model:
-    """Any server may stand for election, and a crash loses all that is not on its disk."""
+    """Return a model in which any server may stand for election, and a crash loses all state that
+    is not on disk.
+    """
     return Model(
         nodes=_servers(servers),
         within=lambda server: server.current_term <= terms and server.round <= 1,
@@ -145,8 +154,9 @@ def elections(servers: int = 3, terms: int = 1, crashes: int = 1) -> Model:
 
 
 def elects(servers: int = 3, terms: int = 1, lossy: bool = False) -> Model:
-    """Return a liveness model: a leader is eventually elected, provided that no timer fires after
-    the last term has begun.
+    """Return a liveness model, which checks that a leader is eventually elected.  It assumes that
+    no timer fires once term number `terms` has begun.  With `lossy`, messages may be lost, and the
+    check must fail.
     """
     return Model(
         nodes=_servers(servers),

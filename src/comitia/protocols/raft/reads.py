@@ -1,10 +1,10 @@
 """Read-only queries: section 6.4, by read index, and 6.4.1, by leases.
 
 A read may be served when the state machine has applied `read_index`, provided that the leader still
-led after the read began.  `read_index` is the commit index, or the index of this term's no-op while
-that is not committed yet: all entries that were ever acknowledged stand before it in the log.  In
-that case the read waits for the no-op to be committed: if the leader died first, the log might
-never reach that index.
+led after the read began.  Normally `read_index` is the commit index.  A new leader whose initial
+no-op is not committed yet uses the no-op's index instead, since every acknowledged entry precedes
+the no-op.  It then delays its answer until the no-op is committed: if the leader died first, the
+log might never reach that index.
 
 **Lease.**  Suppose a round of heartbeats began at `t` on the leader's clock.  Each follower in the
 quorum that answered received it after `t`, restarted its election timer, and grants no vote until
@@ -51,7 +51,8 @@ class Reads(Section):
     # The leader.
 
     def confirm(self, question: Read | Asked, out: Out) -> None:
-        """Answer a read at once under a lease, otherwise when a quorum has answered a new heartbeat
+        """Confirm that this server still leads, and then answer a read.  With a valid lease the
+        read is answered at once; otherwise it waits until a quorum has answered a new heartbeat
         round.
         """
         read_index = max(self.commit_index, self.term_start)

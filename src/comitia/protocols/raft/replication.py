@@ -209,11 +209,11 @@ class Replication(Section):
     # Section 3.6.2: which entries are committed.
 
     def advance_commit_index(self, out: Out) -> None:
-        """Commit the entries that a quorum holds, but count replicas only for an entry of this
-        term.
+        """Advance the commit index to the latest entry of the current term that a quorum holds.
 
-        An older entry on a quorum can still be overwritten (figure 3.7; figure 8 of the paper);
-        one of this term cannot, and commits everything before it.
+        An entry of an older term can still be overwritten, even if a quorum holds it (figure 3.7;
+        figure 8 of the paper).  So older entries are committed only indirectly, by a later entry of
+        the current term.
         """
         progress = self.progress
         index = self.configuration.reached(lambda voter: progress[voter].match_index)

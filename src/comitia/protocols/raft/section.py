@@ -79,7 +79,9 @@ class Section(State, ABC):
 
     @abstractmethod
     def may_stand(self) -> bool:
-        """May this server stand for election, as a voter in a possibly committed configuration?"""
+        """May this server stand for election?  It may if it is a voter in any configuration that
+        could be the latest committed one.
+        """
 
     @abstractmethod
     def on_commit(self, out: Out) -> None:

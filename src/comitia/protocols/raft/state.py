@@ -49,8 +49,8 @@ class Confirming(Record):
 class State(Replica):
     """A server's state, under the paper's names.
 
-    The runtime (`Host`) keeps lastApplied: it receives every committed entry in the step that
-    commits it.
+    The paper's lastApplied is missing, because the runtime (`Host`) applies the entries: this
+    server hands over each entry as soon as it is committed.
     """
 
     stable: ClassVar[tuple[str, ...]] = (

@@ -3,19 +3,18 @@
 tokens.
 
 A client holds a lock when a majority of independent masters have granted it, each for a limited
-time.  The models here make no assumption about time, which may pass or stand still on any node, as
-for a paused program or a jumping clock.  The guarantees that remain are those of tokens
-(`models.py`).
+time.  The models here make no assumption about time: a program may be paused, and a clock may jump.
+Only the guarantees of fencing tokens then remain (`models.py`).
 
-`comitia.coordination.backends.redlock` speaks this protocol with real masters: `master.py` shows
-what its scripts do there, `client.py` what the program itself does, and `resource.py` is whatever
-the lock guards.
+`comitia.coordination.backends.redlock` runs this protocol against real Redis servers.  Here
+`master.py` models that backend's server-side scripts, `client.py` its client side, and
+`resource.py` whatever the lock guards.
 
 **Left out**: extending a lock; the drift of clocks, since no clock is trusted here.
 
-**Differs**: a client that has a majority fetches a token in a second round, which the page does
-not have.  With `one_round` it uses the number that each master counts while it locks, and that
-is not enough.
+**Differs**: a client that has locked a majority fetches a fencing token in a second round trip,
+which Redis' description lacks.  With `one_round` the client takes the token from the masters'
+answers to the lock request instead, which is unsafe: two clients may get the same token.
 """
 
 from comitia.kernel import Codec, Node, NodeId, Protocol
@@ -30,8 +29,8 @@ from comitia.protocols.redlock.status_view import LOOK, view
 
 
 def make(id: NodeId, voters: tuple[NodeId, ...]) -> Node:
-    """Return a node: the last of `voters` is the resource, the two before it clients,
-    the rest masters.
+    """Return the Redlock node `id`, whose role follows from its position in `voters`.  The last id
+    is the guarded resource, the two before it are the clients, and all others are Redis masters.
     """
     *masters, one, other, resource = voters
     if len(masters) < 3:

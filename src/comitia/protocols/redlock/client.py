@@ -17,8 +17,8 @@ This is before a master frees the lock, as long as all clocks run alike and no c
 
 
 class Client(Node):
-    """A Redlock client.  It numbers its attempts to acquire the lock, so that it can ignore late
-    answers to earlier ones.
+    """A Redlock client.  It numbers its attempts to acquire the lock, and ignores answers that
+    belong to an earlier attempt.
     """
 
     stable = ("attempt",)

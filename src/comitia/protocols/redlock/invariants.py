@@ -11,7 +11,9 @@ from comitia.protocols.redlock.resource import Resource
 
 
 class OneHolder(Invariant):
-    """No two clients believe that they hold the lock.  No lock that expires guarantees this."""
+    """No two clients believe that they hold the lock.  A lock that can expire cannot guarantee
+    this.
+    """
 
     def on_step(self, node: Any, nodes: Mapping[NodeId, Any]) -> None:
         holders = [id for id in sorted(nodes) if getattr(nodes[id], "holds", False)]
@@ -20,7 +22,9 @@ class OneHolder(Invariant):
 
 
 class TokensGrow(Invariant):
-    """No token is given twice; a client that asks after another had the lock gets a higher one."""
+    """No fencing token is issued twice.  A client that asks for the lock after another client has
+    held it gets a higher token.
+    """
 
     def __init__(self) -> None:
         self.given: frozenset[int] = frozenset()

@@ -1,8 +1,9 @@
-"""Redlock in every order of events: which events break it, and what tokens guarantee even then.
+"""Bounded models of Redlock, checked in every order of events.  They show which faults break mutual
+exclusion, and what fencing tokens still guarantee then.
 
 In all these models two clients ask for the lock once each.  `lapses` lists the masters where the
-lock may expire at any moment: all of them for a client that is paused long enough, or a single
-master whose clock jumps.
+lock may expire at any moment.  To model a paused client, it lists all masters; to model a clock
+jump, it lists one.
 """
 
 from __future__ import annotations
@@ -106,8 +107,8 @@ def pause() -> Model:
 
 
 def clock_jump() -> Model:
-    """Must fail: a clock jump expires the lock on one master of the first client's bare majority,
-    so a second client acquires it too.
+    """Must fail: the first client holds the lock on a bare majority of the masters.  A clock jump
+    expires the lock on one of them, so a second client acquires the lock too.
     """
     return _world(MASTERS[:1], invariants=(OneHolder,), breaks="OneHolder")
 
@@ -127,5 +128,7 @@ def one_round() -> Model:
 
 
 def no_token() -> Model:
-    """Must fail: the resource accepts every write, even from a client that was paused."""
+    """Must fail: the resource ignores fencing tokens, so it accepts a stale write from a client
+    whose lock expired while it was paused.
+    """
     return _world(MASTERS, checks=False, prologue=PAUSED, breaks="Fenced")

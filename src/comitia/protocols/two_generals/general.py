@@ -13,8 +13,8 @@ DAWN: Final = "dawn"
 
 
 def awaited(handshake: int, first: bool) -> int:
-    """Return how many messengers one general should receive when `handshake` are sent in turn.
-    `first` selects the general who sends first.
+    """Return how many messengers a general should receive, if the two generals take turns to send
+    `handshake` messengers in all.  `first` is true for the general who sends first.
     """
     return handshake // 2 if first else (handshake + 1) // 2
 

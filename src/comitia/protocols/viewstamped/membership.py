@@ -59,7 +59,8 @@ class Membership(Section):
     def end_reconfigure(self, reason: str, out: Out) -> None:
         """Drop the pending reconfiguration.
 
-        It is refused if it was not proposed yet; otherwise its outcome is unknown.
+        If it was not proposed yet, the operator's request is refused with `reason`.  Otherwise the
+        request gets no answer, because the reconfiguration may still commit.
         """
         if self.reconfigure is not None and not self.ordered:
             out.refuse(self.reconfigure, reason)
@@ -81,8 +82,9 @@ class Membership(Section):
             out.broadcast((*everybody, self.id), EpochStarted(group.epoch))
 
     def recall_group(self, members: tuple[NodeId, ...]) -> None:
-        """Record the replica group of `members` in `groups`, unless it is known.  Called when a
-        RECONFIGURATION op is replayed after a restart.
+        """Add the replica group (configuration) that consists of `members` to this replica's list
+        of groups, unless it is listed already.  Called when a RECONFIGURATION op is replayed after
+        a restart.
 
         A replica that lost its log lost its record of that group too, and a checkpoint may need the
         record.
@@ -144,7 +146,8 @@ class Membership(Section):
     def note_started(self, src: NodeId, out: Out) -> None:
         """Section 7.1.2: record that `src` has started the epoch.
 
-        Once a quorum has, the change is complete and the replaced replicas may be stopped.
+        Once a quorum of the new group has started it, the reconfiguration is complete, and the
+        replaced replicas may be stopped.
         """
         if src not in self.group.configuration:
             return

@@ -70,7 +70,7 @@ class PrepareOk(Message):
 
 
 class Commit(Message):
-    """COMMIT: an idle primary's heartbeat; `round` increases with each one in a view."""
+    """COMMIT: an idle primary's heartbeat; `round` numbers the heartbeats of a view."""
 
     view: View
     commit_number: int
@@ -171,7 +171,9 @@ class GetState(Message):
 
 
 class NewState(Message):
-    """NEWSTATE: all ops after `base` in the log of `view`, in which the sender is normal."""
+    """NEWSTATE, the answer to GETSTATE: all ops of the sender's log after op-number `base`.  The
+    sender has status normal in `view`.
+    """
 
     view: View
     base: int
@@ -193,7 +195,9 @@ class CommittedState(Message):
 
 
 class InstallCheckpoint(Message):
-    """Delivered together with the state machine's data for `checkpoint`, which is committed."""
+    """The message that accompanies a snapshot of the state machine to a lagging replica.
+    `checkpoint` is the snapshot's metadata; all ops that it covers are committed.
+    """
 
     checkpoint: Checkpoint
 
@@ -213,7 +217,9 @@ class ReadRequest(Message):
 
 
 class ReadReply(Message):
-    """Reads that began before ReadRequest `sequence` may be served once `op_number` is executed."""
+    """The primary's answer to the ReadRequest number `sequence`.  Reads that began before that
+    request may be served once `op_number` is executed.
+    """
 
     lifetime: int
     sequence: int
@@ -224,7 +230,9 @@ class ReadReply(Message):
 
 
 class StartEpoch(Message):
-    """STARTEPOCH: `group` has taken over; the sender can supply the ops up to `group.since`."""
+    """STARTEPOCH: announces that the replica group `group` has replaced the previous one.  The
+    receiver can fetch the ops of earlier epochs, those up to `group.since`, from the sender.
+    """
 
     group: Group
 

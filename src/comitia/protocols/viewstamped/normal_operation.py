@@ -55,7 +55,9 @@ class NormalOperation(Section):
             self.proposed += (Op(request.value),)
 
     def reconfiguring(self) -> bool:
-        """Section 7.1: after a RECONFIGURATION the primary accepts no more ops in its epoch."""
+        """Is the latest op an uncommitted RECONFIGURATION?  If so, the primary accepts no more ops
+        in this epoch (section 7.1).
+        """
         last = self.proposed[-1] if self.proposed else None
         if last is None and self.op_number > max(self.commit_number, self.log.first - 1):
             last = self.log[self.op_number]
@@ -87,7 +89,8 @@ class NormalOperation(Section):
 
     def refuse_what_is_too_much(self, out: Out) -> None:
         """Backpressure: refuse the proposals that would take the uncommitted ops beyond
-        `max_uncommitted_bytes`.  A view change has to carry all uncommitted ops.
+        `max_uncommitted_bytes`.  The limit exists because the messages of a view change must carry
+        all uncommitted ops.
         """
         taken: list[Op] = []
         waiting = self.log.slice(self.commit_number + 1, self.op_number)
@@ -185,7 +188,9 @@ class NormalOperation(Section):
         self.watch_what_is_sent()
 
     def watch_what_is_sent(self) -> None:
-        """Restart the retransmission timeout, which now covers all ops that are in the log."""
+        """Restart the retransmission timeout for all ops that are now in the log: those still
+        unacknowledged when it expires are overdue.
+        """
         self.silent_since, self.silent_round, self.silent_ms = self.op_number, self.round, 0
 
     # Backups.

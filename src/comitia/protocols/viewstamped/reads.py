@@ -1,10 +1,10 @@
 """Reads that are not run through the log: section 6.3, "fast reads at the primary".
 
-A read may be served from a state that holds all ops committed before the read began, if the primary
-was still primary after that.  Either f backups confirm this after the read began (`reads="index"`),
-or they have promised it in advance.  A replica that hears the primary joins no view change for one
-timeout (`loyal`), so a primary that f backups have answered has a lease from the moment it *sent*
-that round.
+A read may be served from a state that holds all ops committed before the read began, provided that
+the primary was still primary after the read began.  With `reads="index"`, f backups confirm this in
+a heartbeat round.  Otherwise the primary relies on a lease: a backup that hears the primary joins
+no view change for one timeout (`loyal`).  So once f backups have answered a heartbeat, the primary
+has a lease that counts from the moment it *sent* that heartbeat.
 """
 
 from __future__ import annotations

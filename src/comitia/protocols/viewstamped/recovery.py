@@ -36,7 +36,8 @@ class RecoveryProtocol(Section):
     @received(Recovery)
     def on_recovery(self, src: NodeId, message: Recovery, out: Out) -> None:
         """Answer a recovering replica's RECOVERY, if this replica's status is normal (section 4.3,
-        step 2).  If the sender is in a later view, a primary starts a view change instead.
+        step 2).  If this replica is the primary and the sender has already moved to a later view,
+        start a view change to that view instead: the sender cannot return to the current one.
         """
         if self.is_primary and message.view > self.view:
             # `src` promised to leave this view and cannot return to it: begin a later one.
@@ -78,9 +79,9 @@ class RecoveryProtocol(Section):
         """May recovery end with the log of `view` up to `op_number`?  That log must include every
         op that this replica may have acknowledged before it lost its own.
 
-        If `view` is that of the primary that answered RECOVERY, the log must be as long as the
-        primary's was at that time, since all those ops came from it.  A later view was formed
-        without this replica, so its log suffices at any length.
+        If `view` is the view of the primary that answered RECOVERY, the log must be at least as
+        long as that primary's log was then, since that primary sent all the acknowledged ops.  If
+        `view` is later, any length suffices, because that view was formed without this replica.
         """
         assert self.recover_into is not None
         return view > self.recover_into or op_number >= self.recover_until

@@ -52,8 +52,8 @@ class Section(State, ABC):
 
     @abstractmethod
     def start_view_change(self, view: View, given_up: View | None, out: Out) -> None:
-        """Start a view change to `view`.  If a primary has asked for the change itself, and so
-        given up its lease, `given_up` is that primary's view.
+        """Start a view change to `view`.  `given_up` is None, unless a primary has stepped down
+        voluntarily and given up its lease; then it is that primary's view.
         """
 
     @abstractmethod
@@ -130,8 +130,9 @@ class Section(State, ABC):
 
     @abstractmethod
     def recall_group(self, members: tuple[NodeId, ...]) -> None:
-        """Record the replica group of `members` in `groups`, unless it is known.  Called when a
-        RECONFIGURATION op is replayed after a restart.
+        """Add the replica group (configuration) that consists of `members` to this replica's list
+        of groups, unless it is listed already.  Called when a RECONFIGURATION op is replayed after
+        a restart.
         """
 
     @abstractmethod

@@ -1,8 +1,8 @@
 """The state of a replica: figure 2.
 
-`status` follows from the stable attributes: a replica whose `last_normal_view` is its `view` was
-normal, any other was changing views.  The log starts behind the checkpoint (section 5.1); `groups`
-holds the configuration at the checkpoint and every later one (section 7).
+`status` is not stored, but derived after a restart: it is normal if `last_normal_view` equals
+`view`, and view-change otherwise.  The log starts after the checkpoint (section 5.1).  `groups`
+holds the configuration at the checkpoint and all later configurations (section 7).
 """
 
 from __future__ import annotations

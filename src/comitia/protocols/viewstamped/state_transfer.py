@@ -116,10 +116,10 @@ class StateTransfer(Section):
     def take_committed(self, base: int, ops: tuple[Op, ...], out: Out) -> None:
         """Write the committed `ops` into the log after op-number `base`, and execute them.
 
-        Any ops that the log already has beyond them are kept.  That is safe even if they come from
-        an older view than `ops`: every later view change then hears of a later `last_normal_view`
-        than this replica's, and does not choose its log.  Dropping them would be unsafe: they may
-        have been committed with this replica's acknowledgement.
+        Any later ops that the log already holds are kept, because they may have been committed with
+        this replica's acknowledgement.  Keeping them is safe even if they are stale, that is, from
+        an older view than `ops`.  Every future view change then finds a replica with a later
+        `last_normal_view`, and prefers that replica's log.
         """
         end = base + len(ops)
         if base > self.commit_number or end <= self.commit_number:
@@ -132,7 +132,9 @@ class StateTransfer(Section):
 
     @received(NewState)
     def on_new_state(self, src: NodeId, message: NewState, out: Out) -> None:
-        """Adopt the log of the sender's view, replacing the part of this log that differs."""
+        """Handle NEWSTATE, the answer in a state transfer: adopt the sender's view and log,
+        replacing any ops of this replica's log that differ.
+        """
         if self.status == RECOVERING and not self.may_take_state(message.view):
             return
         # The sender may know fewer committed ops than this replica, whose last one is at `base`.

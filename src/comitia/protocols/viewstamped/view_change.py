@@ -38,9 +38,8 @@ class ViewChange(Section):
 
     @fired("silence")
     def on_silence(self, out: Out) -> None:
-        """Handle a whole timeout without a message from the primary: start the view change timer,
-        and clear `loyal`, the flag that keeps a replica out of view changes while its primary is
-        alive.
+        """Called when the primary has been silent for a whole timeout.  Start the view change
+        timer, and clear the flag `loyal`, so that this replica may now join a view change.
         """
         self.loyal = False
         if self.is_member and self.status == NORMAL:
@@ -61,8 +60,9 @@ class ViewChange(Section):
         This is a pre-vote, before the paper's step 1.  A partitioned replica must not advance its
         view number alone, since it could not return to the view in which the others continue.
 
-        If a primary has already asked without success, it starts the view change anyway.  That
-        frees the backups that still hear it, which the other replicas may need for a quorum.
+        If this replica is the primary and has already asked without success, it starts the view
+        change anyway.  Backups refuse a view change while they hear their primary, so this releases
+        them to join the others' quorum.
         """
         if not self.is_member or self.status == RECOVERING:
             return
@@ -79,8 +79,8 @@ class ViewChange(Section):
         """Answer a pre-vote for a view change.  Agree if this replica no longer hears from its
         primary, or if the sender is already in a later view that has started.
 
-        In the second case, this replica's primary may still be heard but can commit nothing more.
-        A replica that stayed with it could deny the others a quorum.
+        In the second case, this replica may still hear its old primary, but that primary can commit
+        nothing more.  If this replica stayed in the old view, the others might lack a quorum.
         """
         if not self.loyal or (message.started and message.view > self.view):
             out.send(src, AgreeToLeave(message.view))
@@ -100,9 +100,10 @@ class ViewChange(Section):
         return View(self.view.epoch, self.view.number + 1)
 
     def start_view_change(self, view: View, given_up: View | None, out: Out) -> None:
-        """Step 1: advance to `view` and notify the others.
+        """Start a view change (step 1): advance to `view`, and notify the other replicas.
 
-        A replica never goes back, since `view` is on disk.
+        The view number is stored on disk, so the replica never returns to an older view, even after
+        a crash.
         """
         assert view >= self.view, (view, self.view)
         self.leave_normal("the primary is being replaced", out)
@@ -162,8 +163,8 @@ class ViewChange(Section):
         """As the new primary, collect a DOVIEWCHANGE and try to start the view (step 3 of the view
         change).
 
-        The sender has seen a quorum leave the old view.  So this replica joins the view change even
-        if it still hears from the old primary (`loyal`).
+        A DOVIEWCHANGE shows that a quorum has left the old view.  So this replica joins the view
+        change even if it still hears from the old primary (`loyal`).
         """
         if message.view > self.view:
             self.start_view_change(message.view, None, out)

@@ -75,8 +75,8 @@ class ViewstampedReplica(
             self.send_question(out)
 
     def may_wait(self, message: Message) -> bool:
-        """May the runtime delay `message` until this replica has other input?  True only for an
-        answer to COMMIT while this replica is an idle primary.
+        """May the runtime postpone handling `message` until this replica has other work?  True only
+        if this replica is an idle primary, and `message` merely acknowledges a heartbeat (COMMIT).
         """
         return (
             type(message) is m.CommitOk

@@ -120,9 +120,9 @@ class Broadcast(Section):
     def advance(self, out: Out) -> None:
         """Commit the transactions that a quorum has on disk.
 
-        Every server counted here has adopted this epoch's history, so their histories agree up to
-        the committed slot.  When a quorum first has the epoch's initial history, the leader is
-        established.
+        Only servers that have adopted this epoch's history are counted, so their histories agree up
+        to the committed slot.  The leader becomes established (may serve clients) as soon as a
+        quorum holds the history with which the epoch began.
         """
         slot = self.configuration.reached(self.acked_by)
         if slot < self.initial:
@@ -165,9 +165,11 @@ class Broadcast(Section):
         self.commit_up_to(message.committed, out)
 
     def log(self, base: Slot, txns: tuple[Txn, ...]) -> None:
-        """Append to the history those of `txns` that it lacks; `txns` begin after slot `base`.
+        """Append the transactions of `txns` that this server's history (its log) lacks.  `txns`
+        begin after slot `base`.
 
-        They cannot conflict with it: within an epoch, every history is a prefix of the leader's.
+        No conflict with the history is possible: within an epoch, every history is a prefix of the
+        leader's.
         """
         history: Log[Txn] = self.history
         last = history.last
