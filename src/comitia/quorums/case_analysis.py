@@ -1,8 +1,9 @@
 """Helpers for analysing a quorum expression by branching on whether each member is present.
 
 Each branch leaves a simpler expression.  In most systems these expressions repeat so often that,
-with memoization, a hundred members take little time.  They may not repeat if members occur in many
-terms, or if all have different votes: such a system is refused.
+with memoization, a hundred members take little time.  If members occur in many terms, or all have
+different numbers of votes, there can be too many distinct expressions.  The analysis then raises
+TooComplex.
 """
 
 from __future__ import annotations

@@ -61,10 +61,11 @@ def _needed(expression: Expression, quorum: frozenset[int]) -> frozenset[int]:
 
 
 def least_overlap(first: Expression, second: Expression) -> Overlap | None:
-    """Return the pair of quorums with the smallest overlap; None if one side has no quorum.
+    """Return a quorum of `first` and a quorum of `second` that share as few members as possible.
+    Return None if either expression has no quorum.
 
-    Assigns members to the quorums one by one.  The remaining conditions, such as "any two of
-    these three", repeat often, so they are memoized.
+    The search branches on one member at a time: it joins the first quorum, the second, or both.
+    Many branches leave the same subproblem, so the results are memoized.
     """
     solved = BoundedMemo[tuple[Expression, Expression], Overlap | None]()
 

@@ -18,7 +18,10 @@ def majority(terms: Sequence[Expression]) -> Expression:
 
 
 def weighted(need: int, votes: Mapping[Expression, int]) -> Expression:
-    """Return the condition "terms with at least `need` votes in total" (Gifford 1979)."""
+    """Return a weighted voting expression (Gifford 1979).  `votes` maps each member or
+    subexpression to its number of votes.  The expression holds if the satisfied ones have at least
+    `need` votes in total.
+    """
     if any(weight < 0 for weight in votes.values()):
         raise ValueError("a number of votes is not negative")
     voters = {term: weight for term, weight in votes.items() if weight}

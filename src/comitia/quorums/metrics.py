@@ -1,8 +1,8 @@
 """Computes a quorum system's resilience, availability and cheapest quorum.
 
-Gates whose terms share no member are solved by dynamic programming over the weight reached; a
-member that occurs in several terms is first assumed present and then absent, after which no
-term names it.
+A quorum expression is a tree of weighted thresholds (`Gate`).  If the operands of a threshold share
+no member, it is solved by dynamic programming over their total weight.  If they share a member,
+that member is eliminated first by solving two cases: it is present, or it is absent.
 """
 
 from __future__ import annotations
@@ -62,7 +62,11 @@ def _cost(priced: PricedQuorum) -> Number:
 
 
 def _cheapest_terms(need: int, terms: Sequence[tuple[PricedQuorum, int]]) -> PricedQuorum | None:
-    """Return the cheapest choice of terms that weigh at least `need`; the terms share no member."""
+    """Return the cheapest quorum of a weighted threshold expression, or None if it has no quorum.
+
+    `terms` gives (cheapest quorum, weight) for each operand; the operands share no member.  The
+    result joins the quorums of operands whose weights add up to at least `need`.
+    """
     if all(weight == 1 for _, weight in terms):
         chosen = sorted((priced for priced, _ in terms), key=_cost)[:need]
         return _together(chosen) if len(chosen) == need else None
@@ -99,7 +103,9 @@ def _together(several: Sequence[PricedQuorum]) -> PricedQuorum:
 
 
 def resilience(expression: Expression) -> int:
-    """Return the most failures that always leave a quorum; -1 if there is no quorum at all."""
+    """Return the largest f such that a quorum of `expression` remains whichever f members fail.
+    Return -1 if it has no quorum at all.
+    """
     hitting = expression.dual
     least = cheapest_quorum(hitting, dict.fromkeys(hitting.members, 1))
     if least is None:  # no set overlaps every quorum, so the empty set is a quorum

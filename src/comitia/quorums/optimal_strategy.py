@@ -23,7 +23,9 @@ Objective: TypeAlias = Literal["load", "latency", "network"]
 
 @dataclass(frozen=True)
 class Goal:
-    """What a strategy should minimise (load, latency or network load), and its limits on each."""
+    """The goal of optimising a strategy: which metric to minimise (load, latency or network load),
+    and an optional upper limit for each of the three.
+    """
 
     objective: Objective = "load"
     load_limit: Fraction | None = None
@@ -59,11 +61,12 @@ def best_strategy(
     *,
     exact: bool = False,
 ) -> Strategy:
-    """Return a strategy that is best for `goal`, in fractions proved optimal if `exact`.
+    """Return the probabilities of choosing each quorum of `system` that are best for `goal`.  With
+    `exact`, they are fractions, and are proved optimal.
 
-    If there are too many quorums to list, they are generated as needed, unless `goal` sets
-    limits or failures: then this raises `TooManyQuorums`.  Raises `Infeasible` if no strategy
-    keeps the limits.
+    If there are too many quorums to list, they are generated as needed.  That is not possible if
+    `goal` sets limits or a number of failures to survive, so `TooManyQuorums` is raised then.
+    Raises `Infeasible` if no strategy stays within the limits of `goal`.
     """
     workload, goal = _in_units(system, workload or Workload(), goal or Goal())
     try:
@@ -210,8 +213,8 @@ class _Columns:
     ) -> tuple[tuple[frozenset[int], ...], tuple[frozenset[int], ...]]:
         """Return at most one new read quorum and one new write quorum that would lower the cost.
 
-        This is the pricing step of column generation.  `prices` are the dual values of the rows of
-        `program`, for a goal without limits.
+        This is the pricing step of column generation.  `prices` are the dual values of the linear
+        program's constraints.  `goal` must not set any limits on load, latency or network load.
         """
         found: list[tuple[frozenset[int], ...]] = []
         for kind, (quorums, expression, share) in enumerate(self.kinds):
@@ -233,10 +236,11 @@ class _Columns:
     def _cheapest(
         self, expression: Expression, costs: dict[int, Number], slowness: Fraction
     ) -> PricedQuorum:
-        """Return the quorum of `expression` with the lowest price: the sum of its members' `costs`,
-        plus its latency weighted by `slowness`.
+        """Return the quorum of `expression` with the lowest price.  A quorum's price is the sum of
+        its members' `costs`, plus `slowness` times the latency of its slowest member.
 
-        For each possible latency, this tries the cheapest quorum of the members that are that fast.
+        This tries each member's latency as an upper bound, and finds the cheapest quorum within
+        that bound.
         """
         latency = {member: self.workload.profile(member).latency for member in self.members}
         best: PricedQuorum | None = None
@@ -260,7 +264,10 @@ class _Columns:
 
 
 def _chosen(quorums: tuple[frozenset[int], ...], x: tuple[Number, ...]) -> Choices:
-    """Return the quorums with a probability above 0; HiGHS's values around 1e-9 are noise."""
+    """Pair each of `quorums` with its probability in the solution `x`, and return the pairs whose
+    probability is above 0.  Floating-point values up to 1e-9 are rounding errors of the solver, and
+    count as 0.
+    """
     chances = dict(zip(quorums, x, strict=True))
     if all(isinstance(chance, Fraction) for chance in x):
         return tuple((quorum, chance) for quorum, chance in chances.items() if chance)

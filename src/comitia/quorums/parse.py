@@ -204,7 +204,10 @@ class _Parser:
         return result
 
     def guarded(self, name: Token, build: Callable[[], Expression]) -> Expression:
-        """Call `build`, and turn its ValueError into an ExpressionError at the function's name."""
+        """Call `build` to evaluate a function call in the parsed text, and return the result.  A
+        ValueError becomes an ExpressionError that points at `name`, the token of the function's
+        name.
+        """
         try:
             return build()
         except ExpressionError:

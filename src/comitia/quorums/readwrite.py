@@ -10,10 +10,12 @@ from comitia.quorums.intersection import check_overlap
 
 
 class ReadWrite:
-    """Read quorums `reads` and write quorums `writes`; by default each is the dual of the other.
+    """A quorum system given by two expressions: `reads` for the read quorums and `writes` for the
+    write quorums.  If one is omitted, it is the dual of the other.
 
     Raises InsufficientOverlap unless every read quorum overlaps every write quorum.
-    `ReadWrite.unchecked` makes the broken systems that simulator and model checker must detect.
+    `ReadWrite.unchecked` skips this check, to test that the simulator and the model checker detect
+    unsafe systems.
     """
 
     __slots__ = ("_hash", "is_read_quorum", "is_write_quorum", "members", "reads", "writes")
@@ -75,7 +77,9 @@ class ReadWrite:
 
 
 def threshold(members: Iterable[int], read: int, write: int) -> ReadWrite:
-    """Return the system in which any `read` members read and any `write` members write."""
+    """Return the threshold quorum system in which a read quorum is any `read` of the `members`, and
+    a write quorum is any `write` of them.
+    """
     terms = members_of(members)
     return ReadWrite(choose(read, terms), choose(write, terms))
 

@@ -50,9 +50,9 @@ def configuration_at(position: Slot, before: E, changes: Changes[E]) -> E:
 def may_be_needed(node: NodeId, committed: Slot, before: E, changes: Changes[E]) -> bool:
     """Is `node` a voter in the last configuration known to be committed, or in a later one?
 
-    A member that left in a change not known to be committed may hold the longest log, and without
-    it the change can neither commit nor disappear.  So it must still stand for election, although
-    its own vote does not count (section 4.2.2).
+    Such a node must stand for election even if an uncommitted change removes it.  It may have the
+    longest log, so that no other node can be elected to commit or overwrite that change.  The
+    removed node's own vote does not count (Ongaro 2014, section 4.2.2).
     """
     return configuration_at(committed, before, changes).is_voter(node) or any(
         configuration.is_voter(node) for at, configuration in changes if at > committed

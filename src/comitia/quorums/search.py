@@ -51,7 +51,9 @@ def systems(kinds: Sequence[Sequence[int]]) -> Iterator[Expression]:
 
 
 def kinds_of(members: Iterable[int], workload: Workload) -> tuple[tuple[int, ...], ...]:
-    """Return members grouped by their profile: those in one group are interchangeable."""
+    """Group the `members` that have the same capacities and latency in `workload`, and return the
+    groups.  Members of one group are interchangeable in a quorum system.
+    """
     profile = workload.profile
 
     def key(member: int) -> tuple[object, ...]:
@@ -67,8 +69,9 @@ def search(
 ) -> Iterator[Candidate | None]:
     """Evaluate each quorum system over `members`; yield it if it is the best so far, else None.
 
-    Only systems whose reads and writes survive any `survive` failures count.  The caller decides
-    when to stop: each step evaluates one system, and those without nested terms come first.
+    A system is considered only if it keeps a read quorum and a write quorum whichever `survive`
+    members fail.  Each iteration evaluates one system, so the caller can stop at any time.  Systems
+    without nested expressions come first.
     """
     best: Number | None = None
     for reads in systems(kinds_of(members, workload)):
@@ -103,7 +106,8 @@ def _shapes(counts: Counts) -> tuple[Shape, ...]:
 
 
 def _generate(counts: Counts) -> Iterator[Shape]:
-    """Yield every canonical expression tree with `counts[k]` leaves for members of kind k.
+    """Yield every canonical expression tree that has `counts[k]` leaves of each kind k.  A kind is
+    a group of interchangeable members.
 
     Trees without nested terms come first.
     """
@@ -124,9 +128,8 @@ def _is(shape: Shape, kind: str) -> bool:
 
 
 def _forests(counts: Counts) -> Iterator[tuple[Shape, ...]]:
-    """Yield every multiset of two or more expression trees with `counts[k]` leaves of kind k.
-
-    The leaves are counted over all trees of the multiset together.
+    """Yield every multiset of two or more expression trees whose leaves, taken together, are
+    `counts[k]` members of each kind k.  A kind is a group of interchangeable members.
     """
     for parts in _partitions(counts, counts):
         if len(parts) < 2:

@@ -20,8 +20,8 @@ Choices: TypeAlias = tuple[tuple[frozenset[int], Number], ...]
 
 @dataclass(frozen=True)
 class Profile:
-    """A member's capacity, in reads and writes per unit of time (both may be below 1), and its
-    latency.
+    """A member's performance: how many reads and how many writes it can serve per unit of time, and
+    its latency.  The capacities may be fractions below 1.
     """
 
     read_capacity: Fraction = Fraction(1)
@@ -55,7 +55,9 @@ class Workload:
     def mixed(
         cls, weights: Mapping[Fraction, Fraction], profiles: Mapping[int, Profile] | None = None
     ) -> Workload:
-        """Return a workload with weighted read fractions; the weights are scaled to add up to 1."""
+        """Return a workload whose share of reads varies.  `weights` maps each possible fraction of
+        reads to its relative frequency; the weights are scaled to add up to 1.
+        """
         total = sum(weights.values(), Fraction(0))
         if total <= 0:
             raise ValueError("some read fraction needs a weight above 0")
@@ -73,7 +75,9 @@ class Workload:
 
 @dataclass(frozen=True)
 class Strategy:
-    """The probability of asking each read and each write quorum; each kind adds up to 1."""
+    """A probability distribution over the read quorums, and another over the write quorums.  They
+    say how often each quorum is chosen for an operation.
+    """
 
     reads: Choices
     writes: Choices
@@ -136,7 +140,9 @@ def uniform(reads: Iterable[frozenset[int]], writes: Iterable[frozenset[int]]) -
 
 
 def quorum_latency(asked: frozenset[int], expression: Expression, workload: Workload) -> Fraction:
-    """Return the time until the fastest members of `asked` form a quorum of `expression`."""
+    """Return the latency of a request that is sent to all members in `asked`: the time until those
+    that have answered form a quorum of `expression`.
+    """
     answered: set[int] = set()
     for member in sorted(asked, key=lambda m: (workload.profile(m).latency, m)):
         answered.add(member)

@@ -14,7 +14,7 @@ class QuorumSystem(Protocol):
 
     Every read quorum overlaps every write quorum, which makes protocols safe.  Single-decree Paxos
     takes its phase 1 from read quorums and its phase 2 from write quorums (Howard, Malkhi,
-    Spiegelman, "Flexible Paxos", 2016).  Values of a system are immutable and hashable.
+    Spiegelman, "Flexible Paxos", 2016).  Instances are immutable and hashable.
     """
 
     @property

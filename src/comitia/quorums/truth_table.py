@@ -20,7 +20,9 @@ class TooManyQuorums(ValueError):
 
 
 class TruthTable:
-    """The truth table of an expression over `members`; bit i of a set represents `members[i]`."""
+    """The truth table of a quorum expression: it says for each subset of `members` whether that
+    subset is a quorum.  A subset is written as a bit mask, in which bit i represents `members[i]`.
+    """
 
     def __init__(self, expression: Expression, members: Sequence[int]) -> None:
         if len(members) > MAX_MEMBERS:

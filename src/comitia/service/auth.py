@@ -1,8 +1,9 @@
 """Authentication and access levels, shared by all front ends and the HTTP routes for operators.
 
-The password file gives the operators' passwords.  A front end that manages users of its own, as
-Redis does with ACL, becomes the `UserSource` of the member's `Authenticator`; it need not listen
-for that.  Without one, every client that knows a password is an operator.
+The password file gives the operators' passwords.  A front end may manage users of its own, as Redis
+does with ACL.  It then serves as the user database (`UserSource`) of the member's `Authenticator`,
+even if its port is off.  Without such a front end, every client that knows a password is an
+operator.
 """
 
 from __future__ import annotations
@@ -38,8 +39,10 @@ class AccessLevel(IntEnum):
 
 
 class UserSource(Protocol):
-    """A database of users, with their passwords and access levels.  `Authenticator` delegates to
-    it, and documents the methods that both have.
+    """The interface of a database of users, with their passwords and access levels.
+
+    `Authenticator` forwards its queries to such a database.  See its methods of the same names for
+    their documentation.
     """
 
     def set_passwords(self, passwords: Sequence[str]) -> None:
@@ -89,8 +92,9 @@ class Authenticator:
     """Checks the passwords and access levels of a member's users.
 
     A front end must first look up a user's access level with `right`, and check the password with
-    `verifies` only if that user has access.  An unknown name may belong to the front end's own user
-    database, and must not count as a failed login.
+    `verifies` only if that user has access.  The reason is that `verifies` would count an unknown
+    name as a failed login, although the front end may know that name from a user database of its
+    own.
     """
 
     def __init__(self) -> None:
@@ -131,7 +135,9 @@ class Authenticator:
         return verified and self.right("", user) is AccessLevel.OPERATOR
 
     def sasl_keys(self, user: str) -> Sequence[bytes]:
-        """Return the SASL keys of the user's passwords: see `comitia.wire.zookeeper.sasl`."""
+        """Return one key for each password of `user`, with which ZooKeeper's SASL authentication
+        verifies a client (`comitia.wire.zookeeper.sasl`).
+        """
         return self._source.sasl_keys(user)
 
     def follow_users(self, changed: Callable[[], None]) -> None:

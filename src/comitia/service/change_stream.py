@@ -1,8 +1,8 @@
 """Distributes the changes of a state machine, in order, to watches and notifications.
 
-A subscriber receives a change before any client of this member gets a reply that shows it.  The
-state machine defines what a change looks like, and how it is numbered: by revision in etcd, by zxid
-in ZooKeeper.
+Subscribers are notified of a change first; only then can a client of this member get a reply that
+reflects the change.  The state machine defines what a change looks like, and how it is numbered: by
+revision in etcd, by zxid in ZooKeeper.
 """
 
 from __future__ import annotations

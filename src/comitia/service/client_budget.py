@@ -4,8 +4,9 @@ A limit per connection or per listener does not bound a process, so all listener
 It has two pools of memory: unfinished requests, and unread replies.  A pool within its limit
 disconnects nobody.  Above the limit it disconnects unauthenticated clients, and those that have
 stopped sending or reading.  Active clients are disconnected only above twice the limit, when the
-member would otherwise run out of memory.  The largest of them is exempt and does not count, because
-a single reply may have any size.
+member would otherwise run out of memory.  The active client with the largest buffer is never
+disconnected, and its buffer does not count towards that threshold, because a single reply may have
+any size.
 
 Ordinary requests cost nothing here: a connection registers with a pool only when its buffer becomes
 large, and the pool then measures it regularly until the buffer is empty.
@@ -69,8 +70,11 @@ class BufferPool:
         measure: Callable[[BufferHolder], int],
         progress: Callable[[int, int], bool],
     ) -> None:
-        """`measure` returns the size of a connection's buffer.  `progress` gets the previous and
-        the current size, and returns whether the change shows an active client.
+        """Create a pool of `limit` bytes for the connections' buffers; `what` names their contents
+        in log messages.
+
+        `measure` returns the size of a connection's buffer.  `progress` gets the previous and the
+        current size, and returns whether that change shows that the client is active.
         """
         self.what, self.limit = what, limit
         self._measure, self._progress = measure, progress
@@ -88,7 +92,9 @@ class BufferPool:
         return self.size < self.limit // 2
 
     def note(self, holder: BufferHolder) -> None:
-        """Record that the buffer of `holder` has grown; this may abort it, or other connections."""
+        """Record that the buffer of the connection `holder` has grown.  If the pool is now far over
+        its limit, this disconnects clients, possibly including `holder`.
+        """
         self._update(holder, monotonic())
         if self.size > 2 * self.limit or self._unauthenticated > 2 * UNAUTHENTICATED_BYTES:
             self._enforce()

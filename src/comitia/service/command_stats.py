@@ -1,8 +1,8 @@
 """Command statistics and the slow log, measured per batch rather than per command.
 
-A state machine executes a batch in pieces of a few commands, and only the pieces are timed, which
-costs almost nothing per command.  The time of a slow piece is divided equally among those of its
-commands that can take long.
+A state machine executes a batch in groups of a few commands.  Only whole groups are timed, which
+costs almost nothing per command.  If a group is slow, its time is divided equally among its
+commands, leaving out the kinds of command that are always fast.
 """
 
 from __future__ import annotations
@@ -184,7 +184,9 @@ class CommandStats:
         self._samples: deque[tuple[float, int]] = deque([(monotonic(), 0)], maxlen=16)
 
     def timed(self, pending: PendingBatch, on_replies: OnReplies) -> TimedBatch:
-        """Start to time `pending`, which is about to be executed; replies go to `on_replies`."""
+        """Start a timer for the batch `pending`, which is about to be executed.  Return a
+        `TimedBatch` that measures the execution and passes the replies on to `on_replies`.
+        """
         return TimedBatch(pending, on_replies)
 
     def executed(self, batch: TimedBatch, replies: Sequence[Reply], reads: bool) -> None:
@@ -207,7 +209,8 @@ class CommandStats:
     def answered(
         self, commands: Sequence[Command], replies: Sequence[Reply], took_s: float, reads: bool
     ) -> None:
-        """Count executed `commands`, and the errors and key misses among their `replies`.
+        """Count the executed `commands`, and the errors among their `replies`.  If `reads` is true,
+        also count the replies that found no key.
 
         `commands` must not be empty, and `took_s` is their total duration.
         """

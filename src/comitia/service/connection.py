@@ -6,8 +6,8 @@ limits the commands that a client can have in flight.
 
 A front end subclasses `ClientConnection` and implements `take`, which receives the bytes.  It sets
 `busy` while a reply is outstanding, and calls `proceed` once it has written that reply.  If it has
-buffers of its own, it adds their sizes to `unfinished` or `unread`, and notifies that pool of
-`port.budget` when they grow.
+buffers of its own, it includes their sizes in `unfinished` (partial requests) or `unread` (unsent
+replies).  When such a buffer grows, it notifies the matching memory pool in `port.budget`.
 """
 
 from __future__ import annotations
@@ -249,7 +249,9 @@ class ClientConnection(asyncio.Protocol):
             self._transport.write(data)
 
     def push(self, messages: bytes) -> None:
-        """Send events that the client did not request; abort it if too much output is unread."""
+        """Send `messages` that the client did not request, such as notifications.  If the client
+        has left too much output unread, abort the connection instead.
+        """
         if self._transport is not None:
             if self._transport.get_write_buffer_size() > UNREAD:
                 self._transport.abort()

@@ -47,7 +47,8 @@ class DescriptorBudget:
         return sum(port.open_files for port in self.ports)
 
     def request(self, port: DescriptorUser, clients: int) -> int:
-        """Try to raise the limit of open files so that the listener `port` can have `clients`.
+        """Try to raise the limit of open files so that the listener `port` can have `clients`
+        connections.
 
         Return the number of clients that the resulting limit allows, at most `clients`.
         """

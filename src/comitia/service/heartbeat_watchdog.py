@@ -31,7 +31,9 @@ _APPLICATION = ("comitia.bft.", "comitia.frontends.", "comitia.machines.", "comi
 
 
 class HeartbeatWatchdog:
-    """Calls `at_work` repeatedly while one pass of the running event loop takes long."""
+    """Detects that a long computation is blocking the event loop, and meanwhile calls `at_work`
+    repeatedly from a signal handler.
+    """
 
     def __init__(self, at_work: Callable[[], None]) -> None:
         self._at_work, self._loop = at_work, asyncio.get_running_loop()
@@ -66,9 +68,10 @@ class HeartbeatWatchdog:
 
 
 def _in_application(frame: FrameType) -> bool:
-    """Return whether `frame` runs in an `_APPLICATION` package, and no consensus protocol.
+    """Return whether a signal that interrupted the stack frame `frame` has hit application code,
+    such as a state machine or a front end (`_APPLICATION`).
 
-    Protocol code anywhere on the stack makes the answer False.
+    The answer is False if code of a consensus protocol is anywhere on the stack.
     """
     modules = [each.f_globals.get("__name__", "") for each, _ in walk_stack(frame)]
     own = [name for name in modules if name.startswith(("comitia.", "asyncio."))]

@@ -86,7 +86,9 @@ class InputScheduler:
             self.wake()
 
     def spent(self, since_s: float) -> None:
-        """Count the time since `since_s` (`perf_counter`) against the time slice for input."""
+        """Add the time since `since_s`, a reading of `perf_counter`, to the time that this
+        event-loop pass has spent on clients' input.  That time is limited to one time slice.
+        """
         self._spent_s += perf_counter() - since_s
         if self._spent_s >= SLICE_S:
             self.wake()

@@ -1,8 +1,9 @@
 """Active expiry: removes expired keys that no client touches, so that they free their memory.
 
-Every batch in the log removes some keys whose deadline has passed.  For the rest, the leader
-proposes empty batches: one per second while any key is due, and the next at once if that one left
-some behind.  So one log entry removes hundreds of keys, and nothing is written while none expires.
+Every batch in the log removes some keys whose deadline has passed.  To remove the rest, the leader
+checks once a second for expired keys, and proposes an empty batch if there are any.  If that batch
+does not remove them all, the leader proposes another at once.  So one log entry removes hundreds of
+keys, and nothing is written while no key expires.
 """
 
 from __future__ import annotations
@@ -32,8 +33,10 @@ class KeyExpiry:
         self._advanced_ms: Millis | None = None
 
     def advanced(self, time_ms: Millis) -> None:
-        """Record that an empty batch, which this member proposed at `time_ms` to remove expired
-        keys, is about to be executed.  `watch` then checks whether it removed them all.
+        """Record the timestamp `time_ms` of an empty batch that is about to be executed.
+
+        This member proposed the batch in order to remove expired keys.  Afterwards, `watch` checks
+        whether any keys that had expired by `time_ms` are left.
         """
         self._advanced_ms = time_ms
 

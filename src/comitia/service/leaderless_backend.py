@@ -209,9 +209,11 @@ class LeaderlessBackend(BaseService):
     # -- the host's side: see `Application` --
 
     def requests(self) -> list[Request]:
-        """Return requests for the queued commands, up to the limit in flight.
+        """Turn queued client commands into protocol requests, and return those.  Stop when the
+        limit of requests in flight is reached.
 
-        Each request carries a timestamp, so all of them wait until cluster time is known.
+        Each request needs a timestamp, so none is returned until this member knows the cluster's
+        time.
         """
         requests: list[Request] = []
         while self._waiting and self._has_room():

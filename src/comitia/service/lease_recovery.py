@@ -4,8 +4,9 @@ It would otherwise restart every lease's timer, and the locks of a dead program 
 during a rolling restart.  The others report durations, so no clock is compared with another.
 
 A lease's name and renewal number may be reused after it has ended, so an answer must not refer to
-an earlier lease.  Therefore a member answers only if it has applied as much of the log as the
-asking one, which ignores the answer for leases that were renewed in the meantime.
+an earlier lease.  Therefore a member answers only if it has applied at least as much of the log as
+the restarted member.  The restarted member also ignores the reported time of any lease that was
+renewed after it asked.
 """
 
 from __future__ import annotations

@@ -116,7 +116,9 @@ class Listener(Reporter, Generic[C]):
         await self.serve(listen)
 
     async def serve(self, listen: socket.socket) -> None:
-        """Serve the clients of `listen`; a subclass may prepare itself first, using `cluster`."""
+        """Begin to accept clients on the socket `listen`.  A subclass may override this to do its
+        own setup first; `self.cluster` is already available then.
+        """
         await self.start(listen)
 
     async def start(self, listen: socket.socket) -> None:
@@ -155,7 +157,9 @@ class Listener(Reporter, Generic[C]):
         return min(self.max_clients - self.open_files, self.budget.files.room(self))
 
     def possible(self, clients: int) -> int:
-        """Try to get file descriptors for this many `clients`; return how many can be served."""
+        """Try to raise the limit of open files so that this listener can have `clients`
+        connections.  Return how many it can have, at most `clients`.
+        """
         return self.budget.files.request(self, clients)
 
     async def close(self) -> None:
@@ -236,10 +240,10 @@ class Listener(Reporter, Generic[C]):
 
 
 def _keep_alive(listen: socket.socket) -> None:
-    """Turn on TCP keep-alive for the clients of `listen`.
+    """Turn on TCP keep-alive for the connections that the socket `listen` accepts.
 
-    Accepted sockets inherit the setting from the listening one.  A system without these options
-    uses its own intervals.
+    They inherit the setting from `listen`.  If the operating system has no options to set the
+    keep-alive intervals, its default intervals apply.
     """
     listen.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     for name, value in (

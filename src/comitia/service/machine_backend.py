@@ -39,8 +39,9 @@ class MachineBackend:
         """`name` is the state machine's name in the log, and empty for the primary one.
 
         `needs` is the feature level that introduced this state machine.  Until all members support
-        it, as during a rolling upgrade, its commands are refused.  Reads are refused too, because a
-        read goes through the log when keys of another state machine have expired.
+        it, as during a rolling upgrade, its commands are refused.  That includes reads, because a
+        read can end up in the log too: this happens when expired keys of another state machine must
+        be removed first.
         """
         self.service = service
         """The service that replicates all state machines of the log."""
@@ -58,8 +59,8 @@ class MachineBackend:
         """
 
     def write(self, commands: Sequence[Command], size: int, done: ReplyCallback) -> None:
-        """Replicate and execute `commands`, and pass the replies to `done`.  While the quota is
-        full, they go to `when_full` instead.
+        """Replicate and execute `commands`, and pass the replies to `done`.  While the memory quota
+        is full, the commands are passed to the front end's callback `when_full` instead.
         """
         if self.quota.full:
             self.when_full(commands, size, done)

@@ -1,4 +1,6 @@
-"""The one way to start a member: in a server, inside a program, or for transactions."""
+"""Starts and stops a member of a cluster.  Servers, members embedded in a program, and members that
+serve transactions all use this module.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +30,9 @@ if TYPE_CHECKING:
 
 
 class ClusterMember:
-    """A host for an application, with its keys, certificates and HTTP routes for operators."""
+    """One running member of a cluster.  It combines the `Host`, which runs the consensus node for
+    an application, with the member's keys, certificates and HTTP API for operators.
+    """
 
     def __init__(
         self,
@@ -40,12 +44,15 @@ class ClusterMember:
         segment_bytes: int = SEGMENT_BYTES,
         fixed_members: bool = False,
     ) -> None:
-        """Lock the data directory and build the host; nothing runs before `start`.
+        """Lock the data directory and build the `Host` that runs the node; nothing runs before
+        `start`.
 
-        `operated`: the member announces its HTTP address, for `serve_operators`.
-        `segment_bytes`: the size of each file of the log.
-        `fixed_members`: members and their addresses never change.  Each then starts by itself,
-        without a common bootstrap, and does not check the identity of the others' data.
+        If `operated` is true, the member announces the HTTP address at which `serve_operators`
+        listens.  `segment_bytes` is the size of each file of the log.
+
+        If `fixed_members` is true, the members and their addresses never change.  Each member then
+        starts by itself, without a common bootstrap, and does not check the identity of the others'
+        data.
 
         Raises DirectoryLocked, AddressBookError, SnapshotError, KeysError, CertificateError,
         ConfigError and OSError.
@@ -64,10 +71,12 @@ class ClusterMember:
         admits: Callable[[str, str, str], bool] | None = None,
         events: EventLog | None = None,
     ) -> None:
-        """Serve status, metrics and operators' commands on `listen`; call this before `start`.
+        """Serve the HTTP API for operators (status, metrics and commands) on the socket `listen`.
+        Call this before `start`.
 
-        `frontends` are the addresses for clients, by name.  `admits` checks an operator's name,
-        password and address; without it, everybody is an operator.
+        `frontends` maps the name of each front end to the address at which it serves clients.
+        `admits` is a function that checks an operator's name, password and address; without it,
+        everybody is an operator.
         """
         from comitia.node.admin.http_server import (  # its libraries import slowly
             AdminApi,
@@ -155,7 +164,9 @@ def _build_host(
 
 
 def options(config: Config, protocol: Protocol) -> dict[str, Any]:
-    """Return the protocol's options, converting digits, `true` and `false` from text to values."""
+    """Return the protocol options in `config`.  Text that consists of digits is converted to an
+    integer, and `true` or `false` to a boolean.
+    """
     found: dict[str, Any] = {}
     given: Mapping[str, Any] = config.options
     for name, value in given.items():

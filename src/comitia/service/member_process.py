@@ -38,9 +38,9 @@ class ServerMember:
     def __init__(
         self, config: Config, protocol: KernelProtocol, front: Callable[[], Server]
     ) -> None:
-        """Bind all sockets, and build the server by calling `front`.
+        """Bind all of this member's sockets, and build its `Server` by calling the factory `front`.
 
-        Raises PortTaken, and what `ClusterMember` raises.
+        Raises PortTaken, and any exception of the constructor of `ClusterMember`.
         """
         self.config, self.protocol = config, protocol
         self.server = front()

@@ -48,7 +48,9 @@ class NotExecuted:
 
 @dataclass(frozen=True, slots=True)
 class Unknown:
-    """The command was executed once, may still be, or never will be; this member cannot tell."""
+    """The outcome of a command is unknown to this member.  The command may have been executed, may
+    be executed later, or may never be; it is executed at most once.
+    """
 
     text: str
 
@@ -61,8 +63,8 @@ class FailedOutcomes(list[Outcome]):
     """The list of outcomes for a client's pipeline in which some command was refused or has timed
     out.
 
-    The client may retry the whole pipeline, so none of the commands that it sent later may take
-    effect.  The front end answers those with the error in the attribute `behind`.
+    The client may retry the whole pipeline.  So commands that it has already sent after the failed
+    one must not be executed: the front end refuses them with the error in the attribute `behind`.
     """
 
     def __init__(self, outcomes: Sequence[Outcome], behind: NotExecuted) -> None:

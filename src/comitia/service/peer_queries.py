@@ -16,7 +16,9 @@ AnswersCallback = Callable[[list[bytes]], None]
 
 
 class PeerQueries:
-    """One channel of queries: broadcasts questions, collects the answers, and answers others."""
+    """Lets a member broadcast a question to the other members and collect their answers.  It also
+    answers the questions of other members, by calling the callback `answer`.
+    """
 
     def __init__(self, query_tag: bytes, answer_tag: bytes) -> None:
         """Questions begin with the byte `query_tag`, and answers with `answer_tag`.

@@ -1,11 +1,12 @@
 """Sends a member's batches to the leader, retries them, and lets the leader propose them.
 
-A batch without an answer is sent again unchanged: sessions ensure that it cannot take effect twice
-(`comitia.machines.exactly_once`).
+A batch without an answer is sent again unchanged: the state machine skips duplicates, so the batch
+cannot take effect twice (`comitia.machines.exactly_once`).
 
-Heartbeats and votes share disks and connections with batches.  So the bytes in flight are limited
-twice: at each member for its own batches, and at the leader for those of all members.  More batches
-would not be decided sooner, and could delay heartbeats until the leader is replaced.
+Heartbeats and votes share disks and connections with batches.  So there are two limits on the bytes
+in flight: each member limits its own batches, and the leader limits the batches of all members
+together.  More batches would not be decided sooner, and could delay heartbeats until the leader is
+replaced.
 """
 
 from __future__ import annotations
@@ -43,7 +44,9 @@ _FORWARD, _REFUSED = b"F", b"R"  # the first byte of messages between services
 
 
 class _BatchRefusal(Record):
-    """Notifies the sender of a batch that this copy was certainly not appended to the log."""
+    """A message that tells a member that one attempt to propose its batch of commands has failed:
+    that attempt certainly added nothing to the log.
+    """
 
     incarnation: int
     sequence: int
@@ -142,7 +145,9 @@ class ProposalQueue:
             self._host.send_application(leader, _FORWARD + value)
 
     def proposals(self) -> list[Propose]:
-        """Remove and return the held batches that may be proposed now, in order of arrival."""
+        """As the leader, take the queued batches that may be proposed now, and return a `Propose`
+        request for each, in order of arrival.
+        """
         if not self.has_proposals:
             return []
         found: list[Propose] = []

@@ -1,8 +1,8 @@
 """Quotas: how much memory the data of each service may take.
 
 A member checks its own clients' writes before they reach the log.  So no state machine knows of a
-quota, and members with different settings or versions stay identical.  Writes that are in flight
-when a quota is reached still take effect.
+quota, and the replicas stay identical even if members have different settings or versions.  Writes
+that are in flight when a quota is reached still take effect.
 
 A quota is the lowest value that any member has configured.  Without a setting, the services in use
 get equal shares of what the member with the least memory can hold.  That default is at least
@@ -88,7 +88,12 @@ class Quota:
         self.full = self.exceeded or self.alarmed()
 
     def log_change(self) -> None:
-        """Log a change of `full`; called once a second, because a size may hover at the limit."""
+        """Log a message if the quota has become full, or has stopped being full, since the last
+        call.
+
+        This is called only once a second, so that data whose size hovers at the limit does not
+        flood the log.
+        """
         if self.full == self._logged_full:
             return
         self._logged_full = self.full
@@ -128,7 +133,9 @@ class QuotaManager:
         return self._multiplexer.used if self._multiplexer else frozenset()
 
     def announce(self) -> MemoryReport:
-        """Put this member's memory and quota settings into its status reports, and return them."""
+        """Return this member's memory limit and quota settings, and also include them in the status
+        reports that it sends from now on.
+        """
         settings = self._service.settings
         given = {name: getattr(settings, f"{name}_quota_bytes", 0) for name in self.by_name}
         served = tuple(name for name in settings.listens() if name in self.by_name)

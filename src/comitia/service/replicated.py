@@ -76,11 +76,14 @@ class ReplicatedService(BaseService):
         coalescing: Coalescing | None = None,
         pacing: ProposalRule | None = None,
     ) -> None:
-        """With `reads="stale"`, a read sees whatever this member has applied, however old.
+        """Create a service that replicates the state machine `machine`.
 
-        Otherwise reads are linearizable, and an option of the protocol chooses between a leader
-        lease and a read index.  `coalescing` and `pacing` replace the default rules of
-        `comitia.service.batching`.
+        With `reads="stale"`, a read sees whatever this member has applied, however old.  Otherwise
+        reads are linearizable, and an option of the protocol chooses between a leader lease and a
+        read index.
+
+        `coalescing` and `pacing` replace the default rules for batching commands
+        (`comitia.service.batching`).
         """
         super().__init__(deadline_ms)
         adapt(machine, StateMachine, "knows")
@@ -162,9 +165,9 @@ class ReplicatedService(BaseService):
         self.intake.came(1, 0)
 
     def withdraw(self, command: Command, instead: Command) -> bool:
-        """Replace the queued `command` with `instead`; return whether it was replaced.
+        """Replace the queued `command` with the command `instead`; return whether it was replaced.
 
-        That is possible only while no copy of its batch is in flight.
+        A command cannot be replaced while its batch is on its way into the log.
         """
         unsent = [each.pending for each in self._proposals.batches if not each.copies]
         for pending in (*self._writes, *unsent):
@@ -260,9 +263,8 @@ class ReplicatedService(BaseService):
         """The senders, such as client connections, of the commands that remain to be executed in
         the current batch: one per command, in order.
 
-        The first element belongs to the first command without a reply, so the list lines up with
-        the commands that the state machine is being given.  It is empty if the batch came from
-        another member.
+        The list begins with the sender of the first command that has no reply yet.  It is empty if
+        the batch came from another member.
         """
         if (timed := self._timed) is None:
             return ()
@@ -312,8 +314,8 @@ class ReplicatedService(BaseService):
     def _hold_back(self) -> None:
         """Handle queued writes that cannot be sent now, because of backpressure or a full disk.
 
-        Renewals of leases and sessions are taken out and sent anyway, so that these do not expire.
-        The other writes stay queued under backpressure, and fail if the disk is full.
+        Renewals of leases and sessions are taken out and sent anyway, so that no lease or session
+        expires.  The other writes stay queued under backpressure, and fail if the disk is full.
         """
         refusal = self.no_writes
         allowed = refusal is None or (refusal.reason is Reason.DISK_FULL and self.host.has_reserve)
@@ -436,7 +438,10 @@ class ReplicatedService(BaseService):
         return self.stats.timed(pending, self._reply_callback(pending))
 
     def after_turn(self) -> None:
-        """Execute the reads whose read index has been applied, and react to the turn's changes."""
+        """At the end of an event-loop turn, execute the reads whose read index has been applied.
+        If the state machine has changed in this turn, notify key expiry, lease expiry and
+        `on_change`.
+        """
         self.idle()
         if self._writes and self.no_writes is not None:  # a full disk may stop `requests`
             self._hold_back()
@@ -477,14 +482,18 @@ class ReplicatedService(BaseService):
         return self.sessions.snapshot()
 
     def restore(self, chunks: Iterable[bytes]) -> None:
-        """Install a snapshot, and answer the batches of this member that it shows as executed."""
+        """Load the state from a snapshot.  If the snapshot already includes the effects of batches
+        that this member has in flight, send the replies to their clients.
+        """
         self.sessions.restore(chunks)
         self._changed = True
         for pending, replies in self._proposals.restored():
             self._reply_callback(pending)(replies)
 
     def _advance_time(self) -> None:
-        """As the leader, propose an empty batch if any key has expired, so that it is removed."""
+        """As the leader, propose an empty batch if any key has expired.  Applying the batch
+        advances the state machine's clock, which removes expired keys.
+        """
         if not self.member:
             return  # the host runs, but clients are not served yet
         now_ms, waiting = self.host.now_ms(), self._proposals.batches

@@ -148,7 +148,8 @@ class Server:
     async def _catch_up(self) -> None:
         """Wait until this member has applied everything that was decided before it started.
 
-        Until then it does not know its users, and may believe that other members are too old.
+        The log holds the user database and the members' feature levels, so both may be out of date
+        until then.  The wait ends after about `CATCH_UP_S` seconds if the cluster does not answer.
         """
         until_s = time.monotonic() + CATCH_UP_S
         while time.monotonic() < until_s:

@@ -88,10 +88,11 @@ class SimulatedAdmission:
                         self.handshake(src, to)
 
     def start(self, host: Host) -> bool:
-        """Create the `Admission` of a process that starts on `host`.
+        """Simulate the start of a process on `host`, and create its `Admission`, which checks the
+        identities of disks.
 
-        Returns whether its node may start now: not if it is refused, or must wait for the
-        bootstrap.
+        Return whether the host's node may start now.  It may not if the check of its own disk
+        fails, or if it must wait for the cluster's bootstrap.
         """
         self.ended(host)  # a process that still waits for the bootstrap may be restarted too
         id = host.id
@@ -146,12 +147,16 @@ class SimulatedAdmission:
             self.sim.later(DIAL_INTERVAL, self.round, None, self.rng)
 
     def reaches(self, src: NodeId, to: NodeId) -> bool:
-        """Return whether a handshake can pass: both directions work, and the versions match."""
+        """Return whether hosts `src` and `to` can exchange a handshake: the network between them
+        works in both directions, and both use the same wire format.
+        """
         cut, wires = self.sim.injector.pairs, self.sim.injector.wires
         return (src, to) not in cut and (to, src) not in cut and wires[src] == wires[to]
 
     def handshake(self, src: NodeId, to: NodeId) -> None:
-        """Let `src` dial `to`, and open the link if each accepts the other's introduction."""
+        """Simulate a handshake in which host `src` connects to host `to`.  The link opens if each
+        host accepts the disk identity that the other presents.
+        """
         if self.accepts(to, src, self.introduction_of(src)) and self.accepts(
             src, to, self.introduction_of(to), True
         ):

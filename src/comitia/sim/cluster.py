@@ -192,7 +192,9 @@ class Cluster:
         host.saving = host.applied, host.machine.save()
 
     def keep(self, host: Host) -> None:
-        """Begin the snapshot that the node requested, unless the host is already writing one."""
+        """Begin a snapshot of the state machine on `host`, as its node has requested.  Do nothing
+        if the host is already writing a snapshot.
+        """
         assert not host.ahead, "a snapshot of what is not decided"
         if host.saving is None:
             host.saving = host.applied, host.machine.save()
@@ -252,10 +254,10 @@ class Cluster:
         self.disk_replaced.add(host.id)
 
     def let_in(self, host: Host, peer: NodeId) -> None:
-        """Hook for subclasses: `peer` has accepted a handshake from `host`, whose disk was
-        replaced.
+        """Hook for subclasses: called when `peer` has accepted a handshake from `host`, although
+        the disk of `host` was lost or rolled back.
 
-        A member of the cluster should have refused it.
+        That is a bug if `peer` is a member of the cluster: members must refuse such a host.
         """
 
     def upgrade(self, host: Host, options: Mapping[str, Any]) -> None:
@@ -303,8 +305,9 @@ class Cluster:
         self.check_step(host, host.node)
 
     def turn_over(self, host: Host) -> None:
-        """End the batch of steps that `hold_turn` has kept open: write its state and send its
-        outputs."""
+        """Write the state of the node on `host` to disk, and send its outputs.  This ends a batch
+        of steps for which `hold_turn` has postponed both.
+        """
         self.end_turn(host)
 
     def check_step(self, host: Host, node: Node) -> None:
@@ -356,7 +359,9 @@ class Cluster:
         self.wrote(host)
 
     def sync(self, host: Host, count: int) -> None:
-        """Make the first `count` writes in flight durable, and release the outputs that waited."""
+        """Complete the oldest `count` pending disk writes of `host`, and send the messages and
+        answers that were waiting for those writes to be durable.
+        """
         done, host.pending = host.pending[:count], host.pending[count:]
         host.durable = done[-1][0]
         host.mark += count
@@ -484,7 +489,9 @@ class Cluster:
             host.ahead.clear()
 
     def installed(self, host: Host, slot: Slot, state: Any) -> None:
-        """Load the snapshot that the node has accepted from a peer into the state machine."""
+        """Load `state` into the state machine of `host`.  `state` is a snapshot at `slot` that the
+        host's node has accepted from a peer.
+        """
         host.ahead.clear()
         host.machine.load(state)
         host.applied = slot

@@ -51,8 +51,8 @@ class InvariantMonitor:
         """After a step of `node`, check the invariants that depend on an attribute that the step
         changed.  Return the current values of all attributes that invariants watch.
 
-        The caller passes that result back as `before` at the node's next step, or None after a
-        start.  `out` supplies the node's clock.
+        `before` is the result of the previous call for this node, or None if the node has just
+        started.  `out` supplies the node's clock.
         """
         watched = self.read_watched(node)
         if watched != before:

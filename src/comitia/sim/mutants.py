@@ -87,7 +87,9 @@ def replaced(says: str, **attributes: Any) -> Mutant:
 
 
 def edited(says: str, method: FunctionType, old: str, new: str) -> Mutant:
-    """Return a mutant in which `new` replaces `old`, which must occur once, in `method`."""
+    """Return a mutant that edits the source code of `method`: it replaces the text `old` with
+    `new`.  `old` must occur exactly once, and `says` describes the injected bug.
+    """
     source = textwrap.dedent(inspect.getsource(method))
     assert source.count(old) == 1, f"{method.__qualname__} has {old!r} {source.count(old)} times"
     scope: dict[str, Any] = {}

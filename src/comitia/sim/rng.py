@@ -76,9 +76,9 @@ class Rng:
     def waiting(self, mean: int) -> int:
         """Return a random waiting time, roughly exponential, between 0 and about 22 times `mean`.
 
-        The whole part is the number of leading zeros in 32 random bits, which is geometrically
-        distributed, and the low bits add a uniform fraction.  That sum has the mean 1.5, so it is
-        scaled by two thirds.
+        This draws 32 random bits.  It adds the number of their leading zeros, which is
+        geometrically distributed, to a uniform fraction made from the low 16 bits.  That sum
+        averages 1.5, so it is multiplied by two thirds of `mean`.
         """
         bits = self.bits()
         return mean * (((32 - bits.bit_length()) << 16) + (bits & 0xFFFF)) // 98304

@@ -63,7 +63,9 @@ class Settings:
         }
 
     def command(self, protocol: str, which: str) -> str:
-        """Return the command with these settings, for the seeds `which`, such as `--seed 7`."""
+        """Return the `comitia sim` command line that repeats a simulation with these settings.
+        `which` is the option that selects the seeds, such as `--seed 7`.
+        """
         words = [f"PYTHONHASHSEED={self.hashes}"] if self.target and self.hashes else []
         words.append(f"comitia sim {self.target or protocol} {which}")
         if self.faults != ALL:

@@ -139,7 +139,9 @@ class Simulation(Cluster):
         self.sync_least, self.sync_tail = plan.sync[0] * unit, plan.sync[1] * unit
 
     def run(self, steps: int) -> None:
-        """Handle events until nodes have taken `steps` more steps, or events stop causing steps."""
+        """Handle events until the nodes have taken `steps` more steps.  Stop early if no events are
+        left, or if very many events have been handled without reaching that number.
+        """
         heap = self.heap
         until = self.steps + steps
         quiet = 1_000 + 20 * steps

@@ -36,8 +36,8 @@ class SimulatedStateMachine(Protocol):
     """The replicated state machine of a simulated host."""
 
     def apply(self, slot: Slot, op: Op) -> tuple[Slot, Any]:
-        """Apply `op`; return the slot of its effect (an earlier one for a duplicate) and its
-        result.
+        """Apply the client operation `op`, which was decided at `slot`.  Return (the slot at which
+        it took effect, its result).  For a duplicate, that is the slot of the first execution.
         """
 
     def read(self, op: Op) -> Any:

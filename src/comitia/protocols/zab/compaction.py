@@ -23,10 +23,11 @@ class Compaction(Section):
         self.history = self.history.cut_before(first)
 
     def first_to_keep(self, slot: Slot) -> Slot:
-        """Return the first slot to keep after a snapshot at `slot`.
+        """Return the first slot of the history to keep when it is compacted after a snapshot at
+        `slot`.
 
-        Some transactions that it covers are kept, so that a slightly slower follower needs no
-        snapshot.
+        The last few transactions before the snapshot are kept, so that a follower that lags
+        slightly can catch up without a snapshot.
         """
         options = self.options
         kept = self.history.trailing(slot, options.trailing_txns, size_of, options.trailing_bytes)

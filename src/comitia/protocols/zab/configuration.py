@@ -22,7 +22,9 @@ class Configuration(Electorate):
         return tuple(sorted({*self.voters, *self.outgoing, *self.observers}))
 
     def towards(self, voters: frozenset[NodeId], observers: frozenset[NodeId]) -> Configuration:
-        """Return the next configuration in a change to `voters` and `observers`.
+        """Return the configuration that begins a membership change to the given `voters` and
+        `observers`.  If the voters change, it is a joint configuration of the old and the new
+        voters.
 
         Raises ValueError if there would be no voter, or a server would be both voter and observer.
         """

@@ -1,9 +1,9 @@
 """Phase 1, discovery (Medeiros, algorithm 1; DSN 2011, figure 3).
 
 The prospective leader learns the latest epoch that a quorum has accepted, proposes a later one, and
-finds the best history in the quorum.  In the paper the leader fetches that history.  Fast Leader
-Election normally elects the server that has it, so, as in ZooKeeper, a leader that finds a better
-one gives up instead.
+finds the best history in the quorum.  In the paper, the leader then fetches that history.  Here, as
+in ZooKeeper, a leader that finds a better history than its own returns to the election instead.
+That is rare, because Fast Leader Election normally elects the server with the best history.
 """
 
 from __future__ import annotations

@@ -6,14 +6,14 @@ best history of a quorum.  Votes belong to rounds; a server in an earlier round 
 Nothing here is on disk, and only liveness depends on it: whichever server is chosen, only phase 1
 makes it the leader.
 
-**Differs**: for a while servers do not vote for one that has just failed to keep a quorum (`vain`).
-In a partial partition, the greatest vote may be for a server that most cannot reach: it would win
-every round, and never lead.
+Unlike in ZooKeeper, a server that has just failed to keep a quorum (`vain`) gets no votes for a
+while.  Otherwise, in a partial partition, a server that most others cannot reach could win every
+round and never lead.
 
-`loyal` is not in the papers: reads under a lease need it.  It says that less than a timeout may
-have passed since this server told a leader that it follows it.  Such a message sets it, and so
-does every start, because a server forgets in a crash what it told its leader.  Only the timer
-"silence" clears it.
+The flag `loyal` is an addition for reads under a leader lease.  While it is set, a server accepts
+no other leader's epoch.  A server sets the flag whenever it confirms to a leader that it follows
+that leader.  It also sets the flag at every start, because it may have sent such a confirmation
+just before a crash.  Only the timer "silence" clears the flag, one timeout later.
 """
 
 from __future__ import annotations
@@ -125,8 +125,8 @@ class Election(Section):
         """Resume the current election round.  This is called when the server that this one chose as
         its leader turns out to vote for another server, and so will not lead.
 
-        This server may have decided too early: if servers know different configurations, all voters
-        that this one knows may agree before the others have voted.
+        That can happen during a membership change: this server decides once all voters in its own
+        configuration agree, but voters that it does not know of may not have voted yet.
         """
         self.leave_phase("the leader votes for another", out)
         self.begin_to_look(out)
@@ -134,10 +134,10 @@ class Election(Section):
     def on_follower(self, src: NodeId, message: Notification, out: Out) -> None:
         """Handle an election notification from `src`, which has already chosen a leader.
 
-        If that leader is this server, count the notification as a vote.  Otherwise send this
-        server's own notification to that leader, at most once between two broadcasts of its vote:
-        two servers that follow each other by mistake would otherwise redirect it back and forth for
-        ever.
+        If that leader is this server, count the notification as a vote.  Otherwise contact that
+        leader by sending it this server's own notification.  Each leader is contacted at most once
+        per broadcast of this server's vote.  Without that limit, two servers that each name the
+        other as leader would redirect this server back and forth for ever.
         """
         leader = message.vote.leader
         if self.role != LOOKING:
@@ -154,8 +154,8 @@ class Election(Section):
         """As a non-voter, echo the vote of `src` back to it, unless this server's history is more
         recent than the candidate's.
 
-        The echo may be needed for a quorum: an observer or a removed server may have become a voter
-        in a configuration that it has not received yet.
+        A newer configuration, which this server has not received yet, may have made it a voter.
+        The candidate may then need the echo to reach a quorum.
         """
         if message.vote >= Vote(self.current_epoch, self.last_zxid, False, 0):
             out.send(src, message)
@@ -186,7 +186,9 @@ class Election(Section):
         return frozenset(n for n, vote in self.received.items() if vote == self.vote)
 
     def count_votes(self, out: Out) -> None:
-        """Decide if all voters agree; if only a quorum does, wait a little for a better vote."""
+        """End the leader election if all voters vote for the same server as this one.  If only a
+        quorum does, set a short timer first, in case a vote for a better candidate still arrives.
+        """
         supporters = self.supporters()
         if supporters.issuperset(self.configuration.electors()):
             self.decide(out)
@@ -240,8 +242,8 @@ class Election(Section):
     def be_patient(self, out: Out) -> None:
         """Restart the timer after which a stalled discovery or synchronisation is abandoned.
 
-        During leader election, the same timer ends the ban on voting for servers that have just
-        failed to lead (`vain`).
+        The same timer has a second use during leader election.  This server does not vote for
+        servers that have recently failed to lead (`vain`), until the timer fires.
         """
         out.set_timer("patience", after=(self.options.timeout_ms,) * 2)
 
@@ -255,8 +257,11 @@ class Election(Section):
             self.tell_vote(out)
 
     def hear(self, out: Out) -> None:
-        """Accept no other leader's epoch for one timeout (set `loyal`).  The leader is about to
-        learn that this server follows it, and bases its lease on that.
+        """Commit to the current leader: accept no other leader's epoch for one timeout (set
+        `loyal`).
+
+        A follower calls this before it answers its leader, whose read lease relies on this
+        commitment.
         """
         self.loyal = True
         self.vain = frozenset()

@@ -1,8 +1,8 @@
 """ZAB's guarantees (DSN 2011, section 3: the properties of primary-order atomic broadcast), and
 those that clients derive from them, checked after every step.
 
-An invariant looks only at what a step changed: a history that was appended to shares its list with
-the former one.
+For speed, an invariant checks only the transactions that a step has added or changed.  These are
+cheap to find, because appending to a history reuses its underlying list.
 """
 
 from __future__ import annotations

@@ -1,8 +1,9 @@
 """Leadership transfer, without waiting for a timeout.
 
-This is not in the papers, but in ZooKeeper's reconfiguration a leaving leader designates its
-successor.  The oracle may name any server (section 2 of DSN 2011), so it may name the leader's
-choice: the followers skip phase 0 and follow that server into phase 1.
+The leader designates its successor, as a leaving leader does in ZooKeeper's reconfiguration; the
+ZAB papers do not describe this.  The followers skip the election (phase 0), and begin discovery
+(phase 1) with that successor.  This is safe, because ZAB allows the election to name any server
+(section 2 of DSN 2011).
 """
 
 from __future__ import annotations
@@ -53,10 +54,11 @@ class LeadershipTransfer(Section):
             out.cancel_timer("transfer")
 
     def designate(self, heir: NodeId, out: Out) -> None:
-        """Tell all servers to follow `heir` as their next leader, without an election.  This server
-        follows it too, or leads again if it is `heir` itself.
+        """Tell all servers to follow the server `heir` as their next leader, without an election.
+        This server follows `heir` too, or leads again if `heir` is its own ID.
 
-        The message releases the followers from this leader, so its read lease ends.
+        This ends the current leader's read lease, because its followers are now free to accept
+        another leader.
         """
         for peer, _ in self.peers():
             out.send(peer, Designate(self.epoch, heir, self.round))

@@ -1,9 +1,10 @@
 """Reconfiguration (Shraer, Reed, Malkhi, Junqueira, USENIX ATC 2012): a change is a transaction.
 
-As there, a change of voters is decided by a quorum of the old and one of the new configuration.
-Differs: a configuration is used as soon as it is in the history, committed or not, and a second
-transaction ends the joint one, in place of an activation message.  So the history alone determines
-which quorums count, even after all servers have restarted.
+As in that paper, a change of voters needs a quorum of the old configuration and a quorum of the new
+one (a joint configuration).  Two things differ from the paper.  A server uses a configuration as
+soon as it is in its history, committed or not.  And the joint configuration is ended by a second
+transaction, instead of an activation message.  So the history alone determines which quorums count,
+even after all servers have restarted.
 
 As in ZooKeeper, the leader refuses a change if it has no contact with a quorum of the new voters:
 new servers should join as observers first.

@@ -1,7 +1,9 @@
-"""Messages between servers, and the records that they store, under the papers' names.
+"""The messages that ZAB servers exchange, and the records that they store on disk.  The names
+follow the ZAB papers.
 
-A transaction has a zxid, `epoch << 32 | counter`; the counter starts at 1 in every epoch.  Its
-slot, which is the number the kernel uses, is its position in the history.
+A transaction has a zxid, `epoch << 32 | counter`; the counter starts at 1 in every epoch.  A
+transaction also has a slot, which is its position in the history.  Code outside ZAB identifies
+transactions by slot.
 """
 
 from __future__ import annotations
@@ -42,9 +44,9 @@ def size_of(txn: Txn) -> int:
 
 
 class Snapshot(Record):
-    """A snapshot's metadata: it replaces all transactions up to `slot`.
+    """The metadata of a snapshot, which replaces all transactions up to `slot`.
 
-    The runtime (`Host`) stores the state machine's data.
+    The snapshot's data is not included here: the runtime (`Host`) stores it separately.
     """
 
     slot: Slot
@@ -171,7 +173,9 @@ class NewLeader(Message):
 
 
 class AckLd(Message):
-    """ACK-LD: this server has the history up to `slot` on disk, and this epoch with it."""
+    """ACK-LD: a follower acknowledges NEWLEADER.  It has written both the new `epoch` and the
+    leader's history up to `slot` to disk.
+    """
 
     epoch: int
     slot: Slot
@@ -219,7 +223,9 @@ class Commit(Message):
 
 
 class Ping(Message):
-    """The leader is alive, its history ends at `last`, and it is committed up to `committed`."""
+    """The leader's heartbeat.  It tells a follower that the leader's history ends at slot `last`,
+    and is committed up to slot `committed`.
+    """
 
     epoch: int
     round: int
@@ -242,7 +248,9 @@ class Designate(Message):
 
 
 class Sync(Message):
-    """Asks the leader which slot to apply before serving the waiting reads (ZooKeeper's sync)."""
+    """A server's request to the leader for a read index: the slot that the server must apply before
+    it serves its waiting reads.  This corresponds to ZooKeeper's `sync`.
+    """
 
     incarnation: int
     sequence: int

@@ -1,8 +1,9 @@
 """ZAB as bounded models: every order of messages, crashes and changes of leader.
 
-Phase 0 may name any leader at any time without harm (DSN 2011, section 2: the oracle), and here it
-does.  A timer may give any leader to a server that looks for one, and a server that has one may
-lose it.  Pings and repeated messages are left out: a late message carries the same information.
+ZAB is safe whichever leader the election (phase 0) names, and whenever it does so (DSN 2011,
+section 2).  So the models replace the election with timers: a server without a leader may choose
+any candidate, and a server may lose its leader at any time.  Pings and retransmissions are left
+out, because a delayed message carries the same information.
 """
 
 from __future__ import annotations
@@ -36,8 +37,8 @@ SUCCEEDED = "the second leader leads, and a value is committed"
 
 
 class OracleServer(ZabServer):
-    """A server of a model, without Fast Leader Election: phase 0 may name any of `leaders` as the
-    leader.
+    """A ZAB server for model checking.  Instead of running Fast Leader Election, it chooses any of
+    `leaders` as its leader, nondeterministically.
     """
 
     leaders: tuple[NodeId, ...] = ()
@@ -113,11 +114,11 @@ def recovery(crashes: int = 0) -> Model:
 
 
 class InTurn(OracleServer):
-    """A server for model checking with a fixed order of leaders: it first chooses the server with
-    the id `first`, and in its next election the server `first + 1`.  After a crash it always
-    chooses the latter.
+    """A server for model checking that chooses its leaders in a fixed order.  Its first leader is
+    the server with the ID `first`, and its next one is the server `first + 1`.  After a crash it
+    skips the first leader.
 
-    Each leader leads the epoch that equals its id.
+    The server with the ID n leads epoch n.
     """
 
     first = 1
@@ -151,11 +152,11 @@ class Survivor(OracleServer):
 
 
 def past(nodes: Nodes) -> Iterator[ZabServer]:
-    """Yield the earlier states of the servers among `nodes` that begin the model with a transaction
-    of epoch 1 (`Survivor`).
+    """Yield the states that servers went through before the model's initial state.  This applies to
+    each `Survivor` among `nodes`: a server that starts with one transaction of epoch 1.
 
-    Each server has three: after it accepted that epoch, after it adopted the epoch as its current
-    one, and after it logged the transaction.
+    Each such server has three earlier states: it has accepted epoch 1, it has made that epoch its
+    current one, and it has logged the transaction.
     """
     survivors = [node for node in nodes.values() if isinstance(node, Survivor)]
     earlier = [ZabServer(node.id, tuple(nodes), OPTIONS) for node in survivors]
@@ -208,8 +209,8 @@ def epochs(txns: int = 1, crashes: int = 0) -> Model:
 
 
 def succession(txns: int = 1, crashes: int = 1) -> Model:
-    """Return a smaller variant of the model `epochs`, in which n2 succeeds n1 as the leader.  It
-    starts when n1 already leads epoch 1, which n3 has missed.
+    """Return a small model of one change of leader.  At its start, server n1 already leads epoch 1,
+    and n3 has missed that epoch.  Then n2 becomes the leader of epoch 2.
 
     A server may crash in the middle of a step.
     """
@@ -277,9 +278,10 @@ def dead(server: ZabServer) -> dict[str, Any]:
 def model(
     servers: dict[NodeId, type[OracleServer]], leaders: tuple[NodeId, ...], of: Model
 ) -> Model:
-    """Return a copy of the model `of`, with a node of the given class for each id in `servers`.
-    The search is bounded: each server chooses one of `leaders` once, and at most one new epoch
-    begins.
+    """Return a copy of the model `of` with new nodes: `servers` maps each node's ID to its class.
+
+    The search is bounded: each server chooses a leader from `leaders` only once, and at most one
+    new epoch begins.
     """
     voters = tuple(servers)
 

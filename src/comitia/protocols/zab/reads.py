@@ -1,9 +1,9 @@
 """Linearizable reads without a transaction.
 
 ZooKeeper's reads are local and may be old; its `sync` goes through the leader's queue.  Here a
-server asks the leader which slot it must have applied (`Sync`), and the leader answers when it is
-certain that it still led after the request: by a round of pings that a quorum answers, or by a
-lease.
+server asks the leader which slot it must have applied (`Sync`), and the leader answers once it
+knows that it was still the leader after the request arrived.  It knows this if it holds a lease, or
+when a quorum has answered a new round of pings.
 
 **Lease.**  Suppose a round began at `t` on the leader's clock.  Each follower in the quorum that
 answered received it after `t`, and accepts no other leader's epoch for `timeout_ms` after that
@@ -84,11 +84,12 @@ class Reads(Section):
             self.ask(leader, out)
 
     def confirm(self, who: NodeId, question: Read | Sync, out: Out) -> None:
-        """As the leader, give the server `who` a read index for `question`: at once if the lease is
-        valid, otherwise after a quorum has answered the next round of pings.
+        """As the leader, answer the read request `question` of server `who` with a read index.  The
+        answer is sent at once if the leader's lease is valid, and otherwise after a quorum has
+        answered the next round of pings.
 
-        The read index is the leader's commit index.  That is up to date, because a leader is
-        established only when its initial history is committed.
+        The read index is the leader's commit index.  It covers earlier epochs too, because a leader
+        begins to serve only after it has committed the history that it inherited.
         """
         slot = self.committed
         if self.has_lease(out):
@@ -98,8 +99,8 @@ class Reads(Section):
             self.waiting = (*self.waiting, Waiting(self.ping_round + 1, slot, who, question))
 
     def begin_wanted_round(self, out: Out) -> None:
-        """At the end of the leader's event-loop turn, begin a round of pings if reads wait
-        for one.
+        """At the end of the leader's event-loop turn, begin a new round of pings if any read needs
+        one to confirm that this server still leads.
         """
         if self.waiting and self.waiting[-1].round > self.ping_round:
             self.begin_round(out)

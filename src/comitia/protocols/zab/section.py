@@ -47,8 +47,11 @@ class Section(State, ABC):
 
     @abstractmethod
     def hear(self, out: Out) -> None:
-        """Accept no other leader's epoch for one timeout (set `loyal`).  The leader is about to
-        learn that this server follows it, and bases its lease on that.
+        """Commit to the current leader: accept no other leader's epoch for one timeout (set
+        `loyal`).
+
+        A follower calls this before it answers its leader, whose read lease relies on this
+        commitment.
         """
 
     # discovery.py

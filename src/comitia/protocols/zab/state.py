@@ -52,8 +52,8 @@ class Learner(Record):
 
 
 class Waiting(Record):
-    """A read that waits at the leader.  Once a quorum has answered the ping numbered `round`, the
-    leader confirms `slot` as its read index.
+    """A read that waits for the leader to confirm its leadership.  Once a quorum has answered the
+    ping numbered `round`, the leader gives the read `slot` as its read index.
     """
 
     round: int

@@ -61,7 +61,7 @@ class Synchronisation(Section):
         """Begin to synchronise follower `peer`, whose history ends with `zxid`: find where that
         history diverges from the leader's.  `stream` then sends the missing transactions.
 
-        From now on `peer` receives every proposal, long before it acknowledges the new leader.
+        New proposals are sent to `peer` as well, without waiting for it to acknowledge NEWLEADER.
         """
         if peer == self.id:
             return
@@ -147,7 +147,9 @@ class Synchronisation(Section):
         out.send(peer, NewLeader(self.epoch, slot, self.history[slot].zxid))
 
     def txns_from(self, first: Slot) -> tuple[Txn, ...]:
-        """Return the transactions from `first` on that fit into one message, at least one."""
+        """Return as many transactions as fit into one message, beginning at slot `first`.  The
+        first is included even if it is too large.
+        """
         last, _ = self.history.fitting(first, size_of, self.options.max_message_bytes)
         return self.history.slice(first, last)
 
@@ -231,8 +233,8 @@ class Synchronisation(Section):
     def expected(self, src: NodeId, message: Message) -> bytes | None:
         """Decide whether to download the snapshot that `message` announces.
 
-        Returns None to decline a snapshot from the leader of an older epoch, which would be dropped
-        on arrival, and b"" to accept any other.
+        Return b"" to accept the snapshot, or None to decline it.  Only a snapshot from the leader
+        of an older epoch is declined, because this server would discard it anyway.
         """
         outdated = isinstance(message, Snap) and message.epoch < self.accepted_epoch
         return None if outdated else b""

@@ -4,14 +4,16 @@ A round of consensus costs almost the same for one command as for a thousand.  S
 batch for a moment if more commands are about to arrive, and never for long (docs/adr/0006).  No
 rule is consulted per command, and none affects what is decided.
 
-| rule | where it applies | what waits | for what |
-|---|---|---|---|
-| `polling.py` | servers, BFT gateway | a turn of the loop | the clients that were just answered |
-| `coalescing.py` | servers | a member's next batch | the reply to its batch in flight, if fast |
-| `leader.py` | a server's leader | a busy member's batch | the batches of other busy members |
-| `group_commit.py` | embedded objects | calls, and the leader | the round in flight, and its
-callers |
-| `linger.py` | BFT gateway | the next request | the clients that were just answered |
+- `polling.py`: a server or the BFT gateway polls its sockets a little longer, until the clients
+  that were just answered have sent their next commands.
+- `coalescing.py`: while the cluster answers fast, a server delays its next batch until its batch in
+  flight is answered.
+- `leader.py`: a server that leads delays the batch of one busy member until the other busy members
+  have sent theirs.
+- `group_commit.py`: for embedded objects, new calls wait until the round in flight is decided and
+  its callers have called again.  The leader also waits for that round.
+- `linger.py`: the BFT gateway delays its next request until the clients that were just answered
+  have sent their next commands.
 
 In a server, a command passes the first three in this order.  An embedded member uses
 `group_commit.py` instead of them.  The gateway has one request in flight, and uses `polling.py`,

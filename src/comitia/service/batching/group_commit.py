@@ -38,8 +38,8 @@ class CallerRounds:
         """`take` is a callback that submits the queued commands; it is called when they have waited
         long enough.
 
-        `distant` returns whether the members are far apart on the network.  If so, commands do not
-        wait for the answers to earlier ones.
+        `distant` is a function that returns whether the members are far apart on the network.  If
+        they are, a command is submitted without waiting until earlier commands are answered.
         """
         self._take, self._distant = take, distant
         self._expected = 0.0  # wait for this many commands, or until `_timer` fires
@@ -48,10 +48,9 @@ class CallerRounds:
         self._began_s = self._round_s = 0.0
 
     def due(self, waiting: int) -> bool:
-        """Return whether `waiting`, the number of queued commands, is large enough to submit them
-        at once.
+        """Return whether enough commands are queued to submit them now; `waiting` is their number.
 
-        If it is not, the callback `take` submits them after a short wait.
+        If there are too few, a timer submits them after a short wait.
         """
         return waiting >= self._expected
 

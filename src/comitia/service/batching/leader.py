@@ -5,9 +5,10 @@ A busy member sends its next batch soon after the last one was decided.  So the 
 batch of one busy member for a moment, until the others have sent theirs.  They then learn of the
 decision together, and their next batches arrive together again.
 
-The leader never waits for a member with few commands, and never delays such a member's batch.
-Other batches wait at most about one round, and only if the missing ones are expected by then:
-clients that send a pipeline now and then must not wait out each other's pauses.
+The leader never waits for a member with few commands, and never delays such a member's batch.  A
+busy member's batch waits at most about one round, and only if the other busy members' batches are
+expected within that time.  So clients that send a pipeline only now and then do not delay each
+other.
 """
 
 from __future__ import annotations
@@ -71,7 +72,9 @@ class LeaderPacing(ProposalRule):
         return math.ceil(left_s * 1000) / 1000  # uvloop counts whole milliseconds
 
     def begins_s(self) -> float:
-        """Return the time at which to propose the held batches, unless more arrive before."""
+        """Return the time, in seconds on the monotonic clock, at which the leader should propose
+        the batches that it is delaying.  The arrival of another batch may change that time.
+        """
         latest_s, missing = math.inf, []
         longest_s = min(ROUNDS * self._round_s, LONGEST_S)
         for member in self._members.values():

@@ -1,7 +1,8 @@
-"""Delays the BFT gateway's next request until the clients that were just answered are back.
+"""Delays the BFT gateway's next request until the clients that were just answered have sent their
+next commands.
 
-The gateway has one request in flight at a time, so a command that misses it waits for a whole
-round of the protocol.
+The gateway has one request in flight at a time, so a command that arrives just after a request was
+sent waits for a whole round of the protocol.
 """
 
 from __future__ import annotations

@@ -22,7 +22,9 @@ def _frame(payload: bytes, place: int) -> bytes:
 
 
 def _recover(codec: StableCodec, data: bytes) -> tuple[Values | None, int]:
-    """Replay the intact records at the start of `data`; return the state and their number."""
+    """Replay the intact records at the start of `data`.  Return (the state that they produce, the
+    number of records replayed).
+    """
     values, position, count = None, 0, 0
     while position + 8 <= len(data):
         checksum = int.from_bytes(data[position : position + 4], "little")
@@ -82,7 +84,8 @@ def detects_bit_rot(host: Host, survive: int, rng: Rng) -> bool:
 def detects_misdirected_write(host: Host, survive: int, rng: Rng) -> bool:
     """Overwrite one record on the disk with another; return whether recovery detects it.
 
-    If there is only one record, a copy that is meant for the next position overwrites it.
+    If the disk has only one record, it is overwritten with the same payload, checksummed as if it
+    were the second record.
     """
     records = _records(host, survive)
     if not records:

@@ -294,9 +294,11 @@ class FaultInjector:
     # Disks.
 
     def do_lost_disk(self, _: None = None) -> None:
-        """Restart a host with an empty disk, for a protocol that lets it rejoin.
+        """Crash a random host and restart it with an empty disk.  This fault is for Byzantine
+        protocols that let such a host rejoin.
 
-        Until it has rejoined, it counts against the tolerated number of Byzantine nodes.
+        Until the host has rejoined, it counts as one of the faulty nodes that the protocol
+        tolerates.
         """
         sim = self.sim
         if not sim.faults_on:
@@ -424,9 +426,11 @@ class FaultInjector:
         sim.ask(leader, Reconfigure(-sim.tokens, frozenset(voters), frozenset(learners)))
 
     def reconfigure_by_all(self, lies: ByzantineFaults, leader: Host) -> None:
-        """Request a membership change from every host, as a Byzantine protocol requires.
+        """Try a random membership change by sending the request to every running host, as a
+        Byzantine protocol requires.
 
-        The new members must tolerate at least as many Byzantine nodes as the initial ones.
+        The change is skipped if the new set of voters would tolerate fewer Byzantine nodes than the
+        initial set.
         """
         sim, ids = self.sim, list(self.sim.hosts)
         voters = frozenset(sim.view(leader.node).voters) ^ {self.rng.choose(ids)}
@@ -446,7 +450,9 @@ class FaultInjector:
     # Healing.
 
     def heal(self) -> list[NodeId]:
-        """End all faults that can be healed; return the hosts that must now serve and agree."""
+        """End all faults that can be healed.  Return the IDs of the correct hosts that are running
+        afterwards: these must now serve clients and reach the same state.
+        """
         sim = self.sim
         sim.faults_on = False
         sim.note("heal", 0, FAULTS_OVER)

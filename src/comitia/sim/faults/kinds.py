@@ -97,8 +97,8 @@ def parse_faults(text: str) -> tuple[str, ...]:
 class Plan:
     """The random parameters of one run: cluster size, clients, enabled faults and their rates.
 
-    Times are in thousandths of the *base timeout*, the longest timer that nodes set when they
-    start.
+    Times are in thousandths of the *base timeout*.  The base timeout is the duration of the longest
+    timer that a node sets at startup.
     """
 
     voters: int

@@ -1,12 +1,14 @@
 """Checks that a lagging member catches up while clients write and the others compact their logs.
 
-The member has missed more than the logs still hold, so it is sent a snapshot, which takes as long
-as the member was away.  If the others compact their logs meanwhile without regard for it, it needs
-another snapshot, and so on: it never catches up.  Clients do not notice, and the problem disappears
-once they stop writing.  So it has its own invariant, **CatchesUp**: the member gets the state once,
-and later entries from the log.
+The other members have already discarded log entries that the lagging member lacks, so it is sent a
+snapshot.  In this scenario, the transfer takes as long as the member was disconnected.  If the
+others compact their logs meanwhile without regard for it, it needs another snapshot, and so on: it
+never catches up.  Clients do not notice, and the problem disappears once they stop writing.  So a
+separate invariant, **CatchesUp**, requires that the member needs only one snapshot, and gets all
+later entries from the log.
 
-Hosts decide when to compact with the same class as real ones, `comitia.kernel.lagging_members`.
+Simulated hosts use the same code as real hosts to decide when to compact
+(`comitia.kernel.lagging_members`).
 """
 
 from __future__ import annotations
@@ -73,8 +75,10 @@ class CatchUpScenario:
         return True
 
     def compact_logs(self) -> None:
-        """Tell each host how far its peers have got, and begin a snapshot on each host that is due
-        for one and sees no peer lagging."""
+        """Tell each host how much of the log its peers have applied.  Then begin a snapshot on each
+        host that has applied enough entries since its last one, unless that host sees a lagging
+        peer.
+        """
         sim = self.sim
         now = sim.time / sim.unit  # a fast clock: simulated logs may keep no entries
         for id in self.members:
@@ -89,7 +93,9 @@ class CatchUpScenario:
 
 
 def check_catch_up(sim: Simulation, latest: Callable[[], View | None], last_step: int) -> None:
-    """Run the catch-up scenario with a random follower, if the others form a quorum without it."""
+    """Isolate a random follower under load, and check that it catches up afterwards.  This is
+    skipped unless the other members form a quorum without that follower.
+    """
     view = latest()
     if view is None or view.leader is None or sim.liars:
         return

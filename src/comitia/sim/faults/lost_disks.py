@@ -146,10 +146,11 @@ class DiskLossInjector:
             self.swap(host, copy.values, copy.snapshots, copy.identity, copy.mark)
 
     def is_known_to_be_old(self, host: Host, copy: DiskCopy) -> bool:
-        """Return whether all other hosts know of a later state of `host`'s disk than `copy` has.
+        """Return whether all other hosts could detect that the backup `copy` of `host`'s disk is
+        outdated, because each has recorded a later state of that disk.
 
-        This compares the saved progress reports itself, instead of asking `Admission`, whose bugs
-        would otherwise stay hidden.
+        This does not use `Admission`, the code under test: a bug there could otherwise suppress the
+        very fault that would reveal it.
         """
         if self.alone(host, copy):
             return False

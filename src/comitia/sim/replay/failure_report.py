@@ -162,7 +162,9 @@ def _shrink_failure(protocol: Protocol, failure: Failure, settings: Settings) ->
 
 
 def _without_trace(protocol: Protocol, failure: Failure, settings: Settings) -> ShrunkFailure:
-    """Return the failure without steps, if its run is nondeterministic or cannot be replayed."""
+    """Return a report of `failure` that has no step-by-step trace.  This is used when the failing
+    run is nondeterministic or cannot be replayed.
+    """
     header = Header(
         protocol=protocol.name,
         source="simulator",
@@ -178,9 +180,11 @@ def _without_trace(protocol: Protocol, failure: Failure, settings: Settings) -> 
 def _unrecovered(
     protocol: Protocol, recording: Recording, failure: Failure
 ) -> tuple[list[Input], list[Input], str]:
-    """Shrink a liveness failure; return (inputs before healing, inputs after it, message).
+    """Shrink the recording of a run in which the cluster did not recover after its faults were
+    healed.  Return (the inputs before the healing, the inputs after it, the failure message).
 
-    If no replay reproduces the failure, the first list is the whole recording.
+    If no replay reproduces the failure, the first list is the whole recording and the second is
+    empty.
     """
     tape, promise = recording.tape, failure.promise
     (end,) = (index for index, input in enumerate(tape) if input.arguments == ("heal", FAULTS_OVER))
@@ -212,9 +216,11 @@ def record(protocol: Protocol, seed: int, settings: Settings) -> tuple[Header, l
 
 
 def narrow(protocol: Protocol, failure: Failure, settings: Settings) -> tuple[Failure, Settings]:
-    """Return settings with fewer nodes, faults, clients and steps with which the seed still fails.
+    """Reduce the nodes, faults, clients and steps in `settings` as long as the seed still violates
+    the same invariant.  Return (the failure under the reduced settings, those settings).
 
-    This shrinks failures that only whole runs show, such as a cluster that never recovers.
+    This is for failures that can only be reproduced by a whole simulation, such as a cluster that
+    never recovers.
     """
 
     def proposals() -> Iterator[Settings]:

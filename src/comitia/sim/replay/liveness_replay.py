@@ -65,7 +65,9 @@ class HealingReplay(Replay):
         return None
 
     def go_on(self) -> Recording:
-        """Return a fault-free simulation that continues from here; messages in flight are lost."""
+        """Return a simulation that continues from the replayed cluster's current state, without
+        further faults.  Messages that are in flight now are lost.
+        """
         was = self.recording
         plan = replace(
             was.plan,

@@ -167,7 +167,9 @@ class Replay(Cluster):
             self.in_flight[src, to].append(message)
 
     def forward(self, src: NodeId, to: NodeId, op: Op) -> None:
-        """Do nothing: the arrival of a forwarded operation is a recorded input of its own."""
+        """Do not forward the client operation `op`.  In a replay, its arrival at host `to` is
+        replayed from the recording instead.
+        """
 
     def arm(self, host: Host, timer: Timer, after: tuple[int, int]) -> None:
         host.timers[timer] = after

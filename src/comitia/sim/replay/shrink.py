@@ -80,7 +80,9 @@ class Shrinker:
 
     @staticmethod
     def groups(best: Tape) -> Iterator[Tape]:
-        """Yield copies of `best` that each omit all inputs of one kind, client, node or link."""
+        """Yield copies of `best`, the shortest failing list of inputs so far.  Each copy omits one
+        group of inputs: all those of one kind, of one client, of one node or of one link.
+        """
         yield [input for input in best if input.name != "note"]
         for name in sorted({input.name for input in best} - {"start"}):
             yield [input for input in best if input.name != name]
@@ -102,8 +104,9 @@ class Shrinker:
 
     @staticmethod
     def pieces(best: Tape) -> Iterator[Tape]:
-        """Yield copies of `best` that each omit one contiguous range, from halves down to one
-        input."""
+        """Yield copies of `best`, the shortest failing list of inputs so far.  Each copy omits one
+        contiguous range: first a half of the list, then ever smaller ranges down to a single input.
+        """
         size = len(best) // 2
         while size:
             end = len(best)
@@ -114,8 +117,11 @@ class Shrinker:
 
     @staticmethod
     def simpler(best: Tape) -> Iterator[Tape]:
-        """Yield copies of `best` in which steps are written to disk and synced immediately, so that
-        the separate inputs for delayed syncs and for the ends of batches can be omitted."""
+        """Yield simplified copies of `best`, the shortest failing list of inputs so far.
+
+        In these copies, nodes write and sync their state immediately after a step.  So the copies
+        can omit inputs that only complete a delayed sync or end a batch of steps.
+        """
         late = ("sync", "turn_over")
         yield [i._replace(instant=True, held=False) for i in best if i.name not in late]
         for index in reversed(range(len(best))):
@@ -128,7 +134,8 @@ class Shrinker:
 
     @staticmethod
     def pairs(best: Tape) -> Iterator[Tape]:
-        """Yield copies of `best` that each omit two inputs which may depend on each other.
+        """Yield copies of `best`, the shortest failing list of inputs so far.  Each copy omits two
+        inputs that may depend on each other.
 
         Examples are a crash and its restart, a request and its reply, or the timeouts by which two
         nodes reach the same term.
@@ -140,7 +147,9 @@ class Shrinker:
                     yield best[:earlier] + best[earlier + 1 : later] + best[later + 1 :]
 
     def compress_time(self, best: Tape) -> Tape:
-        """Return `best` with the shortest pauses between inputs with which it still fails."""
+        """Shorten the pauses between the recorded inputs `best` as far as the run still fails, and
+        return the resulting inputs.
+        """
         for gap in GAPS_US:
             compressed = self.fails(without_waiting(best, gap))
             if compressed is not None and len(compressed) == len(best):
