@@ -143,8 +143,9 @@ def sim(request: pytest.FixtureRequest) -> Simulate:
 def linearizable() -> Any:
     """A fixture: `linearizable(events, "register")` fails unless the history is linearizable.
 
-    Operations are accepted in place of events, and a `Model` in place of its name.  An empty
-    history proves nothing, so it fails as well; so does one without a verdict in `timeout_s`.
+    The history may consist of `Event`s or `Operation`s.  The second argument is a `Model` or the
+    name of a built-in model.  The test also fails if the history is empty, or if the checker
+    reaches no verdict within `timeout_s`.
     """
 
     def judge(
@@ -175,12 +176,12 @@ def linearizable() -> Any:
 
 @pytest.fixture
 def replicas() -> Iterator[Replicas]:
-    """`replicas(Stock, 3)` returns three replicas of an object of class Stock, one for each member.
+    """A fixture: `replicas(Stock, 3)` returns three in-process replicas of a `Stock` object.
 
-    A test fails when its commands would make the replicas differ.  `replicas.clock.advance(30)`
-    lets time pass.  `replicas.connect(one)` gives locks and similar tools to the program that holds
-    replica `one`, and `replicas.pause(one, 30)` pauses that program until others may hold its
-    locks.
+    The test fails if its commands make the replicas diverge.  `replicas.clock.advance(30)` advances
+    simulated time.  Each replica stands for one program.  For a replica `one`,
+    `replicas.connect(one)` gives that program access to locks and other coordination primitives.
+    `replicas.pause(one, 30)` simulates a pause of that program, during which it may lose its locks.
     """
     from comitia.coordination.testing import Replicas
 

@@ -2,8 +2,9 @@
 
 The first bytes of a file determine its encoding: UTF-8, UTF-16 or UTF-32, each with or without a
 byte-order mark.  Legacy encodings such as Latin-1 and GBK cannot be told apart, so they are never
-guessed: their bytes are refused, with the line.  A format with comments asks to keep such bytes
-(`errors="surrogateescape"`), and refuses them outside its comments (`undecoded`).
+guessed: invalid bytes cause an error that names the line.  A parser that tolerates invalid bytes in
+comments passes `errors="surrogateescape"`, and calls `undecoded` to check the text outside the
+comments.
 """
 
 from __future__ import annotations

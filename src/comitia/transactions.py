@@ -11,17 +11,18 @@
     await party.start()
     committed = await party.commit({1: b"one ticket", 2: b"30 euros"})
 
-Every process is coordinator of the transactions that it begins, and acceptor of all: with Paxos
-Commit, the default, a transaction ends even if its coordinator or a minority of the processes is
-dead.  With `two_phase` it waits for its coordinator.  In both cases all parts have the same
-outcome.
+Each process coordinates the transactions that it begins, and is a Paxos acceptor for all
+transactions.  With Paxos Commit, the default, a transaction ends even if its coordinator or a
+minority of the processes is dead.  With the option `two_phase`, a transaction blocks while its
+coordinator is down.  In both cases all parts have the same outcome.
 
 A resource manager that answers `prepare` with True has made its part durable: it can commit the
 part even after a restart, and keeps it until it learns the outcome.  `commit` and `abort` must be
-idempotent: they are retried until they do not raise, and may be called again after a restart,
-`abort` also for a part whose `prepare` never finished.
+idempotent: they are retried until they do not raise, and may be called again after a restart.
+`abort` may also be called for a part whose `prepare` never finished.
 
-With Consus, every process is a data centre that holds all data, and a majority of them commits:
+With the Consus protocol, every process is a data centre that holds all data.  A transaction needs a
+majority of the data centres to commit:
 
     centre = DataCentre(1, members, data)
     await centre.start()
@@ -95,12 +96,16 @@ class ResourceManager(Protocol):
 class NotCommitted(Error):
     """This process stopped before it learnt whether the transaction committed.
 
-    Despite the name, it may have committed.  All processes still agree on its outcome.
+    Despite the exception's name, the transaction may have committed.  Either way, all processes
+    reach the same outcome.
     """
 
 
 class NotBegun(NotCommitted):
-    """The transaction did not start: the disk is full, or too many started here are unfinished."""
+    """The transaction did not start.
+
+    Either the disk is full, or this process already coordinates too many unfinished transactions.
+    """
 
 
 def _checked(name: str, value: Any) -> Any:
@@ -324,10 +329,11 @@ class Participant(TransactionProcess):
     # The host's side: see `Application`.
 
     def answered(self, request: Request, result: object) -> None:
-        """Handle the protocol node's `result` for `request`.
+        """Handle `result`, the commit protocol's answer to `request`.  There are three kinds.
 
-        A transaction's outcome goes to the waiting caller, and its name to the `on_begin` callback.
-        A task (prepare, commit or abort) is run on the resource manager.
+        The outcome of a transaction is passed to the caller that waits for it.  The name of a new
+        transaction is passed to the `on_begin` callback.  An instruction to prepare, commit or
+        abort is passed to the resource manager.
         """
         if isinstance(request, Start):
             super().answered(request, result)
@@ -362,9 +368,10 @@ class Participant(TransactionProcess):
             self._postponed.append(request)
 
     def write_refused(self, reason: str | None) -> None:
-        """Retry the requests that were postponed because the disk was full.
+        """Resubmit the requests that were postponed because the disk was full.
 
-        The host calls this whenever the disk stops or resumes accepting writes.
+        This is a callback.  It runs both when the disk starts to refuse writes (`reason` says why)
+        and when the disk accepts them again (`reason` is None).
         """
         postponed, self._postponed = self._postponed, []
         for request in postponed:
@@ -372,7 +379,10 @@ class Participant(TransactionProcess):
 
 
 class DataCentre(TransactionProcess):
-    """One process of the Consus commit protocol, which acts as a data centre with all keys."""
+    """One member of a transactional key-value store that uses the Consus commit protocol.
+
+    Each member plays the role of one data centre, and stores a full replica of the data.
+    """
 
     def __init__(
         self,

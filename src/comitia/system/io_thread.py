@@ -26,10 +26,10 @@ LINGER_S = 5.0
 
 
 class IOJob(Generic[T]):
-    """A function submitted to an `IOThread`, and later its result.
+    """A function submitted to an `IOThread`; like a future, it later holds the function's result.
 
-    A finished job refers to nothing but its result, because the thread that holds the job may
-    outlive the node.
+    A finished job drops its references to the function and the callback.  Otherwise the I/O thread,
+    which holds the job, could keep a stopped node from being garbage-collected.
     """
 
     __slots__ = ("_done", "_result", "_then", "_work", "error")
@@ -62,10 +62,10 @@ class IOJob(Generic[T]):
         return True
 
     def then(self, call: Callable[[], None]) -> None:
-        """Run `call` in the I/O thread when the job finishes, or at once if it has finished
-        already.
+        """Register `call` as the callback that the I/O thread runs when this job finishes.
 
-        If the job finishes during this call, `call` may run twice, so it must be idempotent.
+        If the job has finished already, the callback runs at once.  The callback must be
+        idempotent: it may run twice if the job finishes while the callback is being registered.
         """
         self._then = call
         if self.wait(0):

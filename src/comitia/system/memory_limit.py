@@ -38,8 +38,9 @@ def memory_limit() -> int:
 
 
 def capacity(memory: int) -> int:
-    """Return how many bytes of data a member with `memory` bytes can hold; its log may use the same
-    amount in addition.
+    """Return how many bytes of data a cluster member can store, given `memory` bytes of RAM.
+
+    The result leaves enough memory for a log of the same size.
     """
     return max((memory - RESERVE) // DATA_PART, memory // LEAST_PART)
 
@@ -105,9 +106,9 @@ def _text(path: Path) -> str:
 def share_heap() -> None:
     """Give threads small stacks and one shared malloc arena; call this before any thread starts.
 
-    The C library would give each thread a stack of 8 MB and a heap of its own.  A state is restored
-    in a thread, and the event loop could never use the memory that becomes free in that thread's
-    heap.
+    By default, each thread gets a stack of 8 MB and its own arena, and memory freed in one arena is
+    not reused for another.  Snapshots are restored in a worker thread, so the event loop could
+    never reuse the memory that a restore has allocated.
     """
     threading.stack_size(STACK_BYTES)
     if sys.platform == "linux" and (configure := getattr(ctypes.CDLL(None), "mallopt", None)):
@@ -115,10 +116,10 @@ def share_heap() -> None:
 
 
 def trim_heap() -> None:
-    """Return free heap memory to the system, where the C library supports it.
+    """Return free heap memory to the operating system, if the C library has `malloc_trim`.
 
-    This takes 20 ms for 100 MB, so call it in a thread.  The entries of a compacted log were
-    scattered over the heap, and the C library would otherwise keep their memory.
+    Log compaction frees entries all over the heap, and the C library would otherwise keep that
+    memory.  Trimming takes 20 ms per 100 MB, so call this in a thread.
     """
     trim = getattr(ctypes.CDLL(None), "malloc_trim", None)
     if trim is not None:

@@ -1,7 +1,8 @@
-"""Standard error that never blocks: a thread writes the text, or drops it and counts the losses.
+"""A standard error stream that never blocks: a background thread writes the text.
 
-The program that reads a log may end, or stop reading; the disk may be full.  A node that waited for
-either, or got their errors in the middle of a step, would no longer answer its peers.
+Text that cannot be written is dropped and counted.  This happens if the reader of the log exits or
+stalls, or if the disk is full.  With an ordinary stream, the node would then block or get an
+exception, and would stop answering its peers.
 """
 
 from __future__ import annotations
@@ -84,7 +85,10 @@ class NonBlockingStream(io.TextIOBase):
 
 
 def nonblocking(stream: TextIO) -> TextIO:
-    """Return a non-blocking replacement for `stream`, which is flushed briefly at exit."""
+    """Return a replacement for `stream` whose writes never block.
+
+    At exit, the process waits a short time for the buffered text to be written.
+    """
     try:
         found = NonBlockingStream(stream.fileno())
     except io.UnsupportedOperation:  # the stream is in memory and never blocks

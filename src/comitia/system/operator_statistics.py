@@ -1,8 +1,8 @@
 """The figures, alarms and sample data that a service reports to operators.
 
-Status, top, the dashboard, the metrics and the alerts know no service by name: they show whatever a
-`Reporter` returns.  It is called in the member's event loop, as often as operators ask, so it must
-answer in a time that does not grow with the stored data.
+Each service supplies a `Reporter`.  `comitia status`, `comitia top`, the dashboard, the metrics and
+the alerts show whatever the reporters return, and have no service-specific code.  A reporter runs
+in the member's event loop on every request, so its running time must not grow with the stored data.
 """
 
 from __future__ import annotations
@@ -50,7 +50,10 @@ class Summary(msgspec.Struct, kw_only=True, omit_defaults=True):
 
 
 class Usage(msgspec.Struct, kw_only=True):
-    """The use and the limit of one resource that the clients of all services on a member share."""
+    """How much of one limited resource is in use on a cluster member, and what the limit is.
+
+    The clients of all services on that member share the resource.
+    """
 
     used: int
     limit: int
@@ -104,10 +107,11 @@ class Reporter:
         return ()
 
     def excerpt(self, prefix: bytes) -> Excerpt | None:
-        """Return keys that begin with `prefix`, and locks, for an operator; None to show nothing.
+        """Return a sample of the service's data for operators: its locks, and keys with `prefix`.
 
-        In a cluster without a password everybody is an operator, so the service must leave out
-        what its own access control hides.
+        Returns None if the service shows no data.  If the cluster has no password, anybody can
+        request this sample, so it must omit all data that the service's own access control
+        protects.
         """
         return None
 

@@ -288,9 +288,10 @@ class CompiledSpec:
 
     @contextmanager
     def searching(self, **settings: Any) -> Iterator[None]:
-        """Enter the context of a search, in which TLCGet returns these `settings`.
+        """Return a context manager for one model-checking run, whose `settings` TLCGet reports.
 
-        This first checks the assumptions that were postponed because they read the settings.
+        ASSUME statements that read the settings could not be checked at load time.  They are
+        checked on entering the context.
         """
         self.context.settings = self._settings(**settings)
         with self.context:
@@ -299,9 +300,10 @@ class CompiledSpec:
             yield
 
     def alias(self, before: State, after: State, level: int) -> Function:
-        """Evaluate TLC's ALIAS, the record that a counterexample shows for the state `before`.
+        """Evaluate TLC's ALIAS: a user-defined record that is displayed in place of a state.
 
-        `after` is the next state, which ALIAS may read through primed variables.
+        `before` is the state of the counterexample that is being displayed.  `after` is the next
+        state, which the ALIAS formula may read through primed variables.
         """
         if self._alias is None:
             self._alias = self.relation(self.config.alias)
@@ -375,9 +377,10 @@ class CompiledSpec:
         return formula
 
     def opened(self, node: s.Node, scope: Scope) -> Closure | None:
-        """Return the body of `node`, if it is a temporal LET or a call of a temporal definition.
+        """Unfold the temporal formula `node` by one level, and return the result with its scope.
 
-        Returns None for any other `node`, and for a recursive definition.
+        For a LET, the result is the expression after IN.  For a call of a non-recursive definition,
+        it is that definition's body.  In all other cases, or if `node` is not temporal, it is None.
         """
         if not self.analysis.dependencies(node, scope) & TEMPORAL:
             return None

@@ -21,9 +21,10 @@ def is_large(value: Any) -> bool:
 
 
 def held(value: Any) -> Any:
-    """Prepare `value` to be bound to an operator parameter or a LET name, and return it.
+    """Return the TLA+ `value` in the form in which operator arguments and LET names store it.
 
-    Symbolic values are enumerated, except for large sets and lazy functions.
+    A small symbolic set is expanded into its elements.  Large sets and lazily computed functions
+    are returned unchanged.
     """
     kind = type(value)
     if kind in v.PLAIN or kind is v.LazyFunction or (v.is_set(value) and is_large(value)):

@@ -53,8 +53,9 @@ class Spec(CompiledSpec):
     ) -> Report:
         """Explore every reachable state, and check the invariants and properties.
 
-        `jobs` is the number of processes, or None for one per core.  `report.outcome` is "holds",
-        "broken" or "cut"; for an invariant, `report.counterexample` is a shortest one.
+        `jobs` is the number of processes, or None for one per core.  The report's `outcome` is
+        "holds", "broken" (a property is violated) or "cut" (the search stopped early).  For a
+        violated invariant, the report has a shortest counterexample.
         """
         return check(self, limits, on_progress, jobs)
 
@@ -63,8 +64,8 @@ class Spec(CompiledSpec):
     ) -> Report:
         """Check random behaviours until `limits.states` or `limits.seconds` is reached.
 
-        Each has at most `limits.depth` states, by default 100.  `report.outcome` is "broken" or
-        "cut".
+        Each behaviour has at most `limits.depth` states, by default 100.  The report's `outcome` is
+        "broken" if a property was violated, and otherwise "cut" (stopped at a limit).
         """
         return simulate(self, limits, on_progress, seed)
 

@@ -1,9 +1,10 @@
 """Equality and membership that raise an error where TLA+ leaves the result unspecified.
 
 TLA+ does not say whether 1 equals "1", so such a comparison is an error.  Values that are equal in
-Python are equal.  Other values must provably *differ*: an untyped model value differs from
-everything else, and two functions or sets differ if some part of them does.  So only the answer
-"no" costs extra work, which is usually a lookup of the two values' cached shapes.
+Python are equal.  Other values count as unequal only if TLA+ can prove that they differ.  An
+untyped model value differs from everything else, and two functions or sets differ if some part of
+them does.  So only unequal values cost extra work, usually just a lookup of their cached structural
+types.
 """
 
 from __future__ import annotations
@@ -37,10 +38,11 @@ def same(one: Any, other: Any) -> bool:
 
 
 def becomes(one: Any, other: Any) -> bool:
-    """Evaluate `x' = other` where x' is already known to have the value `one`.
+    """Evaluate `x' = other`, where x' already has the value `one`.
 
-    This is more lenient than `same`: two values of the same type are simply unequal if their
-    elements are incomparable, because a different action may have produced `one`.
+    Unlike the strict comparison `same`, this raises no error for two values of the same type with
+    incomparable elements, such as {1} and {"a"}; it returns False.  The reason is that `one` may
+    come from a different action, which uses other types.
     """
     return bool(one == other) if type(one) is type(other) else same(one, other)
 
@@ -99,9 +101,10 @@ def distinct(items: frozenset[Any]) -> frozenset[Any]:
 
 
 def differ(one: Any, other: Any) -> bool:
-    """Return whether TLA+ specifies that two values differ, given that Python finds them unequal.
+    """Return whether two values that are unequal in Python are also provably unequal in TLA+.
 
-    It does for 1 and 2, but not for 1 and "1".  Finite sets in the values must be enumerated.
+    The result is True for 1 and 2.  It is False for 1 and "1", whose comparison TLA+ leaves
+    unspecified.  Finite sets in the arguments must already be expanded into their elements.
     """
     kind, another = type(one), type(other)
     if kind is ModelValue or another is ModelValue:
@@ -135,8 +138,10 @@ def _exceeds(part: Any, whole: Any) -> bool:
 
 
 def is_outside(item: Any, whole: Any) -> bool:
-    """Return whether `item`, which Python did not find in the set `whole`, is provably not in
-    it."""
+    r"""Return whether `item \notin whole` is provable in TLA+, given that Python's `in` said False.
+
+    It is not provable for 1 and {"a"}, because TLA+ leaves that comparison unspecified.
+    """
     kind = type(item)
     if kind is ModelValue:
         return True
@@ -177,10 +182,10 @@ def _undefined(text: str, *compared: Any) -> NoReturn:
 
 @dataclass(frozen=True, eq=False, slots=True)
 class Shape:
-    """The structural type of a value: its Python type and, recursively, the types of its parts.
+    """The structural type of a TLA+ value: its Python type (`kind`) and the shapes of its elements.
 
-    For a function or a short tuple, `parts` pairs each key with a shape.  A long tuple has the kind
-    `list`, and no keys.
+    For a function or a short tuple, `parts` holds (key, shape) pairs.  For a long tuple, `kind` is
+    `list`, and `parts` holds only the shapes, without keys.
     """
 
     kind: type

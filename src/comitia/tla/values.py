@@ -56,8 +56,8 @@ TRUE, FALSE = Truth(b"TRUE"), Truth()
 class ModelValue:
     """A model value of TLC: a constant that equals only itself.
 
-    As in TLC, a name such as `n_1` gives it the type `n`.  Each type is a subclass, whose values
-    can be compared only with each other and with untyped model values.
+    As in TLC, a model value with a name like `n_1` is typed: its type is `n`.  It can be compared
+    only with model values of the same type, or with untyped ones.  Each type is a Python subclass.
     """
 
     __slots__ = ("name",)
@@ -180,8 +180,10 @@ class SymbolicSet:
         return iter(self.plain)
 
     def __eq__(self, other: object) -> bool:
-        """Compare as sets.  Raises LimitError if the definitions of infinite sets do not decide
-        it."""
+        """Return whether the two sets have the same elements.
+
+        Infinite sets are compared by their definitions.  Raises LimitError if that is inconclusive.
+        """
         if not self.infinite:
             return bool(self.plain == plain(other))
         if self is other or not is_set(other):
@@ -207,8 +209,11 @@ class InfiniteSet(SymbolicSet):
     infinite = True
 
     def __init__(self, name: str, has: Callable[[Any], bool], of: type | None = None) -> None:
-        """`has` tests membership.  Only values of the type `of` are comparable with the
-        elements."""
+        """Create an infinite set called `name`, whose membership test is the function `has`.
+
+        `of`, if given, is the Python type of the elements.  Values of other types cannot be
+        compared with the elements.
+        """
         self.name, self.has, self.of = name, has, of
 
     def __contains__(self, value: Any) -> bool:
@@ -460,7 +465,10 @@ PLAIN = frozenset([frozenset, int, tuple, Function, str, ModelValue, Truth])
 
 
 def plain(value: Any) -> Any:
-    """Return `value` with lazy finite sets and functions enumerated, as states store them."""
+    """Return `value` in the form in which states store it: fully evaluated.
+
+    A symbolic finite set or a lazy function is expanded into its elements.
+    """
     kind = type(value)
     if kind in PLAIN:
         return value

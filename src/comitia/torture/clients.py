@@ -190,7 +190,8 @@ class CounterClient(WorkloadClient[CounterAPI]):
     def check(self, value: int, least: int) -> None:
         """Record a violation if the counter's `value` is below `least`, or otherwise impossible.
 
-        It must count every acknowledged increment, and may count those with an unknown outcome.
+        The value must include every acknowledged increment.  It may also include increments whose
+        outcome is unknown.
         """
         most = self.acknowledged + self.unknown
         if not max(least, self.acknowledged) <= value <= most:

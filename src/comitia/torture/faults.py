@@ -68,10 +68,11 @@ class FaultInjector:
         *,
         at_leader: bool = False,
     ) -> None:
-        """`slack` is a factor by which all timeouts are multiplied.
+        """Prepare to inject faults into `cluster`.  All timeouts are multiplied by `slack`.
 
-        `gate` controls the clients' requests; without it, the restore-from-backup fault is not
-        injected.  If `at_leader` is true, every single-node fault hits the leader.
+        `gate` can hold back the clients' requests, which the restore-from-backup fault requires; if
+        `gate` is None, that fault is not injected.  If `at_leader` is true, every single-node fault
+        hits the leader.
         """
         self.slack, self.gate, self.at_leader = slack, gate, at_leader
         self.cluster, self.proxy, self.rng = cluster, proxy, rng
@@ -108,8 +109,8 @@ class FaultInjector:
     async def wait_until_healthy(self, after: str) -> None:
         """Wait until every node serves, is reachable and has caught up.
 
-        Raises RecoveryTimeout, whose message names the event `after` which the cluster did not
-        recover.
+        Raises RecoveryTimeout if that takes too long.  `after` describes the preceding fault, for
+        the error message.
         """
         timeout_s = self.slack * RECOVERY_TIMEOUT_S
         deadline_s = time.monotonic() + timeout_s

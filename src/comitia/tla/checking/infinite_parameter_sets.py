@@ -19,9 +19,10 @@ from comitia.tla.values import Function, InfiniteSet
 
 
 class WitnessSet(InfiniteSet):
-    """The infinite set of all integers, all strings or all sets, for a refinement check.
+    r"""An infinite TLA+ set (all integers, all strings or all sets) that `\E` can iterate over.
 
-    Enumerating it yields only the elements that occur in the step that is being checked.
+    Membership tests are exact.  Iteration yields only a few candidates: the elements that occur in
+    the step that the refinement check is examining.
     """
 
     def __init__(self, kind: type) -> None:
@@ -93,9 +94,10 @@ def require_existential_use(spec: CompiledSpec) -> None:
     seen: set[tuple[int, bool]] = set()
 
     def visit(node: s.Node, scope: Scope, finds: bool) -> None:
-        """Check `node` and its subexpressions for a forbidden enumeration of an infinite set.
+        r"""Raise SpecError if `node` or a subexpression illegally enumerates an infinite set.
 
-        `finds` is true if `node` is not under a negation, so that `\\E` may enumerate such a set.
+        Only a non-negated `\E` may range over an infinite set.  `finds` is true if `node` is not
+        under a negation.
         """
         overs = [bound.over for bound in getattr(node, "bounds", ())]
         overs += [node.over] if isinstance(node, s.SetFilter | s.Choose) else []

@@ -41,8 +41,11 @@ def stuttering(after: Iterable[tuple[Hashable, Iterable[Hashable]]]) -> Graph:
 def lasso(
     formula: Formula, graph: Graph, first: Iterable[Any], look: Callable[[], None] = lambda: None
 ) -> Lasso | None:
-    """Return a behaviour that satisfies `formula`, or None.  `look` is called periodically, and may
-    raise to stop the search."""
+    """Find a lasso (a path that ends in a cycle) in `graph` that satisfies the temporal `formula`.
+
+    The lasso starts at one of the states `first`.  Returns None if there is none.  The callback
+    `look` is called periodically, and may raise an exception to stop the search.
+    """
     product = Product(Tableau(formula), graph, first, look)
     edges = product.accepting(product.edges)
     if edges is None:

@@ -30,18 +30,19 @@ LOOKUPS_PER_ENTRY = 8
 
 
 class MemoTable:
-    """A cache of one formula's results.
+    """A cache of one TLA+ formula's results, keyed by the variables that the formula reads.
 
-    The key holds the variables that the formula reads: the bits in `mask` of a packed state or, for
-    an action, of two packed states.
+    A state is encoded as an integer with one bit field per variable, and `mask` selects the fields
+    that form the key.  For an action, the key covers both the current and the next state.
     """
 
     __slots__ = ("_began", "_most", "asked", "known", "mask", "remembers")
 
     def __init__(self, mask: int, remembers: bool, asked: Callable[[], int]) -> None:
-        """Create an empty cache whose keys are the bits `mask` of a packed state.
+        """Create an empty cache.  The key for an integer-encoded state is `state & mask`.
 
-        `asked` returns the approximate number of lookups so far, for estimating the hit rate.
+        If `remembers` is false, nothing is cached.  The callable `asked` returns the approximate
+        number of lookups so far, from which the cache estimates its hit rate.
         """
         self.mask, self.remembers, self.asked = mask, remembers, asked
         self.known: dict[Any, Any] = {}
@@ -152,8 +153,8 @@ class MemoizedEvaluator:
         def learn(state: Packed, memory: MemoTable, code: Any, mine: Any) -> tuple[int, ...]:
             """Handle a cache miss: compute the successors of `state` with `code`, and cache them.
 
-            Returns one integer per successor, which packs the new values of only the variables in
-            `mine`.
+            `mine` describes the variables that `code` reads or changes.  The result has one integer
+            per successor, with a bit field for the new value of each of those variables.
             """
             found = []
             for after in code(self.value(state)):
@@ -197,8 +198,11 @@ class MemoizedEvaluator:
         return partial(at_level, -1, search)
 
     def view(self, formula: Closure) -> Callable[[Packed], Any]:
-        """Return a function that maps a packed state to a key for its value of the VIEW
-        `formula`."""
+        """Return a function that evaluates the VIEW `formula` on an integer-encoded state.
+
+        The function returns a hashable key.  States with the same value of `formula` get the same
+        key.
+        """
         depends = self.analysis.dependencies(formula.node, formula.scope)
         if self.analysis.only_variables(formula.node, formula.scope):
             mask = self.fields(depends)

@@ -1,8 +1,8 @@
 """Checks that a protocol's Python class refines its TLA+ specification.
 
 `refining(protocol)` returns the protocol with one more invariant, `Refinement`, which the model
-checker and the simulator evaluate like the others.  The protocol's `specification` is the
-refinement mapping: it computes the module's variables from a node.
+checker and the simulator evaluate like the others.  The protocol supplies the refinement mapping,
+which computes the values of the TLA+ variables from a node's state.
 """
 
 from __future__ import annotations
@@ -106,11 +106,11 @@ class Refinement(Invariant):
         self.state: State = ()
 
     def begin(self, nodes: Mapping[NodeId, Node]) -> Group:
-        """Set `self.state` to the TLA+ state that corresponds to the initial `nodes`.
+        """Choose the TLA+ specification for `nodes`, and set `self.state` to match the nodes.
 
-        Returns the index of the specification that describes the nodes, and the values of its
-        constants.  Raises ValueError if there is none, and Broken if it does not allow the steps
-        that the nodes have already taken.
+        Returns the specification's index and the values of its constants.  Raises ValueError if no
+        specification applies.  Steps that the nodes have already taken are replayed; raises Broken
+        if the specification does not allow them.
         """
         self.group = self.group_of(nodes)
         checker = self.checker(self.group)
@@ -146,10 +146,10 @@ class Refinement(Invariant):
 
     @classmethod
     def checker(cls, group: Group) -> RefinementChecker:
-        """Return the cached `RefinementChecker` for one specification with given constants.
+        """Return the `RefinementChecker` for `group`, and create and cache it on first use.
 
-        `group` is the pair (index in `cls.mappings`, values of the constants).  The first call
-        loads the specification, and may raise SpecError.
+        `group` is a pair: the index of a TLA+ specification in `cls.mappings`, and the values of
+        that specification's constants.  Raises SpecError if the specification cannot be loaded.
         """
         if group not in cls.known:
             mapping = cls.mappings[group[0]]
@@ -190,10 +190,10 @@ class Refinement(Invariant):
 
 
 class ActionRefinement(Refinement):
-    """A refinement invariant for protocols that say which TLA+ actions each step corresponds to.
+    """Checks that each step of a node corresponds to specific actions of the TLA+ specification.
 
-    It passes the messages that a step received and sent to the protocol's refinement mapping, which
-    names the actions.
+    The protocol's refinement mapping names those actions.  For that purpose, this class gives the
+    mapping the messages that the node received and sent in the step.
     """
 
     def __init__(self) -> None:
@@ -232,8 +232,10 @@ ValuePaths = list[tuple[Any, ...]]
 
 
 class RefinementChecker:
-    """Checks the steps of one group of nodes against a specification loaded with their
-    constants."""
+    """Checks that a TLA+ specification allows each step that the nodes of one cluster take.
+
+    The specification is loaded with the values of its constants that describe this cluster.
+    """
 
     def __init__(self, path: Path, constants: Function, mapping: Specification) -> None:
         self.spec = load(path, constants=constants)
@@ -254,8 +256,9 @@ class RefinementChecker:
     def follow(self, state: State, node: Node, exchange: Exchange) -> State:
         """Replay one step of `node` on the TLA+ `state`, and return the resulting state.
 
-        The refinement mapping says which TLA+ actions the step corresponds to.  Raises Broken
-        unless the specification allows them and the result agrees with `node`.
+        The refinement mapping says which TLA+ actions the step corresponds to.  Raises Broken if
+        the specification does not allow those actions, or if the resulting state differs from the
+        actual state of `node`.
         """
         if self.mapping.actions is None:
             return self.check_step(node.id, self.value_paths(state, node))
@@ -278,8 +281,10 @@ class RefinementChecker:
         return state
 
     def _take(self, id: NodeId, state: State, name: str, arguments: tuple[Any, ...]) -> State:
-        """Return the state after the action `name`.  Raises Broken if it is disabled or
-        ambiguous."""
+        """Apply the TLA+ action `name` with `arguments` to `state`, and return the next state.
+
+        Raises Broken if the action is unknown or disabled, or if it can lead to several new states.
+        """
         module, label = self.spec.module.name, label_of(name, arguments, {})
         routes = self._events.routes.get(name, [])
         if not routes or len(routes[0].parameters) != len(arguments):
@@ -359,18 +364,23 @@ class RefinementChecker:
         return self.spec.allowed(before, after)
 
     def _update_witnesses(self, before: State, after: State) -> None:
-        """Make each infinite set (`WitnessSet`) enumerate the values that are new in `after`."""
+        r"""Choose the candidates that `\E` tries for infinite sets, in a step that ends in `after`.
+
+        An infinite set (`WitnessSet`) cannot be enumerated.  The candidates are therefore only the
+        values that occur in the changed parts of `after`.
+        """
         if self.witness_sets:
             brought = introduced_values(before, after)
             for each in self.witness_sets:
                 each.set_witnesses(brought)
 
     def farthest_allowed(self, paths: ValuePaths) -> Positions | None:
-        """Try to explain one step of a node as a series of steps that the specification allows.
+        """Search for a series of TLA+ steps that together have the effect of one step of a node.
 
-        `paths` lists the successive values of each variable.  The variables may advance in any
-        order, alone or together.  Returns None on success.  Otherwise returns how far the best
-        attempt got, as one index into each variable's list.
+        `paths` lists, for each variable, the values that the variable takes during the node's step.
+        Each TLA+ step advances one or more variables to their next values, and must be allowed by
+        the specification.  Returns None if such a series is found.  Otherwise returns the farthest
+        point reached, as one index into each variable's list.
         """
         moving = [index for index, path in enumerate(paths) if len(path) > 1]
         if not moving:
@@ -461,8 +471,8 @@ def value_of(value: Any, former: Any = None) -> Any:
     """Convert a Python value from a protocol node to a TLA+ value.
 
     If `value` is the type `int`, `str` or `frozenset` itself, the result is the infinite set of all
-    such values, a `WitnessSet`.  `former` is the result of the previous conversion; its unchanged
-    elements are reused, to save time.
+    such values, a `WitnessSet`.  `former` is the TLA+ value that the same variable had before.
+    Elements that have not changed since then are not converted again.
     """
     kind = type(value)
     if kind is frozenset and type(former) is frozenset:

@@ -69,8 +69,10 @@ class Simulation(BaseSpecSearch):
             path.append(self._rng.choice(steps))
 
     def _loops(self, path: list[Packed]) -> Report | None:
-        """Report a fair behaviour that uses only the steps of `path` and violates a property, if
-        any."""
+        """Check liveness on the graph formed by the states and steps of the random walk `path`.
+
+        Returns a report if a fair behaviour in that graph violates a property, and otherwise None.
+        """
         after = defaultdict[Packed, list[Packed]](list, {path[-1]: []})
         for state, following in pairwise(path):
             after[state].append(following)

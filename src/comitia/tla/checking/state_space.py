@@ -209,9 +209,11 @@ class SpecSpace(SystemSpace):
             return LIMIT if isinstance(explained, CheckerLimitError) else name, str(explained)
 
     def _meets_constraints(self, state: Packed, before: Packed | None = None) -> bool:
-        """Return whether `state` satisfies the configuration's constraints.
+        """Return whether `state` satisfies the configuration's CONSTRAINT and ACTION_CONSTRAINT.
 
-        If it does not, the search will skip the state, so its invariants are checked here.
+        The search never visits a state that fails them, but as in TLC, the invariants must still
+        hold there.  So this method checks the invariants of such a state, and may raise
+        StepViolation.
         """
         try:
             kept = all(test(state) for test in self._state_constraints) and (
@@ -241,10 +243,10 @@ class SpecSpace(SystemSpace):
         return self._representatives(found)
 
     def _representatives(self, states: list[Packed]) -> list[Packed]:
-        """Return the keys under which the search stores `states`.
+        """Return the keys that represent `states` in the model checker's set of visited states.
 
-        A key is the state's representative under SYMMETRY, plus the search depth if that is
-        tracked.
+        With SYMMETRY, each state is replaced by its canonical permutation.  If the model checker
+        tracks the search depth of states, the depth becomes part of the key.
         """
         if self._least_permutation:
             states = list(map(self._least_permutation, states))
@@ -326,8 +328,11 @@ class SpecSpace(SystemSpace):
     def story(  # type: ignore[override]
         self, path: list[Packed], violation: Violation, again: int | None = None
     ) -> SpecCounterexample:
-        """Return the counterexample: the states of `path`, then the step that violates the
-        property."""
+        """Build the counterexample for `violation` from `path`, the states that lead to it.
+
+        If a step caused the violation, that step is appended.  If the counterexample ends in a
+        cycle, `again` is the index of the state at which the cycle begins.
+        """
         last = violation.after if isinstance(violation, StepViolation) else None
         if not path:
             key = last if last is not None else self.initial()[violation.action or 0]
@@ -392,10 +397,11 @@ class BaseSpecSearch(Search):
         return counts | {"diameter": self.depth, "duration": int(seconds)}
 
     def check(self) -> Report:
-        """Run the search, and return its report.
+        """Run the model checker's search, and return its report.
 
-        Afterwards this evaluates the configuration's POSTCONDITION, and checks that each formula
-        listed under _POSSIBLE was true in at least one state or step.
+        After the search, this evaluates the configuration's POSTCONDITION.  It also checks that
+        each formula in the configuration's `_POSSIBLE` section was true in at least one state or
+        step.
         """
         spec = self.space.spec
         try:
@@ -440,7 +446,10 @@ class BaseSpecSearch(Search):
 
 
 def check_postconditions(spec: CompiledSpec, report: Report) -> None:
-    """Evaluate each POSTCONDITION, which may read the statistics and the counterexample."""
+    """Evaluate the configuration's POSTCONDITION formulas, and record failures in `report`.
+
+    These formulas may read the statistics and the counterexample of the finished search.
+    """
     for name in spec.config.postconditions:
         if report.outcome == Outcome.CUT:
             note = f"POSTCONDITION {name} was not evaluated, because the search did not end"

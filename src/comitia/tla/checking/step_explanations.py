@@ -52,8 +52,8 @@ class StepExplainer(NamedActions):
 
         Returns the actions with the fewest false conjuncts, the closest match first.
 
-        `node` is the ID of the node that took the step.  Each action is reported with one choice of
-        arguments, preferably one in which this ID comes early.
+        `node` is the ID of the node that took the step.  An action may have many possible argument
+        lists, but is reported with only one: the list in which `node` appears earliest.
         """
         found: dict[str, tuple[tuple[int, int], ActionMismatch]] = {}
         for part, asked, shown in self.parts:

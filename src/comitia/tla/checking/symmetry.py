@@ -16,9 +16,10 @@ from comitia.tla.values import Function, ModelValue, Truth, ordered, show
 class PermutationNode(dict[int, tuple[int, "PermutationNode"]]):
     """A node of a decision tree that caches the search for a state's canonical form under SYMMETRY.
 
-    The tree has one level per variable.  `perms` are the permutations that give all earlier
-    variables their smallest values.  The node maps each value of the next variable to a pair: its
-    smallest image under `perms` (packed), and the child node for the permutations that give it.
+    The canonical form is the smallest permutation of the state.  Each level of the tree handles one
+    variable.  `perms` are the permutations that are still candidates, because they minimise all
+    earlier variables.  The node is a dict keyed by the value of its variable.  Each entry holds the
+    smallest permuted value, encoded as an integer, and the child node to continue with.
     """
 
     __slots__ = ("perms",)
@@ -28,11 +29,11 @@ class PermutationNode(dict[int, tuple[int, "PermutationNode"]]):
 
 
 def representative(spec: CompiledSpec, space: SystemSpace, first: State) -> Callable[[int], int]:
-    """Return a function that maps a packed state to its canonical form under symmetry.
+    """Return a function that maps an integer-encoded state to its canonical form under SYMMETRY.
 
-    The canonical form is the smallest permutation of the state.  It is found variable by variable,
-    and each variable rules out some permutations.  Variables that are sets in the initial state
-    `first` come last, since they tend to grow large.
+    The canonical form is the lexicographically smallest permutation of the state.  The function
+    goes through the variables, and keeps only the permutations that minimise each one.  Set-valued
+    variables (judging by the initial state `first`) come last, because they tend to grow large.
     """
     perms: list[tuple[Mapping[Any, Any], dict[Any, Any]]]
     perms = [(perm, {}) for perm in permutations(spec)]

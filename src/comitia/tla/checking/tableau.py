@@ -82,7 +82,11 @@ def both(parts: Iterable[Formula]) -> Formula:
 
 
 def either(parts: Iterable[Formula]) -> Formula:
-    """Return the disjunction of `parts`; `<>[]P \\/ []<>Q` is merged into one Streett pair."""
+    r"""Return the disjunction of the temporal formulas `parts`.
+
+    Disjuncts of the form `<>[]P \/ []<>Q` are merged into one `StreettPair`, which represents the
+    equivalent fairness condition `[]<>~P => []<>Q`.
+    """
     found = _joined(Or, parts)
     pairs = [part for part in cases(found) if isinstance(part, StreettPair)]
     merged = [pair for pair in pairs if pair.often != TRUE][:1]
@@ -169,7 +173,10 @@ Obligations = int
 
 
 class Successors(NamedTuple):
-    """The possible next states of the tableau automaton after one step of a behaviour."""
+    """The states to which the tableau automaton (the automaton for a temporal formula) can move.
+
+    This is the result of feeding the automaton one step of a behaviour.
+    """
 
     each: list[Obligations]
     of_step: bool

@@ -1,7 +1,7 @@
-"""Translates the properties and the fairness of a specification into tests and tableau formulas.
+"""Translates a specification's temporal properties and fairness into a form that can be checked.
 
-The safety parts of a property, about the initial state, every state or every step, are checked
-during the search.  The rest is violated if some fair behaviour satisfies its negation.
+Safety conjuncts become predicates on initial states, states or steps, which the search evaluates.
+Liveness conjuncts are negated: a fair behaviour that satisfies the negation is a counterexample.
 """
 
 from __future__ import annotations
@@ -89,8 +89,11 @@ class TemporalProperties:
             return self.formula(Closure(part, scope))
 
         def choice(test: s.Node, then: s.Node, other: Callable[[], t.Formula]) -> t.Formula:
-            """Translate IF.  A branch that a constant test excludes may be invalid, so it is
-            skipped."""
+            """Translate `IF test THEN then ELSE other` to a temporal formula.
+
+            If `test` is constant, the branch that is not taken is not translated: it might raise an
+            error.
+            """
             yes = of(test)
             first = t.FALSE if yes == t.FALSE else t.both([yes, of(then)])
             return t.either(

@@ -40,10 +40,10 @@ class TlcResult:
     property: str = ""
 
     def differences(self, report: Report) -> list[str]:
-        """Return a phrase for each result in which Comitia's `report` differs.
+        """Return a description of each difference between TLC's result and Comitia's `report`.
 
-        The two checkers stop at different states after a violation, so counts are compared only if
-        neither found one.
+        State counts and depths are compared only if neither checker found a violation, because the
+        two checkers may stop at different states when they find one.
         """
         names = ["outcome"] if "broken" in (self.outcome, report.outcome) else []
         names = names or ["states", "generated", "depth"]

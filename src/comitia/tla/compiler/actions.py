@@ -152,10 +152,10 @@ class Actions:
         return self._called([*steps, ast.Return(const(False))], around)
 
     def between(self, node: s.Apply, env: Environment) -> ast.expr:
-        """Return code that lists the states between A and B in the action composition `A \\cdot B`.
+        r"""Return code that lists the intermediate states of the action composition `A \cdot B`.
 
-        These are the successors under A.  A may leave a variable unassigned if B does not use it;
-        that variable keeps its current value.
+        These are the states that one step of action A can reach.  If action B does not use a
+        variable, action A may leave it unassigned; the variable then keeps its current value.
         """
         first, second = node.arguments
         used = self.analysis.dependencies(second, env.scope) >> FIRST_VARIABLE
@@ -354,9 +354,9 @@ class Actions:
     def _loop(
         self, each: ast.expr, over: ast.expr, steps: list[ast.stmt], here: BranchContext
     ) -> list[ast.stmt]:
-        """Return the statement `for each in over: steps`.
+        """Return generated code for the loop `for <each> in <over>: <steps>`.
 
-        Python limits the nesting of loops, so a deeply nested body moves into a function.
+        Python limits how deeply loops can nest, so a deeply nested body is moved into a function.
         """
         deep = _loops_in(steps)
         if deep >= MAX_LOOP_DEPTH:
@@ -527,7 +527,8 @@ class Actions:
     def _recursion_assigns(self, meaning: Operator, here: BranchContext) -> bool:
         """Return whether `meaning` is a recursive action that might assign a primed variable.
 
-        It might if it uses a variable that is not certain to have a new value at the point `here`.
+        That is assumed if the action mentions a variable x, and x' may still be unassigned at
+        `here`, the current point in the enclosing action.
         """
         depends = self.analysis.dependencies_of(meaning)
         if depends & (ACTION | LOCAL) != ACTION or meaning.definition.function or here.search.bars:
@@ -652,7 +653,10 @@ class Actions:
     def _binding(
         self, node: s.Apply, variable: Variable | BarredVariable, here: BranchContext
     ) -> list[ast.stmt]:
-        """Compile `x' = e`, `x' \\in S` or `x' \\subseteq S`, which assigns x' if still unset."""
+        r"""Compile `x' = e`, `x' \in S` or `x' \subseteq S` in an action.
+
+        The generated code assigns x' if x' has no value yet, and otherwise tests the formula.
+        """
         now, given_ = self._environment(here), node.arguments[1]
         if node.name == "\\subseteq":
             given_ = s.Apply(node.place, "SUBSET", [given_])

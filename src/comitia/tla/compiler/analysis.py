@@ -267,10 +267,10 @@ class Analysis:
         return found | self.dependencies_of(meaning)
 
     def _of_operator(self, meaning: Operator) -> int:
-        """Return the dependency mask of an operator's body.
+        """Return a bit mask of what an operator's body depends on, such as its variables.
 
-        With mutual recursion, the body may call an operator whose own analysis is still in
-        progress.  The mask is then incomplete, so it is not cached.
+        With mutual recursion, the body may call an operator that is still being analysed.  The mask
+        is then incomplete, so it is not cached.
         """
         depth = self._open.get(meaning)
         if depth is not None:
@@ -364,10 +364,10 @@ class Analysis:
 
 
 def _forwarded(node: s.Node, scope: Scope) -> Meaning:
-    """Return the binding for a parameter whose argument `node` is passed unevaluated (by name).
+    """Return what an operator's parameter is bound to when the argument `node` is passed by name.
 
-    That is normally a closure of `node` and `scope`.  If `node` is just an identifier, it is that
-    identifier's own binding, which avoids long chains of closures.
+    Normally that is a closure of `node` and `scope`.  If `node` is just an identifier, the
+    identifier's existing binding is returned instead, which avoids long chains of closures.
     """
     if isinstance(node, s.Apply) and not node.arguments and not node.path:
         found = scope.get(node.name)

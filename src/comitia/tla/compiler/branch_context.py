@@ -92,10 +92,10 @@ class BranchContext:
         return self.then(self.values)
 
     def returns(self, found: ast.expr) -> list[ast.stmt]:
-        """Return statements that execute `found`, a call that continues the search for successors.
+        """Return statements that run `found`, a generated call that searches for successor states.
 
-        If the search stops at the first successor, as for ENABLED, they return True when the call
-        does.
+        For ENABLED, one successor is enough.  In that case the statements return True as soon as
+        the call returns True.
         """
         if self.search.eager:
             return [ast.If(found, [ast.Return(const(True))], [])]
@@ -104,8 +104,8 @@ class BranchContext:
     def ends(self) -> list[ast.stmt]:
         """Return the last statements of a generated function that searches for successor states.
 
-        That is `return False` if the search stops at the first successor, as for ENABLED.  If it
-        lists all successors, there are none.
+        For a search that only asks whether a successor exists, as ENABLED does, the result is
+        `return False`.  For a search that collects all successors, the result is an empty list.
         """
         return [ast.Return(const(False))] if self.search.eager else []
 

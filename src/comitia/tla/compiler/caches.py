@@ -1,7 +1,7 @@
-"""Caches for the generated code, because state after state needs the same records, sets and values.
+"""Caches that let the generated code reuse records, sets and values across many states.
 
-Each specification has its own caches.  Equal records may list their fields in different orders, and
-one specification must not print its records in the order of another.
+Each specification has its own caches.  Equal records may list their fields in different orders, so
+with a shared cache one specification could print its records in the field order of another.
 """
 
 from __future__ import annotations
@@ -60,9 +60,9 @@ def orders() -> Callable[[Any], Sequence[Any]]:
 def definition(compute: Callable[[Any], Any], used: Sequence[int]) -> Callable[[Any], Any]:
     """Memoize `compute`, a function of a state tuple, on the variables that it reads.
 
-    `used` has a 1 for each such variable, and a 0 for the others.  The cache key is the `id` of
-    each value instead of its hash: a search interns its values, and the placeholder for an
-    unassigned variable cannot be hashed.
+    `used[i]` is 1 if `compute` reads variable `i`, and otherwise 0.  The cache key uses the `id` of
+    each value, because the placeholder for an unassigned variable is not hashable.  The model
+    checker interns its values, so equal values normally have the same `id`.
     """
     known: dict[tuple[int, ...], tuple[Any, Any]] = {}
 

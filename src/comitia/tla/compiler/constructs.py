@@ -276,9 +276,10 @@ def composition(compiler: Compiler, node: s.Apply, env: Environment) -> ast.expr
 
 
 def big_union(compiler: Compiler, node: s.Apply, env: Environment) -> ast.expr:
-    """Compile `UNION e`.
+    r"""Compile the TLA+ expression `UNION e`.
 
-    For `UNION {S, T}` and `UNION {S(x) : x \\in X}`, large inner sets need not be enumerated.
+    The forms `UNION {S, T}` and `UNION {S(x) : x \in X}` get special code, which avoids enumerating
+    the inner sets if they are large.
     """
     match node.arguments[0]:
         case s.SetOf(items=items):
@@ -326,9 +327,10 @@ def temporal(compiler: Compiler, node: s.Apply, env: Environment) -> ast.expr:
 
 
 def _arity(meaning: Meaning) -> int:
-    """Return how many parameters a LAMBDA needs to wrap `meaning`, or 0 if it needs no wrapper.
+    """Return the arity of the operator `meaning` if it must be wrapped in a LAMBDA, or else 0.
 
-    A built-in operator, or one held in a Python variable, needs one to be passed as an argument.
+    Two kinds of operators need such a wrapper when they are passed as an argument: built-in
+    operators, and operators that are stored in a variable of the generated Python code.
     """
     match meaning:
         case Builtin():

@@ -55,9 +55,10 @@ class Compiler:
         return found
 
     def _folded(self, node: s.Node, env: Environment) -> ast.expr | None:
-        """Evaluate a constant expression and return code for its value.
+        """Constant-fold `node`: evaluate it at compile time, and return code for its value.
 
-        Returns None if the evaluation fails: that is an error only if a search needs the value.
+        Returns None if the evaluation fails.  The error is then raised at run time, and only if the
+        value is actually needed.
         """
         try:
             body = self.code.mark(self._expression(node, env), node.place)
@@ -99,10 +100,11 @@ class Compiler:
         return self.code.mark(call("plain", found), node.place)
 
     def held(self, node: s.Node, env: Environment) -> tuple[ast.expr, bool]:
-        """Compile `node` as the value of an operator argument or of a LET definition.
+        """Compile the expression `node` for use as an operator argument or as a LET definition.
 
-        In such a value, small sets are enumerated and large ones stay symbolic.  Returns the code,
-        and whether its result is certain to be fully enumerated.
+        The generated code expands a small set into its elements, and leaves a large set symbolic.
+        Returns the code, and a flag that is True if the code's result is certain to be fully
+        expanded.
         """
         found = self.expression(node, env)
         if (known := self.code.known(found)) is not None:
@@ -154,9 +156,10 @@ class Compiler:
     def rule(
         self, bounds: list[s.Bound], body: s.Node, env: Environment, inner: Environment
     ) -> tuple[ast.expr, ast.expr]:
-        """Compile the TLA+ function `[bounds |-> body]` to a pair: (its domain, a Python lambda).
+        """Compile the TLA+ function `[bounds |-> body]`; return code for its domain and a lambda.
 
-        The names in `bounds` are resolved in `env`, and those in `body` in `inner`.
+        The lambda computes the function's value for an argument.  Names in `bounds` are looked up
+        in the environment `env`, and names in `body` in the environment `inner`.
         """
         overs: list[ast.expr] = []
         parameters: list[str | tuple[str, ...]] = []

@@ -120,9 +120,11 @@ class GeneratedCode:
         return found
 
     def elements(self, over: ast.expr, pattern: s.Pattern) -> ast.expr:
-        """Return code that yields the elements of the set `over`, for a loop that binds `pattern`.
+        """Return code that yields the elements of the TLA+ set `over`, for a `for` loop.
 
-        The code checks that `over` is a set, because Python would also iterate over a function.
+        The code raises an error if `over` is not a set.  Without that check, Python would silently
+        iterate over a TLA+ function, too.  If the loop variable `pattern` is a tuple like
+        `<<a, b>>`, the code also checks that each element is a tuple of that length.
         """
         if not isinstance(pattern, str):
             return call("tuples", over, const(len(pattern)))

@@ -38,11 +38,12 @@ def repeated(
     steps: list[ast.stmt],
     then: Continuation,
 ) -> Continuation:
-    """Wrap the code generator `then` in a loop, to produce the same duplicate successors as TLC.
+    """Wrap the code that `then` generates in a loop, to produce duplicate successors as TLC does.
 
-    `node` is a condition `f[x]`, where `definition` defines the Boolean function f in a LET.  TLC
-    generates one successor for each way in which the body of f is true, such as each true disjunct,
-    so the loop runs that many times.  The code that counts them is appended to `steps`.
+    `node` is a condition `f[x]`, and `definition` is the LET definition of the Boolean function f.
+    TLC generates one successor state for each way in which `f[x]` is true, such as for each true
+    disjunct.  The loop runs once for each such way.  The function that counts the ways is defined
+    by a statement that is appended to `steps`.
     """
     assert isinstance(node, s.FunctionApplication) and isinstance(definition.body, s.Node)
     assert definition.function is not None
@@ -57,10 +58,11 @@ def repeated(
 
 
 def _ways(compiler: Compiler, node: s.Node, env: Environment, named: str, count: str) -> ast.expr:
-    """Return code that counts the ways in which `node` is true: `\\/` adds, and `/\\` multiplies.
+    """Return code that counts the ways in which the formula `node` is true.
 
-    `node` is part of the TLA+ function called `named`.  For a recursive use of that function, the
-    code calls the Python function called `count`.
+    The counts of disjuncts are added, and those of conjuncts are multiplied.  `node` lies in the
+    body of a TLA+ function whose name is `named`.  A recursive use of that function is compiled to
+    a call of the Python function whose name is `count`.
     """
 
     def ways(part: s.Node, inside: Environment = env) -> ast.expr:

@@ -103,9 +103,10 @@ class OperatorCalls:
     def _by_name(
         self, meaning: Closure, arguments: list[s.Node], env: Environment, node: s.Apply
     ) -> ast.expr:
-        """Compile a call of an operator parameter, by substituting the operator that was passed.
+        """Compile a call of an operator-valued parameter, like `F(x)` in `Op(F(_)) == F(x)`.
 
-        `meaning` holds that argument: the name of an operator, or a LAMBDA.
+        The operator that was passed for the parameter is substituted into the call.  `meaning`
+        holds that operator, as a name or as a LAMBDA.
         """
         passed = meaning.node
         if isinstance(passed, s.Lambda):
@@ -191,11 +192,11 @@ class OperatorCalls:
     def _has_lazy_operator_argument(
         self, meaning: Operator, arguments: list[s.Node], scope: Scope
     ) -> bool:
-        """Return whether a call of `meaning` must be inlined to preserve lazy evaluation.
+        """Return whether a call of the operator `meaning` must be inlined to keep it lazy.
 
-        That is so if one of `arguments` is itself an operator that may leave some of its own
-        arguments unevaluated.  The result is False if `meaning` is recursive, or if that operator
-        uses primes.
+        That is so if one of `arguments` is a non-strict operator: one that may leave an argument
+        unevaluated.  There are two exceptions, which give False: `meaning` is recursive, or the
+        non-strict operator uses primed variables.
         """
         analysis = self.analysis
         for parameter, argument in zip(meaning.definition.parameters, arguments, strict=True):
@@ -234,8 +235,8 @@ class OperatorCalls:
     ) -> str:
         """Return the name of the generated Python function for the TLA+ operator `meaning`.
 
-        `passing` says how each argument is passed, for example as a value or as a thunk.  One
-        function is generated for each such combination, on first use.
+        `passing` says how each argument is passed, for example as a value or as a thunk.  Each
+        distinct value of `passing` gets its own function, which is generated on first use.
         """
         if (meaning, passing) not in self._functions:
             definition = meaning.definition
@@ -285,10 +286,11 @@ class OperatorCalls:
     def local_definition(
         self, definition: s.Definition, rest: s.Node, env: Environment
     ) -> tuple[Local, ast.expr] | None:
-        """Compile a LET definition to a Python variable; return it and the code for its value.
+        """Compile a LET definition; return a Python variable for it, and the code for its value.
 
-        Returns None if the definition must be inlined at each use instead: if it refers to the next
-        state, is primed in `rest` (the remainder of the LET), or is constant.
+        Returns None if the definition must be inlined at each use instead.  That is so if the
+        definition is constant, refers to the next state, or appears primed in `rest`, the remainder
+        of the LET.
         """
         inner = env.scope.within({})
         operator = Operator(definition, inner)
@@ -331,10 +333,11 @@ class OperatorCalls:
 
 
 def _reads_barred(env: Environment, depends: int) -> bool:
-    """Return whether an expression may read a variable whose value is not in the state tuple.
+    """Return whether an expression may read a `BarredVariable` that has its own value in `env`.
 
-    Such a `BarredVariable` belongs to an instantiated module, and is substituted by an expression.
-    `depends` is the result of `Analysis.dependencies` for the expression in question.
+    A `BarredVariable` is a variable of an instantiated module, for which INSTANCE substitutes an
+    expression.  The state tuple does not hold its value.  `depends` is the expression's dependency
+    bit mask, from `Analysis.dependencies`.
     """
     barred = env.current.barred or (env.next is not None and env.next.barred)
     return bool(depends & (STATE | ACTION) and barred)

@@ -69,9 +69,10 @@ def delayed(found: ast.expr) -> ast.expr:
 
 
 def by_value(item: ast.expr, loops: list[ast.comprehension]) -> ast.expr:
-    """Make lambdas in `item`, the element of a comprehension, capture loop variables by value.
+    """Rewrite the comprehension element `item` so that its lambdas capture loop variables by value.
 
-    Python's closures bind late, and a lazy set may call such a lambda after `loops` have advanced.
+    `loops` are the comprehension's `for` clauses.  Python's closures bind late, so a lambda that is
+    called after the loop has advanced would otherwise see the wrong values.
     """
     if not any(isinstance(part, ast.Lambda) for part in ast.walk(item)):
         return item

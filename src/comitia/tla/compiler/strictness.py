@@ -32,10 +32,10 @@ class Strictness:
         return [parameter.name in needed for parameter in operator.definition.parameters]
 
     def _of_body(self, operator: Operator) -> set[str]:
-        """Return the names that the body always evaluates.
+        """Return the names that the body of `operator` always evaluates.
 
-        For a recursive operator this is a fixed point: start with all parameters, and remove some
-        until the result is stable.
+        For a recursive operator, this uses fixed-point iteration.  It first assumes that all
+        parameters are always evaluated, and then drops those that are not, until nothing changes.
         """
         definition = operator.definition
         if definition in self._open[:-1] or definition.function is not None:

@@ -80,10 +80,10 @@ class ActionSplitter:
         return self.compiler.code.build(["s", *part.locals], body)
 
     def _shown(self, part: Subaction) -> Callable[..., Any]:
-        """Return a function that computes the values in a step's label, as in `Prepare("r1")`.
+        r"""Return a function that computes the values in a step's label, such as `Prepare("r1")`.
 
-        It returns a pair: the arguments of the action `part`, and the values of its `\\E`
-        variables.
+        That function returns a pair: the arguments of the subaction `part`, and the values of the
+        subaction's `\E` variables.
         """
         compiler = self.compiler
         arguments = [
@@ -110,10 +110,10 @@ class ActionSplitter:
                 yield part, node
 
     def _guarded(self, node: s.Junction, part: Subaction) -> Subaction | None:
-        """Find the name for the steps of a conjunction like `guard /\\ Action(a)`.
+        r"""Find the action that gives its name to a conjunction like `guard /\ Action(a)`.
 
-        Returns the `Subaction` for `Action(a)`, or None unless exactly one conjunct calls an
-        action.
+        If exactly one conjunct calls an action, return the `Subaction` for that call.  Otherwise
+        return None.
         """
         calls = [item for item in node.items if isinstance(item, s.Apply)]
         actions = [each for each in calls if self.analysis.dependencies(each, part.scope) & ACTION]
@@ -123,8 +123,8 @@ class ActionSplitter:
     def _expanded(self, node: s.Apply, part: Subaction) -> tuple[s.Node, Subaction] | None:
         """Inline the definition that `node` calls; return None if it cannot be inlined.
 
-        The result is the definition's body, and a copy of `part` with its name, scope and
-        arguments.
+        The result is a pair: the definition's body, and a copy of the subaction `part`.  The copy
+        has the name and scope of the definition, and the arguments of the call.
         """
         if node.name in CONDITIONS:
             return None
@@ -245,16 +245,20 @@ def by_variables(actions: Actions, action: Closure) -> list[tuple[int, Callable[
 
 
 def _first(function: Callable[..., Any], count: int) -> Callable[..., Any]:
-    """Return a wrapper that calls `function` with a state and only the next `count` arguments."""
+    """Return a wrapper of `function` that drops surplus arguments.
+
+    The wrapper passes on its first argument, a state, and the `count` arguments after it.
+    """
     return lambda state, *known: function(state, *known[:count])
 
 
 def choices_of(
     choices: tuple[Choice, ...], state: Any, known: tuple[Any, ...]
 ) -> Iterator[tuple[Any, ...]]:
-    """Yield each tuple of values that the nested `\\E` quantifiers `choices` can take in `state`.
+    r"""Yield each combination of values for the variables of nested `\E` quantifiers, as a tuple.
 
-    `known` holds the values of the outer quantifiers, and is a prefix of each tuple.
+    `choices` describes the quantifiers, whose sets are evaluated in `state`.  Each tuple begins
+    with `known`, the values already chosen for the outer quantifiers.
     """
     if not choices:
         yield known

@@ -43,7 +43,11 @@ class RoutineTranslator:
     # Expressions.
 
     def value(self, text: Block, changed: Iterable[str] = ()) -> Block:
-        """Translate an expression: rename variables, prime `changed` ones, and add `[self]`."""
+        """Translate the PlusCal expression `text` to TLA+.
+
+        Variables get their TLA+ names, and process-local ones get the index `[self]`.  The
+        variables in `changed`, which the current step has already assigned, are primed.
+        """
 
         def translated(word: Word) -> Block | None:
             if word.text == "self" and self.single and self.algorithm.concurrent:
@@ -98,7 +102,7 @@ class RoutineTranslator:
     ) -> list[Block]:
         """Translate the statements of `body`, up to the next label, into TLA+ conjuncts.
 
-        `begun` is the label at which the current action starts; translation does not stop there.
+        The label `begun`, at which the current action starts, does not count as the next label.
         `after` is the label to jump to at the end of `body`, or None if the same action goes on.
         """
         found: list[Block] = []
@@ -243,8 +247,8 @@ class RoutineTranslator:
     ) -> list[Block]:
         """Translate a PlusCal procedure call into TLA+ conjuncts.
 
-        `then` says where the procedure returns to.  It is a label, or the `goto` or `return`
-        statement that directly follows the call.
+        `then` says where execution continues after the procedure returns.  It is either a label's
+        name, or the `goto` or `return` statement that directly follows the call.
         """
         callee, stack = self.algorithm.procedure(call.procedure), self.read(STACK)
         arguments = [self.value(each, changed) for each in call.arguments]

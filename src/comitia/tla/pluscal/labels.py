@@ -38,11 +38,12 @@ class LabelPlacer:
     def body(
         self, body: list[p.Statement], assigned: set[str], why: str = "", bound: bool = False
     ) -> set[str]:
-        """Add the labels that PlusCal requires in `body`.
+        """Add the labels that PlusCal requires in the statements `body`.
 
-        Returns the variables that may have been assigned since the last label, at the end of
-        `body`; `assigned` is that set at its start.  `why` is the reason why the first statement
-        needs a label, or "".  `bound` is true inside a `with`.
+        `assigned` holds the variables that the current atomic step may have assigned before `body`.
+        The result is the corresponding set after `body`.  `why` explains why the first statement
+        needs a label; it is "" if none is needed.  `bound` is true if `body` is inside a `with`
+        statement.
         """
         for at, statement in enumerate(body):
             own = self._assigned(body, at)
@@ -84,10 +85,11 @@ class LabelPlacer:
         statement.label = p.Label(place, next(self.names))
 
     def _assigned(self, body: list[p.Statement], at: int) -> set[str]:
-        """Return the variables that the statement `body[at]` assigns.
+        """Return the variables that the PlusCal statement `body[at]` assigns.
 
-        A call or return also assigns `stack`.  Assignments nested in a `with` count.  Those nested
-        in `if`, `while` or `either` do not, since a label may put them into another step.
+        A procedure call or return also assigns `stack`.  Assignments inside a `with` statement are
+        included.  Assignments inside `if`, `while` or `either` are excluded, because a label there
+        may put them into another atomic step.
         """
         statement = body[at]
         match statement:

@@ -79,9 +79,9 @@ def _all(algorithm: p.Algorithm) -> list[tuple[p.Declaration, str]]:
 def rename(algorithm: p.Algorithm) -> list[p.Declaration]:
     """Give clashing PlusCal names unique TLA+ names; return the declarations that were renamed.
 
-    The new names match those of TLC's translator, because users' invariants refer to them.  Until a
-    name is unique, it gets an underscore, then letters of the name of its process or procedure,
-    then a digit for the kind of declaration.
+    The new names match those of TLC's translator, because users' invariants refer to them.
+    Characters are appended until the name is unique: first an underscore, then the letters of the
+    enclosing process's or procedure's name, then a digit that encodes the kind of declaration.
     """
     declared = _all(algorithm)
     uses = Counter(named.name for named, _ in declared)

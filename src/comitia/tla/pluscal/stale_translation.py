@@ -1,8 +1,8 @@
-"""Detects whether the translation stored in a file still matches its algorithm.
+"""Detects whether the TLA+ translation stored in a file still matches its PlusCal algorithm.
 
-The checksum that TLC's translator writes covers its own data structures, so it cannot be
-reproduced.  Instead the two translations are compared as formulas, ignoring the details in which
-translators differ.
+TLC's translator writes a checksum for this purpose, but computes it from internal data structures
+that Comitia cannot reproduce.  So Comitia translates the algorithm afresh, and compares the
+formulas of the two translations, ignoring details in which translators differ.
 """
 
 from __future__ import annotations
@@ -40,8 +40,11 @@ def _formulas(translation: str) -> dict[str, Hashable]:
 
 
 def _shape(node: Any, known: dict[str, Hashable]) -> Hashable:
-    """Return a value that is equal for formulas which differ only in their layout, in the order
-    of conjuncts and disjuncts, in UNCHANGED, and in the messages of assertions."""
+    """Return a hashable normal form of the formula `node`, for comparing two PlusCal translations.
+
+    The normal form ignores layout, the order of conjuncts and disjuncts, UNCHANGED clauses, and the
+    messages of assertions.
+    """
     match node:
         case s.Junction():
             items = frozenset(_items(node, node.conjunction, known))

@@ -209,9 +209,10 @@ class Algorithm(Declaration):
         return routine in self.entered(each for each, then in pairs if not isinstance(then, Return))
 
     def variable(self, name: str, routine: Routine | None) -> Variable | None:
-        """Return the variable that `name` means in `routine`.
+        """Look up the variable `name`, as seen from the PlusCal process or procedure `routine`.
 
-        That may be one of another routine: a procedure can use the variables of its callers.
+        The variable may belong to another process or procedure, because a procedure can use the
+        variables of its callers.  Returns None if there is no such variable.
         """
         others = [each for other in self.routines for each in other.declared]
         near = [*(routine.declared if routine else ()), *self.variables]

@@ -95,10 +95,11 @@ class Block:
 
 
 def _indented(column: int, bullets: list[tuple[int, int]]) -> int:
-    """Return the new indentation of a line that began at `column` before names were replaced.
+    r"""Return the new indentation for a line of TLA+ text that used to begin at `column`.
 
-    This keeps the bullets of `/\\` and `\\/` lists aligned.  `bullets` is a stack with the (old
-    column, new column) of each open list; lists that end at this line are popped.
+    Replacing names with longer ones shifts text, but the bullets of `/\` and `\/` lists must stay
+    aligned.  `bullets` is a stack with the (old column, new column) of each enclosing list.  Lists
+    that end at this line are popped from the stack.
     """
     closed = []
     while bullets and bullets[-1][0] > column:

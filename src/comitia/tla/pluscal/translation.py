@@ -243,8 +243,10 @@ class Translation:
         return self.algorithm.entered(p.within(process.body))
 
     def idle_marks(self) -> list[p.Label]:
-        """Return the labels whose fairness modifier (`:+` or `:-`) has no effect, because no fair
-        process reaches them."""
+        """Return the PlusCal labels whose fairness modifier (`:+` or `:-`) has no effect.
+
+        These are the labels with a modifier in code that no `fair` process can reach.
+        """
         fair = [each for each in self.algorithm.processes if self.fairness_of(each)]
         reached = [routine for process in fair for routine in (process, *self._called(process))]
         others = [routine for routine in self.algorithm.routines if routine not in reached]

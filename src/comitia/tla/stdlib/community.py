@@ -56,7 +56,11 @@ def fold_function(step: Rule, first: Any, what: Any, over: Any = None) -> Any:
 
 
 def map_then_fold(step: Rule, first: Any, value: Rule, choose: Rule, values: Any) -> Any:
-    """Evaluate `MapThenFoldSet`.  The element that `choose` picks first is folded in last."""
+    """Evaluate `MapThenFoldSet`: map each element of the set `values` with `value`, then fold.
+
+    This is a right fold with the operator `step` and the initial value `first`.  `choose` orders
+    the elements, by repeatedly picking one of those that remain.
+    """
     rest, chosen = plain(values), []
     while rest:
         chosen.append(choose(rest))
@@ -359,7 +363,11 @@ def copies(bag: Any) -> list[Any]:
 
 
 def map_then_fold_bag(step: Rule, first: Any, value: Rule, _: Rule, bag: Any) -> Any:
-    """Evaluate `MapThenFoldBag`: fold the copies of each element first, and then the results."""
+    """Evaluate `MapThenFoldBag`: map the elements of a bag (multiset) with `value`, then fold.
+
+    The duplicates of each element are folded with `step` first.  The results for the distinct
+    elements are then folded in the same way.
+    """
 
     def folded(item: Any) -> Any:
         return fold_left(step, first, (value(item),) * apply(bag, item))
@@ -439,7 +447,7 @@ STATISTICS = table(("ChiSquare", fits_distribution, 3))
 def is_causal(log: Any, clock: Rule) -> bool:
     """Return whether `log` is in causal order, by the vector clocks that `clock` extracts.
 
-    That is so unless some entry's clock is, in every component, at most that of an earlier entry.
+    Each entry's clock must exceed the clock of every earlier entry in at least one component.
     """
     clocks = [as_dict(clock(entry)) for entry in sequence(log)]
     return all(

@@ -77,9 +77,10 @@ PROPERTIES: dict[str, tuple[Callable[[Rule, list[Any]], bool], ...]] = {
 
 
 def relation_property(tests: tuple[Callable[[Rule, list[Any]], bool], ...], named: bool) -> Rule:
-    """Return an operator that checks whether a relation passes all `tests`.
+    """Build a TLA+ operator that checks whether a binary relation on a set passes all `tests`.
 
-    With `named`, the relation is given as an operator; otherwise as a function on pairs.
+    If `named` is true, the relation must be passed as an operator, `R(a, b)`.  Otherwise it must be
+    passed as a function on pairs, `R[a, b]`.
     """
 
     def judge(relation: Any, values: Any) -> bool:

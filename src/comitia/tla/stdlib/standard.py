@@ -62,7 +62,7 @@ READS, RANDOM, IMPURE = Effect
 class Builtin:
     """A TLA+ operator that is implemented by the Python function `call`.
 
-    `code`, if set, names an equivalent Python operator.
+    `code`, if not empty, names a Python operator that the compiler may emit instead of the call.
     """
 
     call: Callable[..., Any]

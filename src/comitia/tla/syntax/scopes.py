@@ -72,11 +72,11 @@ class Closure:
 
 @dataclass(eq=False, slots=True)
 class BarredVariable(Closure):
-    """A variable of an instantiated module for which the INSTANCE substitutes an expression.
+    """A variable of an instantiated module, such as x in `INSTANCE M WITH x <- e`.
 
-    ENABLED treats it as a variable in its own right: it searches for a next value of this variable,
-    and not of those in the expression (*Specifying Systems*, section 17.8).  `index` is its
-    position among all such variables.
+    Normally x just stands for the expression e.  But ENABLED treats x as a real variable: it looks
+    for a value of x', and not for next values of the variables in e (*Specifying Systems*, section
+    17.8).  `index` numbers the barred variables of a specification.
     """
 
     index: int = 0
@@ -107,10 +107,10 @@ class Namespace:
     made: dict[s.Node | None, Scope] = field(default_factory=dict)
 
     def names(self, arguments: list[s.Node], scope: Scope, use: s.Node | None = None) -> Scope:
-        """Return the scope with the definitions of this module instance, for the given `arguments`.
+        """Return the scope with the definitions of this module instance, applied to `arguments`.
 
-        `use` is the syntax node that refers to the instance.  Each use gets a separate scope, and
-        so its own copies of the substituted variables (`BarredVariable`).
+        `use` is the syntax node that refers to the instance, such as `M(a)!F`.  Each such reference
+        gets its own scope, with its own copies of the variables that the INSTANCE substitutes.
         """
         assert isinstance(self.definition.body, s.Instance)
         if not self.definition.parameters:
@@ -219,8 +219,11 @@ class ModuleLinker:
         constants: Mapping[str, Value | str],
         overrides: Mapping[str, Mapping[str, Any]],
     ) -> None:
-        """`constants` maps each constant to its value, or to the name of the replacing definition.
-        `overrides[module][name]` is a replacement that applies to one module only."""
+        """Link the module `root` with all modules that it uses, which `library` loads.
+
+        `constants` maps each TLA+ constant to its value, or to the name of a definition that
+        replaces the constant.  `overrides[module][name]` replaces `name` in that one module only.
+        """
         self.library, self.constants, self.overrides = library, constants, overrides
         self.variables: list[str] = []
         self.assumptions: list[Closure] = []
@@ -241,9 +244,9 @@ class ModuleLinker:
     ) -> None:
         """Add the definitions of `module`, and of the modules it extends, to the scope `shared`.
 
-        `done` maps the modules that were already added to their scopes.  If `module` is
-        instantiated, `given(name)` returns what is substituted for each of its constants and
-        variables; otherwise `given` is None.
+        `done` holds the scope of each module that has been added already, by module name.  If
+        `module` is used through INSTANCE, `given(name)` returns the substitute for the module's
+        constant or variable `name`.  Otherwise `given` is None.
         """
         if module.name in done:
             return
@@ -259,8 +262,8 @@ class ModuleLinker:
         def define(name: str, meaning: Meaning, into: Scope) -> None:
             """Bind `name` to `meaning` in the scope `into`, unless it is already defined there.
 
-            A user's definition may shadow a built-in operator.  Modules that were linked earlier
-            keep seeing the built-in one.
+            A user's definition may shadow a built-in operator.  Modules that were loaded before
+            that definition keep using the built-in operator.
             """
             former = shared.names.get(name)
             if isinstance(former, Builtin) and not isinstance(meaning, Builtin):
@@ -304,11 +307,11 @@ class ModuleLinker:
                 target.names[name] = Value(other)
 
     def _stands_for(self, found: Meaning, name: str, module: s.Module, others: Scope) -> Meaning:
-        """Return the binding for the variable `name` of an instantiated module.
+        """Return the binding for the variable x, called `name`, in `INSTANCE module WITH x <- e`.
 
-        `found` is what the INSTANCE substitutes for it.  If that is simply a variable, and is not
-        also substituted for a name in `others`, that variable is returned.  Otherwise the result is
-        a new `BarredVariable` that wraps `found`.
+        `found` is e.  If e is just a variable, and no name in the scope `others` is already bound
+        to that variable, the result is that variable.  Otherwise the result is a new
+        `BarredVariable` that wraps e.
         """
         while isinstance(found, Closure) and not isinstance(found, BarredVariable):
             node = found.node

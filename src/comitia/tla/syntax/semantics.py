@@ -120,8 +120,8 @@ class SemanticChecker:
     ) -> Context:
         """Check `module`, and return its symbol table; the result is cached.
 
-        `constants` maps each constant for which an INSTANCE substitutes a non-constant expression
-        to the TLA+ level of that expression.
+        An INSTANCE may substitute a non-constant expression for a constant of `module`.  For each
+        such constant, `constants` gives the expression's TLA+ level (state, action or temporal).
         """
         key = module, frozenset(constants.items())
         if key in self._read:
@@ -464,9 +464,10 @@ class SemanticChecker:
 
 
 def _symbol(origin: Any, place: Place, level: Level, arity: int = 0) -> Symbol:
-    """Return a `Symbol` for a name without a definition to analyse, such as a declared constant.
+    """Return a `Symbol` for a name that has no body to analyse, such as a declared constant.
 
-    The TLA+ level of a use is the highest of `level` and the levels of its arguments.
+    Wherever the name is used, the expression's TLA+ level (constant, state, action or temporal) is
+    the maximum of `level` and the levels of the arguments.
     """
     return Symbol(origin, place, lambda given: _highest([level, *given]), (None,) * arity)
 
@@ -481,9 +482,10 @@ def _built_in(operators: Mapping[str, Builtin], reserved: Container[str]) -> dic
 def _part(
     whole: Symbol, name: str, steps: Sequence[tuple[str, list[s.Node]]], place: Place
 ) -> Symbol:
-    """Return the symbol for a subexpression reference such as `Inv!2` or `Inv!label`.
+    """Return the symbol for a TLA+ subexpression reference such as `Inv!2` or `Inv!label`.
 
-    The symbol counts as constant here; the compiler checks its real level later.
+    The symbol is treated as constant-level, even if the subexpression reads variables.  The
+    compiler checks its real level later.
     """
     if not isinstance(whole.origin, s.Definition):
         raise SpecError(f"{name} is no instance of a module", place)

@@ -34,9 +34,10 @@ class Literal(Node):
 
 @dataclass(slots=True, eq=False)
 class Apply(Node):
-    """An operator with its arguments: `F(a, b)`, `a + b`, `UNCHANGED v`, `x`.
+    """The syntax node for an operator application: `F(a, b)`, `a + b`, `UNCHANGED v`, or just `x`.
 
-    `path` holds the instances before it: `M(a)!F(b)` has the path (("M", [a]),).
+    `path` holds the module instances that qualify the operator's name, with their arguments.  For
+    `M(a)!F(b)`, it is `(("M", [a]),)`.
     """
 
     name: str
@@ -45,9 +46,9 @@ class Apply(Node):
 
 
 class Span(NamedTuple):
-    """A range of source text, from the position `first` to the line number `last`.
+    """A range of source text.  It starts at the position `first`, and ends in line number `last`.
 
-    In that line it ends just before the column `before`, or at the line's end if that is None.
+    `before` is the exclusive end column in that line.  None means the end of the line.
     """
 
     first: Place
@@ -335,10 +336,10 @@ def bound(node: Node) -> list[tuple[list[str], Node | None]]:
 
 
 def parts(node: Node) -> list[Node]:
-    """Return the direct subexpressions of `node`, except the sets that its variables range over.
+    r"""Return the direct subexpressions of `node`, except the domains of its bound variables.
 
-    For `\\A x \\in S : P`, that is only P.  The result is empty for operator applications,
-    subscripted actions and LETs, which `all_parts` covers.
+    For `\A x \in S : P`, the result is just P.  For an operator application, a LET or an action
+    like `[A]_v`, the result is empty; use `all_parts` for those.
     """
     match node:
         case Junction() | SetOf() | TupleOf():

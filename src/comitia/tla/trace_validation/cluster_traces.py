@@ -1,7 +1,7 @@
-"""Checks that the specification allows every step that the nodes of a real cluster have recorded.
+"""Checks that the TLA+ specification allows every step that a real cluster's nodes recorded.
 
-The steps of all nodes are merged by their timestamps.  No other order is tried: a leader that
-commits too early would pass in an order that postpones this step.
+The steps of all nodes are checked in timestamp order only.  Trying other orders could hide bugs: a
+leader's premature commit would look legal if it were moved to a later position.
 """
 
 from __future__ import annotations

@@ -37,9 +37,10 @@ class Binder(NamedTuple):
 
 
 class DeadEnd(NamedTuple):
-    """Records that an `\\E` variable had no possible value, to explain why a trace is rejected.
+    r"""Records that the variable of an `\E` quantifier had no value that fits a trace event.
 
-    `known` holds the values that the enclosing `\\E` variables had at that point.
+    This helps to explain why the trace is rejected.  `known` holds the values that the variables of
+    the enclosing `\E` quantifiers had at that point.
     """
 
     binder: Binder
@@ -106,9 +107,11 @@ class EventIndex(StepExplainer):
                 yield from self._named(formula, inner_path)
 
     def _alternatives(self, node: s.Node, path: ActionPath) -> Iterator[tuple[ActionPath, s.Node]]:
-        """Split the action `node` at `\\/` and `\\E`; yield each alternative as (context, formula).
+        r"""Split the action `node` at `\/` and `\E`; yield a pair for each resulting alternative.
 
-        An `\\E` that comes after guards, as in `guard /\\ \\E x \\in S : A(x)`, is split too.
+        The pair holds an `ActionPath` (the surrounding quantifiers and conjuncts) and the
+        alternative's formula.  An `\E` after guards, as in `guard /\ \E x \in S : A(x)`, is split
+        too.
         """
         inside = []
         if isinstance(node, s.Junction | s.Quantifier):
@@ -177,9 +180,10 @@ class EventIndex(StepExplainer):
     def false_guards(
         self, part: Subaction, binder: Binder, state: State, known: tuple[Any, ...]
     ) -> ActionMismatch:
-        """Evaluate the guards that precede the `\\E` quantifier `binder`; report the false ones.
+        r"""Report which of the conditions before the `\E` quantifier `binder` are false in `state`.
 
-        They are evaluated in `state`, with the values `known` for the enclosing `\\E` variables.
+        In `guard /\ \E x \in S : A(x)`, such a condition is `guard`.  `known` holds the values of
+        the variables of the enclosing `\E` quantifiers.
         """
         part = replace(part, locals=part.locals[: len(known)], chosen=())
         return self._mismatch(part, tuple(self._asked(part, binder.guards, state, known)), (), ())
@@ -187,9 +191,10 @@ class EventIndex(StepExplainer):
     def _asked(
         self, part: Subaction, conjuncts: Conjuncts, state: State, chosen: tuple[Any, ...]
     ) -> Iterator[tuple[Any, ...]]:
-        """Yield a triple for each guard among `conjuncts`, that is, each conjunct without primes.
+        """Yield a triple for each guard among `conjuncts`.  A guard is a conjunct without primes.
 
-        The triple is (source span, False for "has primes", thunk that evaluates it in `state`).
+        The triple holds the guard's source span, a "has primes" flag that is always False, and a
+        thunk that evaluates the guard in `state`.
         """
         for each in conjuncts:
             key = each, len(part.locals)
@@ -206,8 +211,8 @@ class EventIndex(StepExplainer):
     ) -> list[ActionMismatch]:
         """Explain why a trace event with the `recorded` arguments is impossible in `state`.
 
-        `routes` are the places at which `Next` calls the event's action.  Returns the actions with
-        the fewest false guards, each with those guards.
+        `routes` are the places at which `Next` calls the event's action.  The result lists the
+        actions that come closest to being enabled, each with its false guards.
         """
         found, stuck = dict[str, ActionMismatch](), dict[str, ActionMismatch]()
         for route in routes:
@@ -236,7 +241,10 @@ class EventIndex(StepExplainer):
 
 
 class EventRoute:
-    """One place at which `Next` calls a named action; lists the steps that this call allows."""
+    """One call of a named action inside the TLA+ formula `Next`.
+
+    It can enumerate the steps that this call allows, to match them against a recorded trace event.
+    """
 
     def __init__(
         self, events: EventIndex, path: ActionPath, node: s.Node, parameters: tuple[str, ...]
@@ -289,8 +297,8 @@ class EventRoute:
         """Yield each tuple of values for the `\\E` variables that enclose this action in `Next`.
 
         Only values that agree with the trace's `recorded` arguments are tried.  If a variable has
-        no possible value, that is appended to `ends`.  `at` and `known` are for the recursion: the
-        index of the next variable, and the values chosen so far.
+        no possible value, a `DeadEnd` that describes the failure is appended to `ends`.  `at` and
+        `known` are for the recursion: the index of the next variable, and the values chosen so far.
         """
         part, binders = self.path.part, self.path.binders
         if at == len(part.choices):

@@ -63,9 +63,10 @@ def _is_member(value: Any, of: Any) -> bool:
 
 
 def _interpretations(recorded: Any) -> list[Any]:
-    """Return the TLA+ values that the JSON value `recorded` may represent, up to a limit.
+    """Return the TLA+ values that the JSON value `recorded` may represent.
 
-    Functions whose keys are compound values, such as tuples, are not generated.
+    For example, a list may be a sequence or a set.  At most `MAX_INTERPRETATIONS` values are
+    returned.  A JSON object is never read as a function with compound keys, such as tuples.
     """
     found: Iterable[Any] = ()
     match recorded:

@@ -4,8 +4,9 @@ Each line of a trace is one step, as JSON:
 
     {"event": "Send", "m": "a", "state": {"sending": ["a"]}}
 
-`event` names an action, and the other fields are its arguments.  `state` holds variables after the
-step.  Any of these may be missing; `TraceValidator` then tracks every state that is possible.
+`event` names an action, and the other fields are its arguments.  `state` holds the values of
+variables after the step.  A line may omit any of these fields; `TraceValidator` then tracks all
+states that fit the trace so far.
 """
 
 from __future__ import annotations
@@ -121,7 +122,10 @@ class TraceResult:
 
 
 def read_trace(lines: Iterable[str]) -> Iterator[TraceLine]:
-    """Yield the steps of a trace: one on each line, or one array of all.  Raises SpecError."""
+    """Parse a JSON trace, and yield its steps.  Raises SpecError.
+
+    The trace has either one JSON object per line, or a single JSON array of such objects.
+    """
     rest, first = iter(lines), True
     for number, text in enumerate(rest, 1):
         if not text.strip():
@@ -276,10 +280,10 @@ class TraceValidator:
     def _after(
         self, reading: ResolvedLine, possible: CandidateStates, begins: bool
     ) -> CandidateStates:
-        """Return the states that are possible after the trace line `reading`.
+        """Return the states that the specification can be in after the trace line `reading`.
 
-        `possible` are the states that were possible before it.  If `begins` is true, the line
-        describes an initial state, so they are only filtered, and no action is taken.
+        `possible` holds the candidate states before that line.  If `begins` is true, the line
+        describes the initial state; the result is then just the candidates that match the line.
         """
         found: CandidateStates = {}
         # States without a violation go first, so a successor has one only if all paths to it do.
@@ -295,7 +299,8 @@ class TraceValidator:
     def _why(self, reading: ResolvedLine, state: State, begins: bool) -> list[str]:
         """Return messages that explain why the trace line `reading` is impossible in `state`.
 
-        They say which actions are disabled, and which lead to other values than the recorded ones.
+        Each message names an action that is disabled, or whose resulting state differs from the
+        variable values that the line records.
         """
         if begins:
             return self._other_values(reading, "the specification begins with", state)

@@ -144,8 +144,8 @@ class EtcdLockSession:
     def _expired(self) -> IndeterminateOutcome:
         """Return the error to raise when this session's lease turns out to have expired.
 
-        If the lease expired before its guaranteed time, the error reports a violation.  A restore
-        of the cluster from a backup excuses that.
+        If the lease expired before its TTL had run out, the error reports a violation, unless the
+        cluster has been restored from a backup in the meantime.
         """
         restored = self._epoch != self._renewing.gate.epoch
         return expiry_error(f"lease {self._lease}", 0 if restored else self.valid_until_s)
@@ -184,10 +184,10 @@ class HistoryClient(WorkloadClient[EtcdClient]):
         self._histories = histories
 
     async def select_history(self) -> None:
-        """Point `self.history` and `self.keys` at those of the cluster's current incarnation.
+        """Select the recorded history and the keys for the client's next operation.
 
-        Each restore from a backup starts a new incarnation (epoch), with its own key prefix and
-        recorded history.  Clients call this before each operation.
+        Each restore of the cluster from a backup starts a new epoch, with its own key prefix and
+        its own history.  This sets `self.history` and `self.keys` for the current epoch.
         """
         epoch = self.connection.gate.epoch
         if epoch not in self._histories:

@@ -135,7 +135,8 @@ class _HistoryChecker:
     def _check_watch(self, watch: RecordedWatch) -> Iterator[str]:
         """Yield a violation for each revision that `watch` missed, or got twice or out of order.
 
-        Each revision must also be complete, and precede any progress notification that covers it.
+        The watch must also get all events of each revision, and get them before any progress
+        notification for that revision or a later one.
         """
         name, reached = f"a watch from revision {watch.start}", watch.start - 1
         for revision, events in watch.told:

@@ -54,7 +54,10 @@ class ZooKeeperKeys:
         self._parents: set[bytes] = set()
 
     async def read(self, key: bytes) -> object:
-        """Read without `sync`, because Comitia's front end makes every read linearizable."""
+        """Return the data of the znode `/key` as text, or None if the znode does not exist.
+
+        No `sync` request is sent first: unlike ZooKeeper, Comitia makes every read linearizable.
+        """
         data = await self._session.get_data(b"/" + key)
         return None if data is None else data.decode(errors="replace")
 
@@ -131,9 +134,10 @@ class ZooKeeperLockSession:
         return sorted(await self._session.children(parent), key=lambda name: name[-DIGITS:])
 
     async def _wait_for_deletion(self, path: bytes) -> None:
-        """Wait until the node at `path` is deleted.
+        """Set a watch on the znode `path`, and wait until that znode is deleted.
 
-        Raises UnexpectedReply if a reply shows the deletion before the watch on the node has fired.
+        ZooKeeper guarantees that a client gets the watch notification before any reply that shows
+        the deletion.  Raises UnexpectedReply if the server violates that order.
         """
         session = self._session
         if await with_retries(lambda: session.get_data(path, watch=True)) is None:

@@ -135,7 +135,7 @@ def write(file: BinaryIO, buckets: Mapping[bytes, Iterable[tuple[bytes, bytes]]]
 def _write_tree(
     file: BinaryIO, items: Iterable[tuple[bytes, bytes]], of_buckets: bool = False
 ) -> int:
-    """Write the leaves, then each level of branches above them; return the root page."""
+    """Write the sorted `items` to `file` as a B+ tree, bottom up; return the root's page number."""
     level = []
     for leaf in _pagefuls(items):
         elements, distance = [], len(leaf) * ELEMENT_BYTES
@@ -157,7 +157,10 @@ def _write_tree(
 
 
 def _pagefuls(items: Iterable[tuple[bytes, bytes]]) -> Iterator[list[tuple[bytes, bytes]]]:
-    """Group `items` into one or more pages; bbolt needs at least two elements in a branch page."""
+    """Split the (key, value) pairs `items` into lists, one for each page of the B+ tree.
+
+    If there are several lists, each has at least two items, as bbolt requires of branch pages.
+    """
     full: list[tuple[bytes, bytes]] = []
     page: list[tuple[bytes, bytes]] = []
     size = HEAD.size

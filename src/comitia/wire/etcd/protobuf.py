@@ -87,9 +87,10 @@ class MessageDescriptor:
             self._short[tag] = reading
 
     def decode(self, data: bytes, most: int = ANY) -> Values:
-        """Return the fields in `data`, without unknown ones.
+        """Decode the binary message `data`; return its fields by name, and skip unknown fields.
 
-        Raises DecodeError; TooManyElements as soon as a repeated field exceeds `most` messages.
+        Raises DecodeError for malformed input.  Raises TooManyElements as soon as a repeated field
+        has more than `most` messages.
         """
         try:
             return self._decode(data, 0, len(data), {}, MAX_DEPTH, most)
@@ -218,7 +219,11 @@ class MessageDescriptor:
             yield field, [text[1:-1] if field.repeated else text]
 
     def from_json(self, given: object, most: int = ANY, depth: int = MAX_DEPTH) -> Values:
-        """Return the fields in the JSON form, without unknown ones.  Raises as `decode` does."""
+        """Convert the JSON form `given` to a dict of this message's fields; skip unknown fields.
+
+        Raises DecodeError for malformed input, and TooManyElements if a repeated field has more
+        than `most` messages.
+        """
         if not isinstance(given, dict) or not depth:
             raise DecodeError(f"a {self.name} must be an object, at most {MAX_DEPTH} deep")
         values: Values = {}
@@ -292,10 +297,11 @@ def _from_json(field: FieldDescriptor, value: Any, most: int, depth: int) -> Any
 
 
 def declare(messages: Mapping[str, str], enums: Mapping[str, str]) -> dict[str, MessageDescriptor]:
-    """Build the descriptors of `messages`, and return them by name.
+    """Build a descriptor for each protobuf message type in `messages`; return them by name.
 
-    A message is given as "1 bytes key, 2 Other* others", where a star marks a repeated field.  An
-    enum is given as the names of its values, from 0 on.
+    `messages` maps each type name to its fields, each written as number, type and name: "1 bytes
+    key, 2 Other* others".  A star marks a repeated field.  `enums` maps each enum name to the
+    space-separated names of its values, which are numbered from 0.
     """
     made = {name: MessageDescriptor(name) for name in messages}
     for name, fields in messages.items():

@@ -49,7 +49,10 @@ def write(
 
 
 def _changes(records: Iterable[bytes]) -> Iterator[tuple[bytes, bytes]]:
-    """Yield each record with its bbolt key, which is the revision that wrote it, in order."""
+    """Yield (bbolt key, record) for each encoded KeyValue in `records`, sorted by revision.
+
+    The bbolt key encodes the revision in which the record was last modified.
+    """
     ordered = sorted((KEY_VALUE.decode(record)["mod_revision"], record) for record in records)
     for revision, together in groupby(ordered, lambda each: each[0]):
         for place, (_, record) in enumerate(together):

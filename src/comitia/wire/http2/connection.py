@@ -107,9 +107,10 @@ class Http2Connection:
     )  # fmt: skip
 
     def __init__(self, accept: Callable[[dict[bytes, bytes]], Http2Stream]) -> None:
-        """`accept` is called with each request's headers, and returns a new stream for it.
+        """Create the server's side of a connection.
 
-        The stream may respond once its method `received` has been called.
+        The callback `accept` gets the headers of each request, and must return a new `Http2Stream`.
+        That stream may send its response only once the connection has called `stream.received`.
         """
         self.streams: dict[int, Http2Stream] = {}
         self.queued = 0
@@ -295,11 +296,14 @@ class Http2Connection:
     # -- fast path: a complete request with a short response needs no `Http2Stream`
 
     def admit(self, id: int, block: bytes, size: int) -> dict[bytes, bytes] | None:
-        """Accept a complete request without `feed`, as a fast path; return its decoded headers.
+        """Accept a complete request on a fast path that bypasses `feed`; return its headers.
 
-        The request has the stream `id`, the header `block`, and a body of `size` bytes.  Before any
-        more input, the caller must `open` its stream, unless `respond_alone` succeeds.  If the
-        result is None, nothing has changed, and `feed` must handle the frames.  Raises Http2Error.
+        `id` is the request's stream ID, `block` its HPACK header block, and `size` its body length.
+        Before passing more input, the caller must either answer the request through `respond_alone`
+        or register its stream with `open`.
+
+        Returns None, and changes nothing, if the fast path does not apply; the caller must then
+        pass the frames to `feed`.  Raises Http2Error.
         """
         taken = self._taken + size
         if id <= self._last or taken > WINDOW // 2 or len(self.streams) >= STREAMS:
@@ -413,7 +417,11 @@ class Http2Connection:
         self._abandon(stream, CANCEL)
 
     def send_goaway(self, code: int = NO_ERROR, text: str = "") -> None:
-        """Send GOAWAY: the client may retry elsewhere all requests that have not begun here."""
+        """Send a GOAWAY frame with the error `code` and the debug message `text`.
+
+        The frame names the last stream that this server accepted.  The client may safely retry
+        later requests on another connection.
+        """
         if code or not self._sent_goaway:
             payload = self._last.to_bytes(4) + code.to_bytes(4) + text.encode()
             self._out.append(frame(GOAWAY, 0, 0, payload))

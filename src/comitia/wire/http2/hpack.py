@@ -1,9 +1,9 @@
 """HPACK, the header compression of HTTP/2 (RFC 7541), as a server needs it.
 
-Clients send the same headers again and again, as indexes into a table.  A block that does not
-change the table keeps its meaning until another one does, so the decoder caches the result.  The
-server's own blocks never use the dynamic table: they are constant bytes. docs/adr/0008 says why
-this module does not use the hpack library.
+Clients send the same headers again and again, as indexes into a table.  The decoder therefore
+caches decoded header blocks until the dynamic table changes.  The server's own header blocks never
+use the dynamic table: they are constant bytes. docs/adr/0008 says why this module does not use the
+hpack library.
 """
 
 from __future__ import annotations
@@ -70,8 +70,10 @@ class HpackError(ValueError):
 
 
 class _HuffmanState(dict[int, tuple["_HuffmanState", bytes]]):
-    """A state of the Huffman decoder, which has read `bits` of a code.  It maps the next byte to
-    the next state and the decoded symbols, computed on first use.
+    """A state of the Huffman decoder; `bits` is the incomplete code that has been read so far.
+
+    The object is a dict that maps the next input byte to (next state, decoded bytes).  Each entry
+    is computed on first use.
     """
 
     __slots__ = ("bits",)

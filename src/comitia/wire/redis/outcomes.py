@@ -1,7 +1,8 @@
-"""The errors that say whether a command that timed out or was rejected may have been executed.
+"""The Redis error replies that tell a client whether a failed command may have been executed.
 
-Such an error is `CODE not executed: why` or `UNKNOWN outcome: why`; every other error is the
-command's own reply. docs/applications.md guarantees this format to programs.
+A command that timed out or was rejected gets `<CODE> not executed: <reason>` or
+`UNKNOWN outcome: <reason>`.  Any other error is the ordinary result of the command.
+docs/applications.md guarantees this format to applications.
 """
 
 from __future__ import annotations
@@ -29,9 +30,10 @@ def unknown(why: str) -> str:
 
 
 def outcome_of(error: str) -> CommandOutcome | None:
-    """Return the outcome that `error` reports; None if the error is the command's own reply.
+    """Return what the Redis error text `error` says about its command: not executed, or unknown.
 
-    The error code may be missing, since some client libraries strip it.
+    Returns None for an ordinary error reply, such as WRONGTYPE.  "Not executed" is recognised even
+    without the leading error code, which some client libraries strip.
     """
     code, _, rest = error.partition(" ")
     if code == _UNKNOWN:

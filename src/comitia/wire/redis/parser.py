@@ -1,12 +1,12 @@
 """RESP, the protocol of Redis: parses the commands in the bytes that clients send.
 
-Commands that arrive whole and in one piece, nearly all of them, go through hiredis.  Everything
-else goes through `IncrementalParser`: inline commands, incomplete commands and garbage.  It accepts
-exactly what redis-server accepts, and reports errors in the same words.  It trusts no header: it
-refuses a bulk of 1 GiB as soon as that is announced.  A command that is only too long for this
-cluster is read to its end and discarded; its client gets an error and can continue.  If very many
-arguments are to come, `IncrementalParser` uses hiredis for them, too, since other clients wait
-while one command is read.
+Nearly all commands arrive complete in one read, and hiredis parses those.  Everything else goes
+through `IncrementalParser`: inline commands, incomplete commands and garbage.  It accepts exactly
+what redis-server accepts, and reports errors in the same words.  It refuses a bulk string of 1 GiB
+as soon as the header announces that length.  A command that Redis would accept, but that exceeds
+this cluster's size limit, is read to its end and discarded; its client gets an error and can
+continue.  For a command with very many arguments, `IncrementalParser` also calls hiredis, because
+slow parsing would delay the other clients.
 
 **Differs** from Redis in one thing: where a bulk string is required, hiredis also
 accepts a simple one.
@@ -90,7 +90,10 @@ class RequestParser:
         return self._slow(data)
 
     def _quick(self, data: bytes) -> list[Command] | None:
-        """Return the commands in `data` if it consists of whole ones only, otherwise None."""
+        """Parse `data` with hiredis, as a fast path, and return its commands.
+
+        Returns None if the incremental parser is needed, for example for an incomplete command.
+        """
         if data[1:7].isdigit() or _announces_many(data):
             return None
         reader = self._reader
@@ -149,10 +152,10 @@ class IncrementalParser:
         self._too_long = False
 
     def feed(self, data: bytes, position: int) -> tuple[Command | None, int]:
-        """Read `data` from `position`; return a command, if one ends, and the position after it.
+        """Parse the next command in `data` from `position`; return (command, new position).
 
-        The command is empty if the client sent an empty one; None means that the command continues
-        beyond `data`.  Raises ProtocolError.
+        The command is None if more data is needed to complete it.  It is an empty list if the
+        client sent an empty command.  Raises ProtocolError.
         """
         self.pending = together = True
         while position < len(data):
@@ -221,9 +224,10 @@ class IncrementalParser:
         return position + len(read)
 
     def _grow(self, size: int, longest: int) -> None:
-        """Count `size` more bytes towards the command being read; discard it if it exceeds a limit.
+        """Add `size` to the byte count of the command being parsed, and check the size limits.
 
-        `longest` is the length of the longest argument among those bytes.
+        `longest` is the length of the longest newly read argument.  If the command or that argument
+        is too long, the command is marked as oversized and its arguments are dropped.
         """
         self._size += size
         if longest > MAX_BULK or self._size > MAX_REQUEST:

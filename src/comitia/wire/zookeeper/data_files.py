@@ -66,10 +66,10 @@ class LogRecord(NamedTuple):
 
 
 def transactions(log: bytes) -> Iterator[LogRecord]:
-    """Yield the records of a log.  Raises CorruptDataFile.
+    """Yield the records of a ZooKeeper transaction log.  Raises CorruptDataFile.
 
-    The server preallocates a log with zeros.  A record that ends in them was being written when the
-    server stopped, and was never acknowledged.
+    ZooKeeper preallocates its log files with zeros.  A last record that breaks off in those zeros
+    is a torn write.  It was never acknowledged, so it is skipped.
     """
     used = len(log.rstrip(b"\0"))
     if used and not log.startswith(LOG + _VERSION):
@@ -95,8 +95,9 @@ def transactions(log: bytes) -> Iterator[LogRecord]:
 def _is_last(log: bytes, begin: int, used: int) -> bool:
     """Return whether the unreadable record at `begin` is a torn write at the end of the log.
 
-    If the record's checksum matches the bytes up to some end-of-record marker, the record was
-    written completely and only its length field is corrupt, so the result is False.
+    The alternative is a complete record with a corrupt length field.  To detect that, each later
+    end-of-record marker is tried as the record's end.  If the checksum matches for one of them, the
+    result is False.
     """
     (checksum,), summed = LONG.unpack_from(log, begin - _RECORD.size), 1
     while (end := log.find(_END_OF_RECORD, begin, used)) >= 0:
