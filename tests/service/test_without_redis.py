@@ -70,4 +70,4 @@ def test_a_leader_without_the_port_evicts_keys_and_another_member_is_the_master(
             client.config_set("maxmemory-policy", "allkeys-random")
             client.config_set("maxmemory", 1 << 20)
             until(lambda: client.dbsize() < 2000, "evictions")
-        assert stage.members[3].server.listeners["redis"].bounds.evicted
+        assert stage.members[3].server.listeners["redis"].limiter.evicted
