@@ -1,4 +1,7 @@
-"""An import hook that resolves the names in `aliases`, and warns the programs that use them."""
+"""An import hook that resolves deprecated names, and warns the programs that use them.
+
+The module `aliases` maps each deprecated name to the current one.
+"""
 
 from __future__ import annotations
 
@@ -44,7 +47,10 @@ def install() -> None:
 
 
 def warn(old: str, new: str) -> None:
-    """Issue a DeprecationWarning at the line of the program that has used the name `old`."""
+    """Issue a DeprecationWarning that the name `old` is now `new`.
+
+    The warning points to the line of the user's program that has used `old`.
+    """
     level, _ = _calling_frame()
     warnings.warn(f"{old} is deprecated: use {new}", DeprecationWarning, level)
 
@@ -67,9 +73,8 @@ def _calling_frame() -> tuple[int, FrameType]:
 def _in_star_import() -> bool:
     """Return whether the current attribute lookup on a module comes from `from ... import *`.
 
-    There is one false positive: the preliminary lookup with which `from package import name` checks
-    that the name exists.  It is harmless, because Python then does the real lookup, for which this
-    function returns False.
+    It also returns True, wrongly, while `from package import name` checks that the name exists.
+    That is harmless: Python then looks the name up a second time, and gets False.
     """
     from opcode import opname
 
@@ -79,7 +84,7 @@ def _in_star_import() -> bool:
 
 
 class AliasFinder:
-    """Finds the modules that have moved, and those whose members were renamed."""
+    """An import hook for modules that have moved, or in which a top-level name has changed."""
 
     def __init__(self) -> None:
         self._searching: set[str] = set()  # Python holds its import lock while it calls a finder
@@ -87,7 +92,11 @@ class AliasFinder:
     def find_spec(
         self, name: str, path: Sequence[str] | None, target: ModuleType | None = None
     ) -> ModuleSpec | None:
-        """Return the spec of a module that has aliases; None leaves it to the other finders."""
+        """Return the import spec of the module `name`, if the module has moved or has deprecated
+        names.
+
+        For any other module, return None, so that Python tries its other finders.
+        """
         if not name.startswith(_ROOT) or name in self._searching:
             return None
         module = name.removeprefix(_ROOT)
@@ -107,7 +116,7 @@ class AliasFinder:
 
 
 class _ProxyLoader(Loader):
-    """Loads a module under its old name."""
+    """An import loader that creates a proxy when a renamed module is imported by its old name."""
 
     def create_module(self, spec: ModuleSpec) -> ModuleType:
         proxy = _Proxy(spec.name)
@@ -126,18 +135,21 @@ class _ProxyLoader(Loader):
 
 
 class _PicklableModule(ModuleType):
-    """A module that is pickled by name; cloudpickle does that by itself only for plain modules."""
+    """A module subclass that is pickled by name, and imported again when it is unpickled.
+
+    cloudpickle does this for ordinary modules, but not for subclasses of `ModuleType`.
+    """
 
     def __reduce__(self) -> tuple[Any, ...]:
         return import_module, (self.__name__,)
 
 
 class _GuardedPackage(_PicklableModule):
-    """A package in which a function has the name that a submodule used to have, such as
-    `raft.view`.
+    """A package that protects its attributes from being overwritten by deprecated submodules.
 
-    Importing the old submodule would make Python overwrite the function with that module.  This
-    class ignores the assignment.
+    For example, `raft.view` used to be a submodule and is now a function.  If a program imports the
+    old submodule, Python assigns that module to `raft.view`.  This class ignores the assignment,
+    which keeps the function.
     """
 
     def __setattr__(self, name: str, value: object) -> None:
@@ -146,7 +158,9 @@ class _GuardedPackage(_PicklableModule):
 
 
 class _Proxy(_PicklableModule):
-    """A module under its old name: it reads and writes the attributes of the current module."""
+    """A proxy for a renamed module: it forwards attribute reads and writes from the old module name
+    to the new module.
+    """
 
     def __getattr__(self, name: str) -> Any:
         if f"{self.__name__}.{name}".removeprefix(_ROOT) in MODULES:
@@ -178,8 +192,8 @@ class _GetattrLoader(Loader):
     """An import loader that wraps the ordinary one, and adds a module-level `__getattr__` that
     resolves deprecated names.
 
-    It is added at run time because mypy reports no misspelt imports from a module whose source
-    defines `__getattr__`.
+    The `__getattr__` is added at run time for the sake of mypy.  If the module's source defined it,
+    mypy would not report misspelt imports from that module.
     """
 
     def __init__(self, loader: Loader | None) -> None:
@@ -245,7 +259,7 @@ def _resolve(module: str, name: str) -> Any:
 
 
 def _is_submodule_or_special(package: str, name: str) -> bool:
-    """Return whether `name` is a submodule or a dunder name, which Python itself looks up."""
+    """Return whether `name` is a dunder name such as `__path__`, or a submodule of `package`."""
     from importlib.util import find_spec
 
     return name.startswith("__") or find_spec(f"{_ROOT}{package}.{name}") is not None

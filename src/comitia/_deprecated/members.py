@@ -54,10 +54,10 @@ def old_keywords(*names: str) -> Callable[[F], F]:
 
 
 def old_members(*names: str) -> Callable[[C], C]:
-    """Return a class decorator that keeps the deprecated member names `names` working.
+    """Return a class decorator that adds aliases for renamed methods and attributes.
 
-    Programs can use them and override them in subclasses.  The constructor of a dataclass also
-    accepts them as keywords.
+    `names` are the deprecated names.  Programs can still use these names, and override them in
+    subclasses.  The constructor of a dataclass also accepts them as keywords.
     """
 
     def decorate(base: Any) -> Any:
@@ -80,8 +80,9 @@ def old_members(*names: str) -> Callable[[C], C]:
 
 
 def old_attributes(*names: str) -> Callable[[C], C]:
-    """Return a class decorator that keeps `names`, the deprecated names of instance attributes,
-    working as aliases.
+    """Return a class decorator that adds aliases for renamed instance attributes.
+
+    `names` are the deprecated names of those attributes.
     """
 
     def decorate(cls: C) -> C:
@@ -93,10 +94,11 @@ def old_attributes(*names: str) -> Callable[[C], C]:
 
 
 def adapt(implementation: object, interface: type, old: str) -> None:
-    """Support a user's object that still defines the deprecated attribute `old` of `interface`.
+    """Adapt a user's object, `implementation`, that still uses the deprecated attribute name `old`
+    of `interface`.
 
-    If `implementation` lacks the new name, warn, and add that name to its class as an alias of
-    `old`.  Call this wherever the API accepts a duck-typed object.
+    If the object has only the old name, issue a warning, and add the new name to the object's class
+    as an alias.  Call this function wherever the API accepts a duck-typed object.
     """
     new = METHODS[old]
     if _defines(implementation, new):
@@ -112,8 +114,8 @@ def _link_names(cls: type, base: type, names: Sequence[str]) -> None:
     """For each deprecated member name in `names`, make the old and the new name equivalent in
     `cls`.
 
-    The name that comes first in the MRO of `cls` provides the implementation.  The other name
-    becomes an alias of it.
+    Of the two names, the one that is defined first in the MRO of `cls` provides the implementation.
+    The other name becomes an alias of that definition.
     """
     for old in names:
         new = METHODS[old]

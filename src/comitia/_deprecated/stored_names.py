@@ -32,7 +32,7 @@ _RELEASED = (
 
 
 def _current(released: str) -> str:
-    """Return where the class with the `released` name is defined now, as `module:name`."""
+    """Translate a class's `module:name` in an earlier release to its current `module:name`."""
     module, _, name = released.partition(":")
     dotted = f"{MODULES.get(module, module)}.{name}"
     module, _, name = NAMES.get(dotted, dotted).rpartition(".")

@@ -126,7 +126,10 @@ def _crash_report(cluster: LocalCluster) -> str | None:
 def _measure_load(
     cluster: LocalCluster, load: RedisLoad, settings: ComparisonSettings
 ) -> LoadCosts:
-    """Measure a load; clients go to the leader, or to every member if the protocol has none."""
+    """Run the benchmark workload `load` on `cluster`; return its throughput, latency and costs.
+
+    The clients connect to the leader, or to every member if the protocol has no leader.
+    """
     leader = cluster.leader()
     targets = cluster.addresses(cluster.ids if leader is None else [leader])
     before = _counters(cluster)

@@ -61,7 +61,9 @@ def _bars(
     name: str,
     log: bool = False,
 ) -> None:
-    """Draw one group per protocol, and one bar per load."""
+    """Draw a bar chart of the metric `name`, with a group of bars for each protocol and a bar for
+    each workload in `loads`.
+    """
     width = 0.8 / max(1, len(loads))
     for index, load in enumerate(loads):
         bars = axes.bar(

@@ -38,7 +38,10 @@ class ServerLauncher(ABC):
     """The servers' environment variables; None for those of this process."""
 
     def __init__(self, directory: Path, count: int, options: Sequence[str] = ()) -> None:
-        """The servers keep data and logs in `directory`, and get `options` on the command line."""
+        """Reserve ports for `count` servers, without starting them.
+
+        The servers will keep data and logs in `directory`, and get the command-line `options`.
+        """
         self.directory, self.count, self.options = directory.resolve(), count, options
         self.ports = free_ports(count)
         """Each server's port for clients."""
@@ -46,7 +49,9 @@ class ServerLauncher(ABC):
 
     @abstractmethod
     def command(self, index: int) -> list[str]:
-        """Return the command line of a server, and write the files that it needs."""
+        """Write any configuration files of server `index`, and return the command line that starts
+        it.
+        """
 
     @abstractmethod
     def is_leader(self, index: int) -> bool | None:
@@ -164,7 +169,10 @@ class RedisLauncher(ServerLauncher):
         return ["redis-server", *address, "--save", "", *self.options]
 
     def is_leader(self, index: int) -> bool | None:
-        """The first server counts as the leader."""
+        """Return whether `index` is 0, or None if that server is not ready yet.
+
+        The Redis servers are independent, so the first one stands in for a leader.
+        """
         return index == 0 if self._query(index, b"PING\r\nQUIT\r\n").startswith(b"+PONG") else None
 
 
@@ -206,7 +214,10 @@ class ZooKeeperLauncher(ServerLauncher):
         options: Sequence[str] = (),
         settings: Mapping[str, object] | None = None,
     ) -> None:
-        """`options` are for the JVM.  `settings` override the defaults in zoo.cfg."""
+        """Configure `count` ZooKeeper servers, without starting them.
+
+        `options` are passed to the JVM.  `settings` override the defaults in zoo.cfg.
+        """
         super().__init__(directory, count, options)
         self._settings: dict[str, object] = {
             "tickTime": 2000, "initLimit": 10, "syncLimit": 5,
@@ -225,6 +236,9 @@ class ZooKeeperLauncher(ServerLauncher):
         return ["java", *self.options, "-cp", str(ZOOKEEPER_JAR), main, str(config)]
 
     def is_leader(self, index: int) -> bool | None:
-        """A standalone server counts as the leader."""
+        """Return whether server `index` is the leader, or None if it is not ready yet.
+
+        A standalone server counts as the leader.
+        """
         report = self._query(index, b"srvr")
         return b"Mode: follower" not in report if b"Mode: " in report else None

@@ -33,7 +33,9 @@ class OutageProbe:
         commands: Iterable[Sequence[bytes]],
         timeout_s: float = TIMEOUT_S,
     ) -> None:
-        """The probe sends `commands` in turn, and waits up to `timeout_s` for each reply."""
+        """Create a probe that cycles through `commands`, and waits up to `timeout_s` for each
+        reply.
+        """
         self._addresses, self._commands, self._timeout_s = addresses, cycle(commands), timeout_s
         self._index = 0
         self.served_s: list[float] = []
@@ -43,7 +45,7 @@ class OutageProbe:
         """The number of failures, by error code or exception class."""
 
     def fail_back(self) -> None:
-        """Return to the first address for the next command."""
+        """Make the probe send its next command to the first of its server addresses again."""
         self._index = 0
 
     async def run(self) -> None:
@@ -55,7 +57,9 @@ class OutageProbe:
                 await self._fail_over(type(error).__name__)
 
     async def _use(self, index: int) -> None:
-        """Send commands to the address at `index`, until the probe switches to another address."""
+        """Connect to the server `addresses[index]`, and send it commands until the probe switches
+        to another server.
+        """
         connection = await RedisConnection.open(self._addresses[index], self._timeout_s)
         with contextlib.closing(connection):
             while self._index == index:
@@ -85,13 +89,17 @@ async def probing(probes: Sequence[OutageProbe]) -> AsyncIterator[None]:
 
 
 def longest_outage_ms(probes: Sequence[OutageProbe], since_s: float, until_s: float) -> float:
-    """Return the longest time between `since_s` and `until_s` in which no probe was served."""
+    """Return the longest gap, in ms, between successful replies to any of the clients `probes`.
+
+    Only the time from `since_s` to `until_s` counts.
+    """
     served_s = sorted(at for probe in probes for at in probe.served_s if since_s < at < until_s)
     return 1000 * max(later - earlier for earlier, later in pairwise([since_s, *served_s, until_s]))
 
 
 async def outage_ms(targets: Sequence[Address], kill: Callable[[], None]) -> float:
-    """Call `kill` under a load of SETs at `targets`; return the longest outage that follows.
+    """Measure a failover: send SET commands to the servers `targets`, call `kill`, and return the
+    longest gap between successful replies after that, in ms.
 
     Raises TimeoutError if no client is served for `TIMEOUT_S`.
     """
@@ -110,7 +118,9 @@ async def outage_ms(targets: Sequence[Address], kill: Callable[[], None]) -> flo
 
 
 async def _next_reply(probes: Sequence[OutageProbe]) -> float:
-    """Wait until any probe is served again; return the time of its latest reply."""
+    """Wait for the next successful reply to any of the clients `probes`; return the monotonic time
+    of the newest reply.
+    """
     since_s = time.monotonic()
     while time.monotonic() < since_s + TIMEOUT_S:
         await asyncio.sleep(0.02)

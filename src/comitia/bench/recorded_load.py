@@ -53,7 +53,10 @@ async def _run(client: RegisterClient, names: Sequence[str], until_s: float) -> 
 
 
 async def _attempt(client: RegisterClient, name: str, *, write: bool) -> bool:
-    """Read or write one key; return whether that succeeded.  The client records the outcome."""
+    """Read the key `name`, or write it if `write` is set; return whether that succeeded.
+
+    `client` itself records the operation in the history.
+    """
     try:
         await client.operate(name, write)
     except RequestError:

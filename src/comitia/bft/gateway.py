@@ -58,7 +58,7 @@ TIMED_OUT = NotExecuted(Reason.NO_ANSWER, "the replicas did not answer in time; 
 
 
 class ReplicaTransport(Protocol):
-    """A gateway's connections to the replicas."""
+    """The interface through which a gateway (a PBFT client) sends messages to the replicas."""
 
     @property
     def connected(self) -> Collection[NodeId]:
@@ -69,13 +69,19 @@ class ReplicaTransport(Protocol):
         """Return why the replicas refuse this client, if f + 1 of them give the same reason."""
 
     def request(self, client: NodeId, timestamp: int, operation: bytes) -> Callable[[], None]:
-        """Sign a request; return a function that sends it to all replicas whenever called."""
+        """Sign a PBFT request, and return a function that sends it to all replicas.
+
+        Calling the function again resends the request.
+        """
 
     def ask(self, payload: bytes, one: NodeId = 0) -> None:
         """Send `payload` to the `ReplicaService` of every replica, or only to replica `one`."""
 
     def follow(self, members: Collection[NodeId], newcomers: Collection[ReplicaInfo]) -> None:
-        """Switch to the replicas `members`; `newcomers` has the addresses of the new ones."""
+        """Handle a membership change: from now on, communicate with the replicas `members`.
+
+        `newcomers` has the addresses and certificates of the replicas that have joined.
+        """
 
 
 class Gateway:
@@ -93,7 +99,10 @@ class Gateway:
         replicas: ReplicaTransport,
         timeout_ms: int = TIMEOUT_MS,
     ) -> None:
-        """A command times out after `timeout_ms`, plus a transfer time that grows with its size."""
+        """Create the PBFT client with the ID `client`, for the replicas `members`.
+
+        A command times out after `timeout_ms`, plus a transfer time that grows with its size.
+        """
         self.client, self._replicas = client, replicas
         self._replica_set = ReplicaSet(members)
         self.intake = FlowControl(timeout_ms)
@@ -124,7 +133,7 @@ class Gateway:
     # -- the `Backend` interface, for front ends --
 
     def write(self, commands: Sequence[Command], size: int, done: ReplyCallback) -> None:
-        """Queue `commands` for the next ordered request; `done` gets their replies."""
+        """Queue `commands` to go through consensus; the callback `done` gets their replies."""
         if not self._waiting or not self._waiting[-1].has_room(size):
             self._waiting.append(PendingBatch(_now_ms(), self.intake.size))
         self._waiting[-1].add(commands, size, done)
@@ -132,14 +141,18 @@ class Gateway:
         self._wake()
 
     def read(self, commands: Sequence[Command], size: int, done: ReplyCallback) -> None:
-        """Queue read-only `commands`, which all replicas execute without ordering them."""
+        """Queue read-only `commands`; the callback `done` gets their replies.
+
+        The replicas execute them without consensus (PBFT's read-only optimisation).
+        """
         self._reads.add(commands, size, done, _now_ms(), self.intake.size)
         self.intake.came(len(commands), size)
         self._wake()
 
     def sync(self, done: ReplyCallback) -> None:
-        """Schedule the callback `done` without waiting: a gateway has no copy of the data that
-        could lag behind the cluster.
+        """Schedule the callback `done` at once.
+
+        Other backends first wait for their copy of the data to catch up, but a gateway has no copy.
         """
         asyncio.get_running_loop().call_soon(done, ())
 
@@ -149,8 +162,8 @@ class Gateway:
         """Pass the `replies` of read-only commands that went through consensus to the callback
         `done`.
 
-        If the commands have failed, they are reported as not executed even if their outcome is
-        unknown.  They change nothing, so the client can safely retry them.
+        If the commands have failed, they are reported as not executed, even if their outcome is
+        unknown.  This is safe because reads change no data, and it lets the client retry them.
         """
         if type(replies) is FailedOutcomes:
             replies = FailedOutcomes([self._refusal] * len(replies), self._refusal)
@@ -170,7 +183,7 @@ class Gateway:
         }
 
     def stored(self) -> Mapping[str, str]:
-        """Return no storage statistics: only the replicas store data."""
+        """Return an empty mapping of storage statistics, because a gateway stores no data."""
         return {}
 
     # -- batches --
@@ -190,8 +203,8 @@ class Gateway:
     def _turn(self) -> None:
         """Send the queued reads and the next batch of writes; this is an event-loop callback.
 
-        It may first wait briefly, so that clients that were just answered can add their next
-        commands.
+        The gateway may first wait briefly to form a larger batch: clients that have just received a
+        reply are likely to send their next commands soon.
         """
         self._scheduled = False
         if not self._due:
@@ -218,8 +231,9 @@ class Gateway:
         self._reads.begin(len(self._replicas.connected), self.now_ms())
 
     def _order(self, batch: PendingBatch) -> None:
-        """Queue a `batch` of reads for consensus, like writes, after PBFT's read-only optimisation
-        has failed to answer them.
+        """Queue a `batch` of reads to go through consensus, as writes do.
+
+        This is the fallback for reads that PBFT's read-only optimisation could not answer.
         """
         batch.wrap_callbacks(self._answer_reader)
         self._waiting.append(batch)
@@ -247,7 +261,9 @@ class Gateway:
         self._ask(())
 
     def _ask(self, commands: Sequence[Command]) -> None:
-        """Sign and send the next request, which carries `commands`."""
+        """Sign `commands` as the next PBFT request, send it to all replicas, and schedule a
+        retry.
+        """
         self._sequence += 1
         replica_set, self._pause_s = self._replica_set, RETRY_S
         self._votes = ReplyQuorum(replica_set.needed, replica_set.quorum, replica_set.epoch)
@@ -281,7 +297,11 @@ class Gateway:
         self._retry_timer = asyncio.get_running_loop().call_later(pause_s, self._repeat)
 
     def _repeat(self) -> None:
-        """Retry after a timeout: the request or its reply may have been lost."""
+        """Retry the request in flight after a timeout, since the request or its reply may have been
+        lost.
+
+        If the replicas have already agreed on the reply's digest, only fetch the full reply.
+        """
         self.repeated += 1
         self._pause_s = min(2 * self._pause_s, MAX_RETRY_S)
         if self._votes.agreed:
@@ -337,12 +357,12 @@ class Gateway:
             self._on_newer_incarnation(max(newest, self._incarnation))
 
     def _on_newer_incarnation(self, newest: int) -> None:
-        """Handle the replicas' report that they know a newer session of this client, with the
-        number (incarnation) `newest`.
+        """Handle the replicas' report that this client has a newer session, with the number
+        (incarnation) `newest`.
 
-        If this gateway is still registering its session, it tries again with a higher number.  If
-        it was already registered, a second gateway must have started with the same signing key, so
-        this one fails its commands in flight.
+        If this gateway is still registering its own session, it retries with the number `newest +
+        1`.  Otherwise a second gateway must have started with the same signing key, and this
+        gateway fails its commands in flight.
         """
         if not self._registered:  # the clock was set back since an earlier run of this gateway
             self._begin_incarnation(newest + 1)
@@ -368,8 +388,8 @@ class Gateway:
         """Make the replicas delete expired keys, by sending them an empty request.
 
         Replicas delete expired keys only while they execute a request, and cannot issue requests
-        themselves.  The request is sent only if f + 1 replicas report expired keys and this gateway
-        is idle.
+        themselves.  The gateway sends the empty request only if it is idle, and if f + 1 replicas
+        report expired keys.
         """
         if len(self._lapsed) >= self.needed and self._in_flight is None and not self._waiting:
             self._waiting.append(PendingBatch(_now_ms()))
@@ -403,7 +423,8 @@ class Gateway:
         self._wake()
 
     def now_ms(self) -> int:
-        """Return the median of the replicas' clocks, by which keys expire.
+        """Return the cluster's time in ms, which is the median of the replicas' clocks.  It decides
+        when keys expire.
 
         Byzantine replicas are a minority, so the median lies between the clocks of correct ones.
         """
@@ -425,7 +446,12 @@ class Gateway:
 
     @property
     def _refusal(self) -> NotExecuted:
-        """Return the outcome to report for commands that were never sent."""
+        """Return the "not executed" error for commands that this gateway could not send to the
+        replicas.
+
+        The error names the cause: the replicas refuse this client, too few are connected, or the
+        commands have timed out.
+        """
         if objection := self._replicas.objection:
             return NotExecuted(Reason.NO_QUORUM, objection)
         return TOO_FEW_REPLICAS if len(self._replicas.connected) < self.needed else TIMED_OUT
@@ -438,9 +464,9 @@ class Gateway:
     def _is_late(self, batch: PendingBatch) -> bool:
         """Return whether `batch` has timed out.
 
-        While a quorum of replicas is connected, the timeout is extended to allow for data transfer.
-        That covers this batch, the batches queued ahead of it, and the reply to the request in
-        flight.
+        While a quorum of replicas is connected, the timeout is extended by an estimated transfer
+        time.  The estimate counts the bytes of `batch`, of the batches queued ahead of it, and of
+        the reply to the request in flight.
         """
         late_ms = _now_ms() - batch.since_ms - self.intake.deadline_ms
         if late_ms > 0 and len(self._replicas.connected) >= self._replica_set.quorum:

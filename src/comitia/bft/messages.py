@@ -51,7 +51,7 @@ class ReplicaInfo(Record):
 
 
 class Membership(Record):
-    """All replicas of one configuration."""
+    """The list of replicas in a PBFT cluster; `epoch` is the number of this configuration."""
 
     epoch: int
     members: tuple[ReplicaInfo, ...]

@@ -35,7 +35,7 @@ class ReadOnlyRequests:
         answer: Callable[[PendingBatch, Sequence[Reply]], None],
         order: Callable[[PendingBatch], None],
     ) -> None:
-        """Store three callbacks.
+        """Set up the read-only path of a PBFT client, with three callbacks.
 
         `ask` sends a query to all replicas.  `answer` delivers the replies on which a quorum
         agrees.  `order` submits reads to consensus when no quorum agrees.
@@ -56,8 +56,8 @@ class ReadOnlyRequests:
     ) -> None:
         """Queue the read-only `commands` for the next query; `done` gets their replies.
 
-        `before` is the number of bytes in flight ahead of these commands.  The commands' timeout is
-        extended by the time needed to transfer those bytes.
+        `before` is the number of bytes that were queued or sent earlier and are still unanswered.
+        The timeout of `commands` is extended by the time needed to transfer that many bytes.
         """
         if self.waiting is None:
             self.waiting = PendingBatch(now_ms, before)
@@ -71,8 +71,8 @@ class ReadOnlyRequests:
     def begin(self, replicas: int, time_ms: int) -> None:
         """Broadcast the queued reads as one read-only query.
 
-        `replicas` is the number of connected replicas.  If they are fewer than a quorum, no query
-        is sent, and the reads go through consensus like writes.
+        `replicas` is the number of connected replicas.  If that is less than a quorum, no query is
+        sent; the reads then go through consensus, as writes do.
         """
         assert self.waiting is not None
         self._asked, self.waiting, self._replicas = self.waiting, None, replicas
@@ -91,7 +91,7 @@ class ReadOnlyRequests:
         )
 
     def _wait(self, size: int = 0) -> None:
-        """Restart the timer that limits how long the read-only query may take.
+        """Restart the timeout of the read-only query in flight.
 
         The timeout is extended by the time needed to transfer `size` bytes.
         """

@@ -106,12 +106,17 @@ class ReplicaLinks:
 
     @property
     def key_in_use(self) -> bool:
-        """Return whether the replicas refuse this gateway because another one uses its key."""
+        """Return whether the replicas refuse this gateway because another running gateway uses the
+        same signing key.
+        """
         return self._refusal == runs_already(self._ring.id)
 
     @property
     def objection(self) -> str:
-        """Return why the replicas refuse this client, with its key's path; empty if they don't."""
+        """Return the reason why the replicas refuse this client, or "" if they accept it.
+
+        The text includes the path of the client's key file.
+        """
         return self._refusal and f"{self._refusal} (the key used here is {self._ring.own})"
 
     @property
@@ -128,7 +133,10 @@ class ReplicaLinks:
         return reasons.get(next(enough, 0), "")
 
     def follow(self, members: Collection[NodeId], newcomers: Collection[ReplicaInfo]) -> None:
-        """Switch to the replicas `members`: learn the keys and addresses of `newcomers`."""
+        """Handle a membership change: from now on, communicate with the replicas `members`.
+
+        The certificates and addresses of `newcomers`, the replicas that have joined, are stored.
+        """
         self._ring.learn({each.id: each.certificate for each in newcomers})
         came = [AddressEntry(each.id, Address.parse(each.at)) for each in newcomers]
         left = [place for place in self.links.book.places if place.id not in members]

@@ -99,7 +99,9 @@ class ReplicaService(ReplicatedService):
         self._databases.listen(hear)
 
     def subscribe(self, deliver: Callable[[Any], None] | None) -> None:
-        """Call `deliver` with the published messages, after each batch."""
+        """Register the callback `deliver`, which gets the Redis Pub/Sub messages that each batch of
+        commands has published.
+        """
         self._databases.subscribe(deliver)
 
     def track(self, warn: Callable[[Any], None] | None) -> None:
@@ -112,7 +114,7 @@ class ReplicaService(ReplicatedService):
 
     @property
     def events(self) -> str:
-        """Return the value of `notify-keyspace-events`."""
+        """Return the value of the Redis setting `notify-keyspace-events`."""
         return self._databases.events
 
     def attach(self, host: HostAPI) -> None:
@@ -128,7 +130,10 @@ class ReplicaService(ReplicatedService):
         self._reply_to_client(decode_raw_batch(value))
 
     def _reply_to_client(self, batch: RawBatch | None) -> None:
-        """Send the replies to the sender of `batch`, if that is a gateway and not a member."""
+        """Send the replies to the executed `batch` to the gateway (PBFT client) that submitted it.
+
+        Nothing is sent for a batch that a member of the cluster has submitted.
+        """
         if batch is not None and batch.origin < 0 and self.member:
             self._send_result(
                 batch.origin,
@@ -216,8 +221,8 @@ class ReplicaService(ReplicatedService):
     def _answer_read(self, client: NodeId, ask: ReplicaQuery) -> None:
         """Execute the read-only commands in the query `ask`, and send the replies to `client`.
 
-        The answer is empty if executing the commands would change data, for example by expiring
-        keys.
+        If executing the commands would change data, for example by expiring keys, the replica does
+        not execute them, and sends an empty answer.
         """
         machine, packed = self.sessions.machine, b""
         if all(map(only_reads, ask.commands)) and not machine.due(ask.time_ms):

@@ -29,7 +29,10 @@ SUSPICION_S = 60.0
 
 
 def designated_replier(members: Sequence[NodeId], number: int) -> NodeId:
-    """Return the member that sends the full replies to the request with this `number`."""
+    """Return the replica that must send the full replies to request `number`.
+
+    The other replicas send only a digest.  The role rotates through `members`.
+    """
     return members[number % len(members)]
 
 
@@ -37,7 +40,7 @@ class ReplicaSet:
     """The current replicas, their quorum sizes, and the suspected ones among them."""
 
     def __init__(self, members: Collection[NodeId]) -> None:
-        """`members` are the replicas that the client knows when it starts."""
+        """Start from `members`, the IDs of the replicas that the client knows initially."""
         self.members = tuple(sorted(members))
         self.epoch = 0
         self._answers: dict[NodeId, Membership] = {}
@@ -54,11 +57,12 @@ class ReplicaSet:
         return quorum_size(len(self.members), self.needed - 1)
 
     def suspect(self, number: int) -> None:
-        """Mark as suspect, for `SUSPICION_S` seconds, the replica that failed to send the full
-        replies to request `number`.
+        """Suspect the designated replier of request `number` of being faulty, for `SUSPICION_S`
+        seconds.
 
-        At most f replicas can be faulty, so at most f are suspected at a time, and the oldest
-        suspicion is dropped first.  More failures than that point to the network or to overload.
+        The designated replier is the one replica that should have sent the full replies; the others
+        send only a digest.  At most f replicas can be faulty, so suspecting more than f drops the
+        oldest suspicion.  That many failures point to the network or to overload.
         """
         who = designated_replier(self.members, number)
         self._suspected.pop(who, None)
@@ -108,5 +112,7 @@ class ReplicaSet:
         return tuple(newcomers)
 
     def _agreed(self, said: Iterable[T]) -> T | None:
-        """Return the value that occurs at least f + 1 times in `said`, if there is one."""
+        """Return a value that at least f + 1 replicas have reported, or None; `said` has one value
+        per replica.
+        """
         return next((what for what, times in Counter(said).items() if times >= self.needed), None)

@@ -9,7 +9,7 @@ from comitia.kernel import NodeId
 
 
 class ReplyQuorum:
-    """The answers to one request that have arrived so far."""
+    """Collects the replicas' replies to one request, until enough of them agree."""
 
     def __init__(self, needed: int, quorum: int = 0, epoch: int = 0) -> None:
         """Set the thresholds for trusting a reply.  It is trusted in either of two cases:
@@ -70,10 +70,12 @@ class ReplyQuorum:
         """Return whether enough replicas have sent the reply digest `of` for the client to trust
         it.
 
-        That takes `needed` replies sent after the commit, or a quorum of replies if some are
-        tentative (sent before the commit).  It is safe to count committed replies towards that
-        quorum.  If one of their senders is correct, the result is final.  If all of them are
-        Byzantine, they could just as well have sent tentative replies.
+        There are two ways to reach that point.  Either `needed` replicas have sent the digest after
+        the commit, or a quorum has sent it, some of them tentatively (before the commit).
+
+        It is safe to count committed replies towards that quorum.  If a correct replica has sent
+        one, the result is final.  If only Byzantine replicas have, they could just as well have
+        sent tentative replies.
         """
         size = len(of)
         votes = [each.digest[size:] for each in self._answers.values() if each.digest[:size] == of]
@@ -95,7 +97,11 @@ class ReplyQuorum:
         return later[-self._needed] if len(later) >= self._needed else None
 
     def cannot_agree(self, asked: int) -> bool:
-        """Return whether the `asked` replicas can no longer reach agreement."""
+        """Return whether too few matching replies are possible, even if all outstanding replies
+        match.
+
+        `asked` is the number of replicas that were sent the request.
+        """
         alike = Counter(reply.digest for reply in self._answers.values())
         silent = asked - len(self._answers)
         most = max((count for each, count in alike.items() if each), default=0)

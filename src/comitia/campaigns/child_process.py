@@ -100,7 +100,7 @@ def _loads(data: bytes) -> Any:
 
 
 class _Child:
-    """A worker's handle on one child process."""
+    """A child process that runs tasks for a worker, and the worker's pipe to that process."""
 
     def __init__(self, setup: TaskEnvironment) -> None:
         self.campaign, self.busy = setup.campaign, True
@@ -257,7 +257,10 @@ def _prepare(setup: TaskEnvironment) -> Iterator[None]:
 
 
 def serve(descriptor: int) -> None:
-    """The child's main loop: run tasks until the worker is gone or the idle timeout passes."""
+    """Run the main loop of a child process: execute the tasks that arrive on the pipe `descriptor`.
+
+    The loop ends when the parent closes the pipe, or after `IDLE_TIMEOUT_S` without a task.
+    """
     pipe = Connection(descriptor)
     os.set_inheritable(descriptor, False)
     tasks: queue.SimpleQueue[tuple[bytes, float]] = queue.SimpleQueue()
@@ -316,11 +319,11 @@ def _run(task: bytes, timeout_s: float, pipe: Connection) -> bytes:
 
 
 def _check_modules() -> None:
-    """Raise CampaignError if the task has imported a user module from outside the campaign's
-    code bundle.
+    """Raise CampaignError if the running task has imported a user module that is not in the code
+    bundle, the archive of user code that is sent to workers.
 
-    This matters only for a campaign that can be resumed: it detects code changes between runs only
-    for the modules in its bundle.
+    Only runs that can be resumed are checked.  A resumed run detects changes in the bundled
+    modules, but would miss a change in any other user module.
     """
     if _setup is not None and _setup.kept and len(sys.modules) != len(_covered):
         _setup.bundle.must_cover(sys.modules.keys() - _covered)

@@ -99,7 +99,9 @@ class Bundle:
                 )
 
     def must_cover(self, modules: Iterable[str]) -> None:
-        """Raise CampaignError if one of the imported `modules` is user code outside the bundle."""
+        """Raise CampaignError if one of the imported `modules` is the user's own code, but is
+        missing from this archive.
+        """
         known = dict(self.sources)
         for name in sorted({module.partition(".")[0] for module in modules} - known.keys()):
             if known and not all(map(_is_installed, _files(name).values())):
@@ -109,7 +111,9 @@ class Bundle:
                 )
 
     def unpack(self, folder: Path) -> None:
-        """Extract the archive into `folder`, and import the modules from there only."""
+        """Extract the archive into `folder`, put `folder` first on `sys.path`, and import the
+        bundled modules.
+        """
         global _unpacked
         if self.archive:
             zipfile.ZipFile(io.BytesIO(self.archive)).extractall(folder)
@@ -153,7 +157,9 @@ def _is_installed(path: Path) -> bool:
 
 
 def _root(module: str) -> Path | None:
-    """Return the directory from which `module` was imported; None if it is an installed package."""
+    """Return the `sys.path` directory that contains `module`, or None if the module belongs to an
+    installed package.
+    """
     path = Path(import_module(module).__file__ or "").absolute()
     return (
         None if _is_installed(path) else path.parents[module.count(".") + (path.stem == "__init__")]
@@ -188,7 +194,8 @@ def _files(name: str) -> dict[str, Path]:
 
 
 def _gather(name: str, found: dict[str, dict[str, Path]]) -> None:
-    """Add the source files of module `name` to `found`, and those of the modules that it imports.
+    """Collect the source files of the module `name` in `found`, and recursively those of its
+    imports.
 
     The imports of installed packages are not followed.
     """
@@ -202,7 +209,9 @@ def _gather(name: str, found: dict[str, dict[str, Path]]) -> None:
 
 
 def _bound(module: str) -> Iterator[str]:
-    """Yield the top-level modules that the globals of the loaded `module` come from."""
+    """Yield the top-level module name of each module, class and function among the globals of
+    `module`.
+    """
     for value in list(getattr(sys.modules.get(module), "__dict__", {}).values()):
         if isinstance(value, ModuleType):
             yield value.__name__.partition(".")[0]

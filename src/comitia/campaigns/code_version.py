@@ -1,4 +1,6 @@
-"""Identifies the running code: the driver and its workers must agree on versions and hash seed."""
+"""Computes the code version and the PYTHONHASHSEED that all processes of a distributed run must
+share.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""The directory of a campaign: its lock, its description, and atomic writes of its files."""
+"""Manages the directory in which a resumable run (a campaign) stores its results.
+
+It locks the directory, records the run's parameters, and writes files atomically.
+"""
 
 from __future__ import annotations
 
@@ -50,7 +53,11 @@ def locked_directory(folder: str | Path, campaign: Mapping[str, Any]) -> Iterato
 
 
 def describe_callable(value: Any) -> Any:
-    """Return the qualified name of a function, with the arguments that are bound to it."""
+    """Describe the function `value` by its qualified name.
+
+    For a `partial` or a bound method, return a list that also describes the bound arguments.  Any
+    other value is returned unchanged.
+    """
     if isinstance(value, partial):
         keywords = {name: describe_callable(it) for name, it in value.keywords.items()}
         return [
@@ -114,7 +121,7 @@ def write_json(path: Path, value: Any) -> None:
 
 
 def read_json(path: Path) -> Any:
-    """Return the value that `write_json` has written."""
+    """Parse the JSON file at `path`.  Raises CampaignError if the file is damaged."""
     try:
         return json.loads(path.read_bytes())
     except ValueError as error:

@@ -206,7 +206,8 @@ class DiskSearch(BreadthFirst):
 
         Yield (range of the batch's sort keys, `ExpandResult`) for each batch, in search order.
         Workers write the successors to files, whose paths are appended to `arrived`.  A small level
-        is yielded unexpanded, for the caller to expand in this process.
+        is not sent to workers: it is yielded as one batch, whose successors the caller must
+        compute.
         """
         level = self._levels[-1]
         if level.size <= MAX_LOCAL_LEVEL:
@@ -240,7 +241,8 @@ class DiskSearch(BreadthFirst):
     def _expand_left(
         self, expanded: ExpandResult, arrived: list[Path]
     ) -> tuple[int, State, Violation] | None:
-        """Expand, in this process, the states that a worker could not expand (`expanded.left`).
+        """Compute, in this process, the successors of the states that a worker has skipped
+        (`expanded.left`).
 
         Their successors are written to a file, whose path is appended to `arrived`.  If a step
         violates a property, stop and return (the state's position in its level, the state, the
@@ -364,9 +366,10 @@ class DiskSearch(BreadthFirst):
         """Recompute `generated`, the count of successor states, after the search has stopped in
         the middle of a breadth-first level.
 
-        Parallel workers may have expanded states beyond the stopping point, which is position
-        `rank` in the level.  Their successors are not counted, so the count equals that of a
-        sequential search.  With `inclusive`, the state at `rank` counts as expanded.
+        The search has stopped at position `rank` in the level, but parallel workers may already
+        have expanded later states.  The successors of those states are left out, so that the count
+        equals that of a sequential search.  With `inclusive`, the state at `rank` counts as
+        expanded.
         """
         first, keys, self.generated = [start for start in starts if start[0] <= rank][-1]
         states = self._levels[-1].states(keys)[1][: rank - first + inclusive]

@@ -30,7 +30,9 @@ _SPARK_HERE = re.compile(r"local\[.+\]|spark://(127\.0\.0\.1|localhost):\d+")
 
 @dataclass(frozen=True)
 class Engine:
-    """An executor, with its capacity and connection status, which `Executor` does not expose."""
+    """Wraps a `concurrent.futures.Executor`, and adds how many tasks it can run at once and whether
+    it is still connected.
+    """
 
     executor: Executor
     slots: Callable[[], int]
@@ -51,7 +53,10 @@ class Engine:
 
 @contextmanager
 def connected(on: str | Executor, jobs: int | None = None) -> Iterator[Engine]:
-    """Connect to the engine that `on` names; `jobs` overrides its number of task slots."""
+    """Connect to the executor `on` (local processes, Dask or Spark), and yield it as an `Engine`.
+
+    `jobs`, if given, overrides the number of tasks that run at once.
+    """
     here = jobs or cores()
     if isinstance(on, Executor):
         yield Engine(on, lambda: here)

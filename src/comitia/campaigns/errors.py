@@ -1,4 +1,4 @@
-"""The error that ends a campaign."""
+"""The exception that aborts a campaign, a parallel run of simulations or checks."""
 
 from __future__ import annotations
 

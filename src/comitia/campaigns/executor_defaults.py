@@ -1,4 +1,5 @@
-"""The default engine, number of tasks and code bundle of a campaign.
+"""Defaults for parallel runs: the executor, the number of concurrent tasks, and the user code to
+send to workers.
 
 The command line imports this module to parse its options, so it must load quickly.
 """
@@ -19,7 +20,11 @@ PROCESSES = "processes"
 
 
 def slots(on: str, jobs: int | None) -> int | None:
-    """Return how many tasks may run at once on the engine `on`; None lets the engine decide."""
+    """Return how many tasks may run at once on the executor `on`.
+
+    That is `jobs` if given, or else the number of processors if `on` means local processes.
+    Otherwise the result is None, and the Dask or Spark cluster decides.
+    """
     return jobs or (processors() if on == PROCESSES else None)
 
 

@@ -55,7 +55,9 @@ class Unsplittable(HistoryError):
 
 @dataclass(frozen=True)
 class HistorySource:
-    """A history file, with its format, its model and the number of buckets to split it into."""
+    """Describes a history file that is to be split into hash buckets: its path and format, the
+    model to check it against, and the number of buckets.
+    """
 
     file: Path
     is_json: bool
@@ -90,17 +92,17 @@ class HistorySource:
             return any(line.strip() for line in file)
 
     def lines_before(self, place: int) -> int:
-        """Return the number of lines that end before this byte."""
+        """Return the number of newlines in the file before the byte offset `place`."""
         with self.file.open("rb") as file:
             sizes = (min(1 << 20, place - at) for at in range(0, place, 1 << 20))
             return sum(file.read(size).count(b"\n") for size in sizes)
 
     @contextmanager
     def placed(self, first: int) -> Iterator[None]:
-        """Correct the line number of a HistoryError that the block raises.
+        """Convert the line number in a HistoryError from the `with` block into a line number of the
+        whole file.
 
-        The block parses text that begins at byte `first`; the corrected number counts from the
-        start of the file.
+        The `with` block parses only a part of the file, which begins at the byte offset `first`.
         """
         try:
             yield
@@ -111,7 +113,11 @@ class HistorySource:
 
 
 def is_json(file: Path) -> bool:
-    """Return whether the lines of `file` are JSON, and not EDN; raise Unsplittable for others."""
+    """Return True if `file` has one JSON event per line, and False if it has one EDN event per
+    line.
+
+    Only the first non-blank line is examined.  Raises Unsplittable for any other format.
+    """
     with file.open("rb") as opened:
         lines = iter(lambda: opened.readline(LONGEST_LINE), b"")
         line = next((line for line in lines if line.strip()), b"")
@@ -284,7 +290,9 @@ def store(path: Path, value: Any) -> None:
 
 
 def load_stored(path: Path) -> Any:
-    """Return the value that `store` has written."""
+    """Verify the checksum of the file at `path`, which `store` has written, and unpickle its
+    value.
+    """
     return _unpickled(path.read_bytes(), path)
 
 
@@ -336,7 +344,7 @@ def read_buckets(path: Path, buckets: range) -> Iterator[Operation]:
 
 
 class JoinedHistory(ParsedHistory):
-    """The combined summaries of all chunks of a history file.
+    """The merged summaries of all chunks (byte ranges) of a history file that workers have parsed.
 
     `events` is not the whole history.  It is a small sample from each chunk, enough to tell whether
     the file is sorted by time.

@@ -1,4 +1,7 @@
-"""Verifies one history file within a time limit, for `comitia history verify`."""
+"""Checks the consistency of one recorded history of client operations, within a time limit.
+
+`comitia history verify` uses this module.
+"""
 
 from __future__ import annotations
 
@@ -250,7 +253,9 @@ def make_model(options: VerifyOptions) -> Model:
 
 
 def load_model_class(name: str) -> type[Model]:
-    """Import the model class MODULE:CLASS, also from the current directory.
+    """Import and return the model class `name`, which has the form MODULE:CLASS.
+
+    The module may be installed or lie in the current directory.
 
     Raises UserModuleError.
     """

@@ -51,9 +51,9 @@ def key_of(rank: int, step: int = 0) -> int:
     """Return the sort key of a successor state.  Sorting by key gives the order of a sequential
     breadth-first search.
 
-    `rank` is the position of the parent state in its level, and `step` is the successor's index
-    among the parent's successors.  The key is never 0: that value is reserved for states that were
-    visited earlier.
+    `rank` is the position of the parent state in its breadth-first level, and `step` is the
+    successor's index among the parent's successors.  The key is never 0, which is reserved to mark
+    already visited states.
     """
     return (rank + 1 << _STEP_BITS) + step
 
@@ -91,7 +91,9 @@ def states_of(rows: Array) -> list[State]:
 
 
 def _middle(rows: Array) -> Array:
-    """Return an FNV-1a hash of each row, without the row's first four and last two bytes."""
+    """Hash each row of the byte array `rows` with FNV-1a, skipping its first four and last two
+    bytes.
+    """
     found = np.zeros(len(rows), np.uint32)
     for column in range(4, rows.shape[1] - 2):
         found = (found ^ rows[:, column]) * np.uint32(0x01000193)
@@ -153,8 +155,8 @@ def _blocks(path: Path, width: int, heads: range) -> Iterator[Array]:
 class Successors:
     """A buffer for the successors of the states in one breadth-first level.
 
-    Callers must add the parent states' successors in the order in which the search visits the
-    parents.
+    Callers must add successors parent by parent, in the order in which the search visits the parent
+    states.
     """
 
     def __init__(self) -> None:
@@ -171,7 +173,8 @@ class Successors:
     def write(self, path: Path, width: int) -> None:
         """Write the buffered successor states to `path`, sorted and without duplicates.
 
-        Each is stored with the sort key of its first occurrence, which identifies its parent.
+        Each state is stored with a sort key, which encodes the parent state and the step by which
+        the search first reached it.
         """
         if max(self._counts, default=0) >> _STEP_BITS:
             raise CampaignError(f"a state has {max(self._counts):,} successors, which is too many")
@@ -206,21 +209,23 @@ class Level:
 
     @property
     def size(self) -> int:
-        """The number of states."""
+        """The number of states in this breadth-first level."""
         return sum(part.size for part in self.parts)
 
     def seen(self, heads: range) -> list[Path]:
-        """Return the paths of this level's `.seen` files (its states, sorted) for the shards that
-        overlap the hash range `heads`.
+        """Return the files that hold this level's states with a hash in the range `heads`.
+
+        These are the `.seen` files, one per shard.  They may hold states outside `heads` too.
         """
         parts = (p for p in self.parts if p.size and p.start < heads.stop and heads.start < p.stop)
         return [self._file(part, "seen") for part in parts]
 
     def write(self, heads: range, rows: Array, keys: Array) -> LevelPart:
-        """Write the shard of this level that covers the hash range `heads`, and return its
-        description.
+        """Write one shard of this breadth-first level to disk, and return its size and checksums as
+        a `LevelPart`.
 
-        `rows` are its encoded states, sorted; `keys` give their order in the search.
+        The shard covers the states whose hash lies in the range `heads`.  `rows` are these states,
+        encoded and sorted; `keys` give their order in the search.
         """
         part, order = LevelPart(heads.start, heads.stop, len(rows)), keys.argsort()
         if not part.size:
@@ -233,7 +238,8 @@ class Level:
     def verify(self, *, retired: bool) -> None:
         """Raise CampaignError if a file of this search level is missing or has a wrong checksum.
 
-        A `retired` level has already been expanded, and no longer needs its `.next` files.
+        Set `retired` if the level has already been expanded.  Its `.next` files, which only the
+        expansion reads, are then not checked.
         """
         for part in self._filled():
             for kind, checksum in zip(_KINDS, part.checksums, strict=True):
@@ -251,9 +257,11 @@ class Level:
             path.unlink()
 
     def pieces(self, ranks: Iterable[int] = ()) -> list[range]:
-        """Split this level's states into batches, and return each batch as a range of sort keys.
+        """Split the states of this breadth-first level into consecutive batches, near the positions
+        `ranks`.
 
-        `ranks` are the approximate positions in the level at which to split.
+        Return one range per batch.  The range covers the batch's sort keys, the integers that give
+        the order of states in the search.
         """
         sample = self._keys(max(self.parts, key=lambda part: part.size))
         size = self.size
@@ -261,9 +269,11 @@ class Level:
         return [range(*pair) for pair in pairwise([0, *sorted(inner), self._last_key() + 1])]
 
     def states(self, keys: range) -> tuple[int, list[State]]:
-        """Load this level's states whose sort keys lie in `keys`.
+        """Load a batch of states of this breadth-first level: those whose sort keys lie in the
+        range `keys`.
 
-        Return (position of the first one in the level, the states in search order).
+        Sort keys give the order of states in the search.  Return (position of the batch's first
+        state in the level, the states in that order).
         """
         rank, rows, found = 0, [], []
         for part in self._filled():
@@ -277,7 +287,8 @@ class Level:
     def every_state(self) -> Iterator[State]:
         """Yield all states of this search level, in no particular order.
 
-        This still works after `retire` has deleted some of the level's files.
+        This also works on a level that has been expanded, because `retire` keeps the files that it
+        reads.
         """
         for path in self.seen(HEADS):
             for rows in _blocks(path, self.width, HEADS):
@@ -307,13 +318,14 @@ class Level:
 def new_states(
     space: Space, heads: range, arrived: Iterable[Path], seen: Iterable[Path], before: int | None
 ) -> tuple[Array, Array]:
-    """Deduplicate one shard of successor states; return (the new states, encoded and sorted;
-    their sort keys).
+    """Remove the duplicates and visited states from one shard of successor states.
 
-    The successors are read from the files `arrived`, and the shard is those whose hash lies in the
-    range `heads`.  If `before` is given, successors with that sort key or a higher one are ignored.
-    A successor is dropped if an earlier successor, or a visited state in the files `seen`, equals
-    or subsumes it.
+    Return (the remaining states, their sort keys).  The states are encoded and sorted; the sort
+    keys give their order in the search.
+
+    The shard consists of the states in the files `arrived` whose hash lies in the range `heads`.
+    If `before` is given, only states with a lower sort key count.  A state is dropped if it equals,
+    or is subsumed by, an earlier successor or a visited state from the files `seen`.
     """
     width = width_of(space)
     blocks = [block for path in arrived for block in _blocks(path, width + _KEY, heads)]
@@ -332,12 +344,12 @@ def new_states(
 
 
 def _near(records: Array, heads: range, seen: Iterable[Path]) -> Iterator[Array]:
-    """Read the visited states in the files `seen`, and yield those that may make one of the new
-    states `records` redundant.
+    """Yield the visited states that may be duplicates of the new states `records`, or may subsume
+    them.
 
-    A Bloom filter over the hashes of `records` selects them.  This is much faster than comparing
-    states, but lets a few false positives through.  The states are yielded in arrays, each state
-    with the sort key 0, which means "already visited".
+    The visited states are read from the files `seen`, and are selected by a Bloom filter over the
+    hashes of `records`.  This is much faster than comparing states, but lets a few false positives
+    through.  The states are yielded in arrays, each with the sort key 0, which marks it as visited.
     """
     shift = np.uint32(max(0, len(heads).bit_length() - (16 * len(records)).bit_length()))
     marks = np.zeros((len(heads) >> int(shift)) + 1, bool)
@@ -351,8 +363,8 @@ def _near(records: Array, heads: range, seen: Iterable[Path]) -> Iterator[Array]
 def _subsumed(space: Space, rows: Array, keys: Array) -> Array:
     """Return a boolean array that says which of the encoded states `rows` are redundant.
 
-    A state is redundant if one with a smaller key subsumes it, that is, allows all of its runs
-    (`Space.richer`).  `rows` must be sorted.
+    A state is redundant if an earlier state subsumes it, that is, allows all of its runs
+    (`Space.richer`).  `keys` give the states' order in the search.  `rows` must be sorted.
     """
     body = rows.shape[1] - 2
     tails = _column(rows, body, "<u2").astype(np.int64)

@@ -66,7 +66,8 @@ def verify_files(
 ) -> Iterator[FileVerdict]:
     """Verify `files` in up to `jobs` processes, and yield each verdict when it is ready.
 
-    Files that exceed the memory come first, one at a time.  Raises CampaignError.
+    Files that are too large for the memory are verified first, one at a time.  Raises
+    CampaignError.
     """
     large = list(filter(too_large, files))
     yield from (verify_large_file(file, options, jobs) for file in large)
@@ -89,7 +90,11 @@ def verify_files(
 
 
 def verify_large_file(file: str, options: VerifyOptions, jobs: int | None) -> FileVerdict:
-    """Verify a file key by key in a temporary directory, or as a whole if it cannot be split."""
+    """Verify a history file that is too large for the memory, by splitting it by key into temporary
+    files.
+
+    If the history cannot be split, it is verified as a whole.
+    """
     if why_unsplittable(options.claim):
         return verify_file(file, options)
     with tempfile.TemporaryDirectory(prefix="comitia-history-") as directory:

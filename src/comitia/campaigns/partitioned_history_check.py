@@ -80,7 +80,7 @@ class SplitVerdict(Verdict):
 
 @dataclass(frozen=True)
 class _CheckRequest:
-    """The input of a task that checks some buckets."""
+    """The input of a worker task that checks some hash buckets of a history for linearizability."""
 
     source: HistorySource
     files: Sequence[Path]
@@ -93,7 +93,7 @@ class _CheckRequest:
 
 @dataclass(frozen=True)
 class _BucketResult:
-    """The result of checking some buckets."""
+    """The linearizability results for the objects (keys) in some hash buckets of a history."""
 
     operations: int
     objects: int

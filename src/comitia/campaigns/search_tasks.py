@@ -21,7 +21,7 @@ from comitia.check.state_space import Space, State, Violation
 
 @dataclass(frozen=True)
 class SearchContext:
-    """The data from which a worker builds the same state space as the driver."""
+    """The data that a worker needs to build the same state space as the coordinating process."""
 
     campaign: str
     load: Callable[[], Space]
@@ -60,8 +60,11 @@ class MergeTask:
 
 @dataclass(frozen=True)
 class MergeResult:
-    """The result of a worker's `merge` task: the shard of the next breadth-first level that it
-    wrote, the `sometimes` properties that became true, and any state that violates an invariant.
+    """The result of a worker's `merge` task, which builds one shard of the next breadth-first
+    level.
+
+    It describes the shard, lists the reachability (`sometimes`) properties that became true, and
+    has the first state that violates an invariant, if any.
     """
 
     part: LevelPart
@@ -91,9 +94,9 @@ def with_space(
 
 
 def prepare(space: Space) -> Iterator[None]:
-    """Do nothing.
+    """Do nothing; this task only serves to warm up a worker.
 
-    Running this task through `with_space` warms up a worker: it loads the state space.
+    Its wrapper, `with_space`, loads the state space into the worker before it runs any task.
     """
     yield None
 
@@ -122,8 +125,8 @@ def expand(space: Space, level: Level, keys: range, out: Path) -> Iterator[Expan
 
 
 def merge(space: Space, merge_task: MergeTask) -> Iterator[MergeResult | None]:
-    """Deduplicate successor states into one shard of the next breadth-first level, and check the
-    invariants in each new state.
+    """Build one shard of the next breadth-first level by deduplicating successor states, and check
+    the invariants in each new state.
 
     This is a worker task: it yields None as a heartbeat, and finally the result.
     """

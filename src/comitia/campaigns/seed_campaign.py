@@ -131,7 +131,9 @@ class _SeedScheduler:
         self._began, self._ended = time.monotonic(), 0
 
     def run(self, timeout_s: float, *arguments: object) -> Iterator[ResultBatch]:
-        """Yield the results of the tasks as they end."""
+        """Simulate all remaining seeds on the workers, and yield each task's results when it
+        finishes.
+        """
         pool = self._pool
         while self._waiting or pool.busy:
             while self._waiting and pool.has_room:
@@ -140,8 +142,9 @@ class _SeedScheduler:
             yield self._taken(*pool.take())
 
     def _next(self) -> range:
-        """Return the seeds of the next task; tasks shrink near the end, so that all finish
-        together.
+        """Take the range of seeds for the next task from the queue.
+
+        The ranges get shorter near the end, so that all workers finish at about the same time.
         """
         slots = self._pool.slots
         per_second = self._ended / slots / (time.monotonic() - self._began)

@@ -66,7 +66,10 @@ class ResultFile:
         self._began = self._written = time.monotonic()
 
     def read(self) -> Results:
-        """Return the results of earlier runs, and truncate an incomplete last line."""
+        """Read the file, and return the results that earlier runs have stored in it.
+
+        An incomplete last line is removed from the file.
+        """
         results, end = Results(), 0
         self._path.touch()
         with self._path.open("rb+") as file:
@@ -85,7 +88,9 @@ class ResultFile:
         return results
 
     def add(self, line: ResultBatch) -> None:
-        """Buffer the results of a task, and flush the buffer if that is due."""
+        """Buffer the results of a task, and flush the buffer if enough time has passed since the
+        last flush.
+        """
         self._waiting.add(line)
         now = time.monotonic()
         if now - self._written >= min(FLUSH_INTERVAL_S, (now - self._began) / 10):

@@ -51,7 +51,10 @@ def frozen_numbering() -> Iterator[None]:
 
 
 class _PlainStringPickler(pickle.Pickler):
-    """Pickles subclasses of str, such as timer enums, as str: workers may lack their classes."""
+    """A pickler that converts instances of `str` subclasses, such as timer enums, to plain `str`.
+
+    Workers may be unable to import those subclasses.
+    """
 
     def reducer_override(self, value: object) -> Any:
         return (str, (str.__str__(value),)) if isinstance(value, str) else NotImplemented
@@ -152,8 +155,10 @@ class NumberingReplica:
             Numbering.numbered = Numbering.sources = None
 
     def _hashes(self) -> tuple[int, ...]:
-        """Return a hash of each value that was interned since the previous call, to detect
-        processes that diverge.
+        """Return the hashes of the values that were interned since the previous call.
+
+        Processes compare these hashes to verify that they have given the same IDs to the same
+        values.
         """
         values, self._numbered = self._numbered, []
         # Most values are `Seat`s, which hold only integers, so Python's own hash is stable.
@@ -179,13 +184,16 @@ class NumberingLeader(NumberingReplica):
     def __getattr__(self, name: str) -> Any:
         """Delegate all other attributes to the wrapped state space.
 
-        They intern no new values, so their calls need not be logged.
+        The delegated methods give no IDs to new values, so workers need not replay them, and their
+        calls are not logged.
         """
         return getattr(self.space, name)
 
     def publish(self) -> int:
-        """Write the calls logged since the last update, if any, to a new update file for the
-        workers.
+        """Write a new update file, from which workers learn the IDs of newly interned values.
+
+        The file holds the method calls that were logged since the previous file; without any, no
+        file is written.
 
         Return the total number of update files.
         """

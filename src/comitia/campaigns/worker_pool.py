@@ -1,4 +1,6 @@
-"""The driver's worker pool: it submits a few tasks at a time to an engine, and collects results."""
+"""Submits tasks to an executor (local processes, Dask or Spark), a few at a time, and collects
+their results.
+"""
 
 from __future__ import annotations
 
@@ -36,7 +38,7 @@ POLL_S = 1.0
 
 
 class WorkerPool:
-    """Submits the tasks of one campaign to an engine, with backpressure, and retries lost ones."""
+    """Submits tasks to an executor with backpressure, and retries tasks that die or time out."""
 
     def __init__(self, engine: Engine, bundle: Bundle, kept: bool = True) -> None:
         if not engine.local and len(bundle.archive) > MAX_BUNDLE_BYTES:
@@ -94,7 +96,10 @@ class WorkerPool:
             return tag, TaskResult(lost=f"lost its worker ({first_line(error)})", with_worker=True)
 
     def probe(self) -> None:
-        """Raise CampaignError unless the engine can run a task with the driver's code."""
+        """Run an empty task to test that the workers are up and have the same code as this process.
+
+        Raises CampaignError if the test fails.
+        """
         why = ""
         for _ in range(3):
             future = self._submit(TASK_TIMEOUT_S, iter, ((),))
@@ -122,13 +127,13 @@ class WorkerPool:
             self._woken = [self._submit(TASK_TIMEOUT_S, task, arguments) for _ in range(self.slots)]
 
     def cut(self, total: int, smallest: int, largest: int, rounds: int = 2) -> list[int]:
-        """Divide `range(total)` into one subrange per task; return the boundaries, from 0 to
+        """Divide `range(total)` into subranges, one per task; return their boundaries, from 0 to
         `total`.
 
-        Each worker gets roughly `rounds` subranges or more, and no subrange is longer than
-        `largest`.  The last subranges are shorter, so that all workers finish at about the same
-        time.  Their minimum length is about `smallest`, multiplied by `Engine.grain` for executors
-        with a high overhead per task.
+        Each worker gets about `rounds` subranges or more.  No subrange is longer than `largest`.
+        The last subranges are shorter, so that all workers finish at about the same time.  The
+        minimum length is about `smallest * Engine.grain`; that factor is larger for executors with
+        a high overhead per task.
         """
         slots, bounds = self.slots, [0]
         usual = min(largest, total // slots // rounds)
@@ -177,13 +182,18 @@ class WorkerPool:
             self._abandon()
 
     def notes(self) -> list[str]:
-        """Return a note for the report if tasks were lost."""
+        """Return a list with one note for the user if tasks have died or timed out; otherwise an
+        empty list.
+        """
         if not self.losses:
             return []
         return [f"{len(self.losses)} tasks were repeated in halves; the first {self.losses[0]}"]
 
     def close(self) -> None:
-        """Cancel the pending tasks, and stop the child processes that can be reached."""
+        """Cancel the pending tasks, and stop the workers' child processes.
+
+        On a cluster this may miss some child processes; those exit after their idle timeout.
+        """
         self._abandon()
         for future in self._woken:
             future.cancel()
@@ -249,6 +259,6 @@ def open_pool(
 
 
 def halves(piece: range) -> list[range]:
-    """Return the two halves of `piece`, or `piece` alone if it has one element."""
+    """Split the range `piece` into two halves; a range of one element stays whole."""
     middle = (piece.start + piece.stop) // 2
     return [half for half in (range(piece.start, middle), range(middle, piece.stop)) if half]

@@ -93,9 +93,10 @@ def _short(value: Any) -> str:
 
 
 def show(value: Any, top: bool = True) -> str:
-    """Format `value` for people, with sets and maps sorted.
+    """Format `value` as readable text, with sets and maps sorted.
 
-    A record shows its field names only if `top` is true, which it is not for nested values.
+    If `value` is a record (a msgspec struct) and `top` is true, its field names are shown.  Nested
+    records show only their values.
     """
     match value:
         case msgspec.Struct():
@@ -119,7 +120,8 @@ def show(value: Any, top: bool = True) -> str:
 @old_members("beats")
 @dataclass(frozen=True)
 class Counterexample:
-    """A run from an initial state that violates the property described in `broken`.
+    """A run from an initial state that violates a property; the text `broken` describes the
+    violation.
 
     For an infinite run, `again` is the index of the step at which its cycle begins.
     """
@@ -177,8 +179,8 @@ def build_counterexample(
 def _violating_step(world: World, last: State, state: State, violation: Violation) -> TraceStep:
     """Return the step from `state` that causes `violation`.
 
-    `last` is the state in which the search found the violation.  With symmetry reduction, it may be
-    `state` with its nodes permuted.
+    `last` is the state in which the search found the violation.  It equals `state`, except that
+    symmetry reduction may have permuted the nodes.
     """
     assert violation.action is not None
     if last == state:

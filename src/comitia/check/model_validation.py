@@ -80,7 +80,10 @@ _SYSTEM_FORMS: Final = FORMS | {"invariants": (_NAMED, '{"Small": lambda state: 
 
 
 def check_forms(model: Any) -> None:
-    """Raise WrongModel, with an example, where a field of `model` has the wrong form."""
+    """Raise WrongModel if a field of `model` has the wrong type or shape.
+
+    The message shows an example of a valid value.
+    """
     forms = FORMS if isinstance(model, Model) else _SYSTEM_FORMS
     for name, value in vars(model).items():
         test, example = forms.get(name, (None, ""))

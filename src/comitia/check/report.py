@@ -27,7 +27,7 @@ class Outcome(StrEnum):
 
 @dataclass(frozen=True)
 class Limits:
-    """The limits of a search.  None: no limit."""
+    """The limits at which a search stops early; a field that is None sets no limit."""
 
     states: int | None = None
     depth: int | None = None

@@ -113,7 +113,8 @@ class Interner(Generic[T]):
 class ExactInterner(Interner[T]):
     """An interner that distinguishes equal values of different types, such as 1, 1.0 and True.
 
-    They behave differently: 1.0, for instance, is no valid index, and prints with a point.
+    Such values must not share an ID, because they behave differently.  For example, 1 is a valid
+    list index, but 1.0 is not.
     """
 
     __slots__ = ("_twins",)

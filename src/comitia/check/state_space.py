@@ -22,10 +22,11 @@ class Violation(Exception):
     """A property is violated in a state or by a step."""
 
     def __init__(self, property: str, reason: str = "", action: int | None = None) -> None:
-        """`action` identifies the step that violates `property`: it is an index into the
-        successors of the state being expanded.
+        """Describe a violation of `property`.
 
-        If an initial state violates the property, `action` is an index into the initial states.
+        If a step causes the violation, `action` is the index of that step among the steps of the
+        state being expanded.  If an initial state causes it, `action` is the index of that initial
+        state.
         """
         super().__init__(property, reason)
         self.property, self.reason, self.action = property, reason, action
@@ -81,7 +82,10 @@ class Space(Protocol):
         """Raise Violation if `state` violates an invariant; a search calls it once per state."""
 
     def holds(self, property: Any, state: State) -> bool:
-        """Return whether `property`, of `sometimes` or `eventually`, is true in `state`."""
+        """Return whether the predicate `property` is true in `state`.
+
+        The predicate belongs to a reachability or liveness property of the model.
+        """
 
     def doubtful(self) -> bool:
         """Return whether a state-space reduction has already made a wrong assumption, so that the
@@ -91,9 +95,9 @@ class Space(Protocol):
     def confirmed(self) -> bool:
         """Finish a search, and return whether its result can be trusted.
 
-        State-space reductions make optimistic assumptions during a search.  If one of them was
-        wrong, the space corrects it and returns False, and the search must be repeated.  In both
-        cases, the encoded states of the finished search are invalid after this call.
+        State-space reductions make optimistic assumptions during a search.  If an assumption was
+        wrong, this method corrects it and returns False; the caller must then repeat the search.
+        Whatever the result, the encoded states of the finished search are invalid after this call.
         """
 
     def richer(self, state: State) -> Sequence[State]:
@@ -102,9 +106,9 @@ class Space(Protocol):
         An example is the same state with a larger budget of crashes.  A search that has visited one
         of the returned states may skip `state`.
 
-        The search on disk has two requirements.  A returned state may differ from `state` only in
-        the two most significant bytes of its encoding, and the new values of those bytes must not
-        depend on the other bytes.
+        The disk-backed search puts two requirements on implementations.  A returned state may
+        differ from `state` only in the two most significant bytes of its encoding.  Also, the new
+        values of those two bytes must not depend on the other bytes.
         """
 
     def edges(self, state: State) -> list[tuple[object, State | None]]:
@@ -126,6 +130,6 @@ class Space(Protocol):
         """Return the counterexample that follows `path` from an initial state to `violation`.
 
         If a step causes the violation (`violation.action`), that step is appended to the path.  If
-        the counterexample is an infinite run, `again` marks its cycle: the step into `path[again]`
-        is the first one that repeats.
+        the counterexample is an infinite run, its cycle begins with the step that leads to
+        `path[again]`.
         """

@@ -106,7 +106,10 @@ class SystemSpace:
         self.rows = [(n.values, BITS * i) for i, n in enumerate(self._numbers)]
 
     def pack(self, state: Any) -> State:
-        """Pack `state`, or with symmetry its representative, into an integer."""
+        """Encode `state` as an integer.
+
+        With symmetry reduction, the state is first replaced by its canonical representative.
+        """
         if self._canonical is not None:
             state = self._canonical(state)
         key = 0
@@ -149,7 +152,11 @@ class SystemSpace:
         return [pack(after) for _, after in steps if within(after)]
 
     def _next(self, state: Any) -> list[tuple[Any, Any]]:
-        """Return the result of the system's `next`; raise Violation when it fails."""
+        """Call the user's successor function `system.next` on `state`, and return its (label,
+        successor) pairs.
+
+        Raises Violation if that function raises an exception.
+        """
         try:
             steps = list(self.system.next(state))
         except USER_ERRORS as error:
@@ -220,8 +227,8 @@ class SystemSpace:
         return run
 
     def _step_to(self, key: State, state: Any) -> tuple[Any, Any]:
-        """Return the (label, successor) of the step from `state` whose successor is encoded as
-        `key`.
+        """Find the step from `state` to the successor whose encoding is `key`; return it as (label,
+        successor).
         """
         for step in self._steps(state):
             if self.pack(step[1]) == key:
@@ -246,10 +253,11 @@ def check_symmetry(system: System, canonical: Callable[[Any], Any], states: int 
         return after, {name: bool(judge(state)) for name, judge in judges.items()}
 
     def following(state: Any) -> list[Any]:
-        """Raise WrongModel if `state` and `canonical(state)` differ in their properties or
-        canonical successors.
+        """Check that `state` is equivalent to `canonical(state)`, and return the successors of
+        `state`.
 
-        Return the successors of `state`, or an empty list if the user's code raises an exception.
+        Raises WrongModel if the two differ in their properties or in their canonical successors.
+        Returns an empty list if the user's code raises an exception.
         """
         try:
             twin = canonical(state)

@@ -68,7 +68,7 @@ class SubcommandGroup(click.Group):
         return command
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        """List the subcommands in one section per task."""
+        """Write the list of subcommands for `--help`, in sections by purpose."""
         longest = max(len(name) for names in TASKS.values() for name in names)
         for task, names in TASKS.items():
             subcommands = [(name, self.get_command(ctx, name)) for name in names]

@@ -58,7 +58,7 @@ class Credentials:
         return reader, writer
 
     def connect(self, at: Address, timeout_s: float) -> socket.socket:
-        """Like `open`, but return a blocking socket.  Raises OSError."""
+        """Connect to a node's Redis port, log in, and return a blocking socket.  Raises OSError."""
         connection = connect_blocking(at.host, at.port, timeout_s)
         try:
             if self.tls is not None:

@@ -1,4 +1,6 @@
-"""The errors of a request, by what they reveal about its outcome."""
+"""The exceptions of a failed request; the class tells whether the request may have been
+executed.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +27,9 @@ class IndeterminateOutcome(RequestError):
 
 
 class UnexpectedReply(IndeterminateOutcome):
-    """The server sent a reply that the caller did not allow for."""
+    """The server sent a reply that the client did not expect, so the request's outcome is
+    unknown.
+    """
 
 
 class SessionExpiredError(IndeterminateOutcome):
@@ -36,9 +40,9 @@ def expiry_error(what: str, valid_until_s: float) -> IndeterminateOutcome:
     """Return the exception to raise when the server reports that `what`, a session or lease, has
     expired.
 
-    `valid_until_s` is the monotonic time until which the cluster had promised to keep it alive.  An
-    expiry before that time is a server bug, and gives UnexpectedReply.  A later one gives
-    SessionExpiredError.
+    `valid_until_s` is the monotonic time until which the cluster had promised to keep the session
+    or lease alive.  If that time has not come yet, the server has a bug, and the result is an
+    UnexpectedReply.  Otherwise it is a SessionExpiredError.
     """
     if (early_s := valid_until_s - time.monotonic()) > 0:
         return UnexpectedReply(f"{what} ended {early_s:.3f} s before its time")

@@ -48,7 +48,11 @@ class EtcdClient:
         tls: ssl.SSLContext | None = None,
         token: str = "",
     ) -> None:
-        """`token` is the result of etcd's Authenticate call, if the cluster requires one."""
+        """Create a client of the etcd servers `targets`; it connects on first use.
+
+        If the cluster requires authentication, `token` must be the result of etcd's Authenticate
+        call.
+        """
         self._targets, self._rng, self.gate = targets, rng or Random(), gate or RequestGate()
         self._tls, self._token = tls, token
         self._stream: Stream | None = None
@@ -141,7 +145,10 @@ async def _body_lines(
 
 
 def _decode(path: str, status: int, line: bytes) -> Any:
-    """Return the response in `line`, or raise the RequestError that it stands for."""
+    """Parse `line`, one JSON response from etcd, and return it.
+
+    If the response is an error, raise the matching subclass of RequestError.
+    """
     if status == 404 and b'"code"' not in line:
         raise UnknownEtcdMethod(f"{path} was answered with 404 {line[:80]!r}")
     response = None

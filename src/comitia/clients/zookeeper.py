@@ -63,7 +63,7 @@ def connect_request(
 
 
 def request_frame(operation: int, body: bytes = b"", xid: int = 1) -> bytes:
-    """Return the frame of a request."""
+    """Encode a ZooKeeper request: length prefix, `xid`, `operation` code and `body`."""
     return buffer(integer(xid) + integer(operation) + body)
 
 
@@ -95,7 +95,7 @@ class ZooKeeperClient:
         self.abandon()
 
     def abandon(self) -> None:
-        """Forget the session without closing it."""
+        """Disconnect and forget the session, without asking the server to close it."""
         self.disconnect()
         self.id, self._password = 0, bytes(16)
         self.valid_until_s = 0.0
@@ -109,8 +109,10 @@ class ZooKeeperClient:
 
     @property
     def predates_restore(self) -> bool:
-        """Whether the cluster was restored from a backup since this client's last reply, so that
-        its session may no longer exist.
+        """Whether the cluster has been restored from a backup since this client last received a
+        reply.
+
+        If so, the client's session may no longer exist.
         """
         return self._epoch != self._gate.epoch
 
@@ -205,7 +207,9 @@ class ZooKeeperClient:
         return reply
 
     async def _connect(self, epoch: int) -> None:
-        """Open or resume the session at a random server, and set its watches there again."""
+        """Connect to a random server, open or resume the session, and re-register the session's
+        watches.
+        """
         at = self._rng.choice(self._targets())
         self._stream = await open_stream(at, self._tls)
         timeout_ms = round(self._timeout_s * 1000)
@@ -224,7 +228,10 @@ class ZooKeeperClient:
                 raise UnexpectedReply(f"setWatches was answered with error {error}")
 
     async def _exchange(self, operation: int, request: bytes, epoch: int) -> tuple[int, bytes]:
-        """Send a request; return its error code and body.  Watch events update `watched`."""
+        """Send a request, and return (error code, body) of its reply.
+
+        If a watch event arrives before the reply, its path is removed from `self.watched`.
+        """
         assert self._stream is not None
         self._xid += 1
         xid = XIDS.get(operation, self._xid)

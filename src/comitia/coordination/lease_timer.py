@@ -76,9 +76,10 @@ class SingleFlight(Generic[R]):
         self._task: asyncio.Task[R] | None = None
 
     async def result(self) -> R:
-        """Wait for the call that is already in flight, and return its result.
+        """Return the result of the coroutine function, sharing a call that is already in flight.
 
-        If there is no such call, or if it fails, start a new call and return the result of that.
+        If no call is in flight, or if the shared call fails, start a new call and return its
+        result.
         """
         if (running := self._task) is not None and not running.done():
             await asyncio.wait([running])
@@ -119,7 +120,9 @@ class Lease:
 
     @property
     def in_doubt(self) -> bool:
-        """Whether the deadline has passed although the lease has not ended yet."""
+        """Whether the lease's renewal is overdue: its deadline has passed, but it has not been
+        marked as ended yet.
+        """
         return not self.end_reason and elapsed_s() >= self.deadline_s
 
     @property
@@ -131,7 +134,7 @@ class Lease:
         """Whether the lease has ended.
 
         Reading this property has a side effect.  If the lease's deadline has passed, the lease is
-        marked as ended, and a late renewal can no longer revive it.
+        marked as ended for good, even if a renewal is confirmed later.
         """
         if self.in_doubt:
             problem = f": {self.last_error}" if self.last_error else ""
@@ -150,7 +153,10 @@ class Lease:
             raise Lost(f"{what} is lost: {self.end_reason}")
 
     def end(self, why: str) -> None:
-        """End the lease and run its callbacks.  Call this in the session's loop."""
+        """End the lease for the reason `why`, and run the callbacks registered with `on_end`.
+
+        This must be called in the session's event loop.
+        """
         self.end_reason = self.end_reason or why
         callbacks, self._callbacks = self._callbacks, {}
         for callback in callbacks.values():
@@ -179,8 +185,9 @@ class Lease:
 
         `renew` must raise Lost if the servers say that the lease has ended.
 
-        A forward jump of the wall clock triggers a renewal at once.  It may be the only sign that a
-        hypervisor has paused this virtual machine, because the monotonic clock skips such pauses.
+        A forward jump of the wall clock triggers a renewal at once.  Such a jump may be the only
+        sign that a hypervisor has paused this virtual machine, because the monotonic clock does not
+        count those pauses.
         """
         pause_s = self.ttl_s / 3
         while True:

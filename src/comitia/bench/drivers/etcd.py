@@ -44,7 +44,7 @@ def grpc_message(message: bytes) -> bytes:
 
 
 def put(key: bytes, value: bytes) -> bytes:
-    """Return the request for the method Put."""
+    """Return the encoded gRPC request for etcd's Put, which sets `key` to `value`."""
     return grpc_message(delimited(1, key) + delimited(2, value))
 
 
@@ -61,7 +61,11 @@ class EtcdDriver(Driver):
     """
 
     def __init__(self, at: Address, method: str, requests: Iterator[bytes]) -> None:
-        """`requests` are `grpc_message`s for `method`, such as "Put".  Raises OSError."""
+        """Connect to the etcd server at `at`.  Raises OSError.
+
+        The driver will call the gRPC `method`, such as "Put", with each of the encoded `requests`
+        (see `grpc_message`).
+        """
         super().__init__(socket.create_connection((at.host, at.port), TIMEOUT_S))
         self.socket.sendall(
             PREFACE + frame(SETTINGS, 0, 0) + frame(WINDOW_UPDATE, 0, 0, _LARGEST_WINDOW)
@@ -109,10 +113,16 @@ class EtcdDriver(Driver):
 
 
 class EtcdUpdateDriver(EtcdDriver):
-    """Writes as Kubernetes does: a transaction puts a key if its revision is the expected one."""
+    """A load generator connection that updates an etcd key by compare-and-swap, as Kubernetes does.
+
+    Each transaction puts the key only if the key still has the expected revision.
+    """
 
     def __init__(self, at: Address, key: bytes, value: bytes) -> None:
-        """`key` must not exist yet, and no other client may write it.  Raises OSError."""
+        """Connect to the etcd server at `at`, to update `key` repeatedly.  Raises OSError.
+
+        `key` must not exist yet, and no other client may write it.
+        """
         super().__init__(at, "Txn", self._transactions(key, value))
         self._revision = b"\0"
 

@@ -1,4 +1,4 @@
-"""The interface between the load generator and a client protocol, with its non-blocking socket."""
+"""The base class of the load generator's drivers: each is one non-blocking client connection."""
 
 from __future__ import annotations
 
@@ -38,10 +38,15 @@ class Driver(ABC):
 
     @abstractmethod
     def receive(self) -> bool:
-        """Read what has arrived; return whether the round trip is complete.  Raises OSError."""
+        """Read the available reply bytes from the socket.  Raises OSError.
+
+        Return whether all replies of the current round trip have now arrived.
+        """
 
     def finish(self) -> None:  # noqa: B027 - optional for subclasses
-        """Release the server's resources for this client, after the last round trip."""
+        """Tell the server to free this client's resources, such as a session, after the
+        benchmark.
+        """
 
     def register(self, selector: BaseSelector) -> None:
         """Make the socket non-blocking, and let `selector` watch it."""

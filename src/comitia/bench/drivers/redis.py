@@ -18,7 +18,10 @@ class RedisDriver(Driver):
     """
 
     def __init__(self, at: Address, batches: Iterator[bytes], pipeline: int = 1) -> None:
-        """Each of the `batches` consists of `pipeline` encoded commands.  Raises OSError."""
+        """Connect to the Redis server at `at`.  Raises OSError.
+
+        Each item of `batches` holds `pipeline` encoded commands, which are sent together.
+        """
         super().__init__(credentials.connect(at, TIMEOUT_S))
         self._at, self._batches, self._pipeline = at, batches, pipeline
         self._parser = hiredis.Reader()

@@ -39,7 +39,10 @@ class ZooKeeperDriver(Driver):
     """A session that sends one batch of requests per round trip.  Replies must be under 64 KiB."""
 
     def __init__(self, at: Address, batches: Iterator[bytes], pipeline: int = 1) -> None:
-        """Each of the `batches` consists of `pipeline` encoded requests.  Raises OSError."""
+        """Connect to the ZooKeeper server at `at`, and open a session.  Raises OSError.
+
+        Each item of `batches` holds `pipeline` encoded requests, which are sent together.
+        """
         super().__init__(socket.create_connection((at.host, at.port), TIMEOUT_S))
         self._batches, self._pipeline = batches, pipeline
         self._missing, self._partial = 0, b""
@@ -61,6 +64,8 @@ class ZooKeeperDriver(Driver):
         return not self._missing
 
     def finish(self) -> None:
-        """Close the session now, so that its expiry does not disturb a later load."""
+        """Close the ZooKeeper session, which would otherwise expire during a later benchmark and
+        disturb the measurement.
+        """
         self.socket.sendall(request_frame(zookeeper.CLOSE))
         self.socket.recv(4096)

@@ -6,9 +6,9 @@ be local, and their parts may be compared by identity.  Instead, the delta lists
 that created these objects (`comitia.check.state_encoding.assigns_numbers`), and the receiving
 process replays the calls.
 
-A receiving `World` can only expand states and evaluate their properties, and must intern no new
-values meanwhile.  It knows each node's state and inbox only as an ID, which is not enough for
-anything else.
+The receiving `World` has limited use: it can expand states and evaluate their properties, provided
+that this interns no new values.  It can do nothing else, because it has only the ID of each node's
+state and inbox, and not their contents.
 """
 
 from __future__ import annotations
@@ -25,7 +25,10 @@ from comitia.check.state_space import State
 
 @dataclass(frozen=True)
 class CacheDelta:
-    """The entries that a `World` added to its caches since the previous delta, as plain data."""
+    """An incremental update of the model checker's caches, as plain data for another process.
+
+    It holds the entries that a `World` has added to its caches since the previous update.
+    """
 
     calls: list[tuple[int, str, tuple[Any, ...]]]
     """The calls to replay: the object's index in `World.owners`, the method, and its arguments."""
@@ -38,10 +41,10 @@ class CacheDelta:
     keeps_dead_values: bool
 
     def apply_to(self, world: World) -> Iterator[None]:
-        """Add the entries of this delta to the caches of `world`, which has applied all earlier
-        deltas.
+        """Add the entries of this cache update to the caches of `world`.
 
-        This is a generator: it yields after each method call that it replays.
+        `world` must have applied all earlier updates.  Some entries are rebuilt by replaying logged
+        method calls; this generator yields after each of those calls.
         """
         owners = world.owners()
         for owner, method, arguments in self.calls:
@@ -58,14 +61,17 @@ class CacheDelta:
             world.keep_dead_values()
 
     def matches(self, world: World) -> bool:
-        """Return whether `world` has interned exactly as many values as the sender of this cache
-        delta had; this is a check that the two are in sync.
+        """Return whether `world` is in sync with the process that has sent this cache update.
+
+        The check compares only the numbers of values that the two have interned.
         """
         return _counts(world) == self.counts
 
 
 class CacheDeltaWriter:
-    """Produces the successive cache deltas of one `World`."""
+    """Collects the new cache entries of a `World` into incremental updates (`CacheDelta`) for other
+    processes.
+    """
 
     def __init__(self, world: World) -> None:
         self._world, self._forgotten = world, world.forgotten
@@ -75,7 +81,8 @@ class CacheDeltaWriter:
     def next_delta(self, sources: Iterable[NumberingCall]) -> CacheDelta:
         """Return the cache entries that were added since the previous delta.
 
-        `sources` are the logged method calls that have interned new values since then.
+        `sources` are the method calls that have interned new values since then.  The delta includes
+        them, for the receiving process to replay.
         """
         world = self._world
         if self._forgotten != world.forgotten:

@@ -10,7 +10,10 @@ from comitia.kernel.model import Script
 
 
 class ClientScripts:
-    """Numbers all client requests of a model, so that a set of requests is a bit mask."""
+    """The request sequences (scripts) of a model's clients.
+
+    Each request gets a number, so that a set of requests can be stored as a bit mask.
+    """
 
     def __init__(self, scripts: Sequence[Script]) -> None:
         self.requests: list[tuple[NodeId, Request]] = []
@@ -37,14 +40,18 @@ class ClientScripts:
         return sum(1 << number for number in self._first if self.requests[number][0] == node)
 
     def number(self, request: Request) -> int | None:
-        """Return the number of `request`; None if it is in no client's script."""
+        """Return the index of `request` among all client requests of the model, or None if no
+        client sends it.
+        """
         return self._number.get(request)
 
     def after(self, end: tuple[object, ...]) -> tuple[NodeId, int] | None:
-        """Return the client request that becomes enabled by `end`, a node's answer or delivery.
+        """Return the request that a client sends next, after a node has produced the output `end`.
 
-        If `end` completes a request, the result is the next one in that client's script, as (target
-        node, request number).  Otherwise, or at the end of the script, it is None.
+        `end` is an answer to a client, or the delivery of a decided value.  If it completes a
+        client's request, the result is that client's next request, as (target node, request
+        number).  The result is None if `end` completes no request, or if the client has no more
+        requests.
         """
         match end:
             case ("answer", _, Request() as request, _):

@@ -87,7 +87,9 @@ class FifoInbox:
     ordered = True
 
     def __init__(self, sender: Callable[[int], int]) -> None:
-        """`sender` returns the sender of an envelope."""
+        """Store `sender`, a function that maps the ID of a message in flight to the node that sent
+        it.
+        """
         self._sender = sender
 
     def put(self, box: Box, envelopes: Iterable[int]) -> Box:

@@ -28,7 +28,10 @@ _HOOKS = ("on_request", "on_restart", "on_messages", "on_step", "on_deliver", "o
 
 
 class InvariantTable:
-    """Evaluates a model's invariants, interns their attribute values, and caches their verdicts."""
+    """Evaluates a model's invariants, and caches their verdicts.
+
+    Invariants may keep state in their attributes.  The table interns that state as an integer ID.
+    """
 
     def __init__(
         self,
@@ -68,7 +71,9 @@ class InvariantTable:
         self._verdicts: dict[Any, int | Violation] = {}
 
     def numbers(self) -> list[Interner[Any]]:
-        """Return the interners that this table uses."""
+        """Return the interners that give IDs to the invariants' states and to the events that they
+        observe.
+        """
         return [*self._memories, self._records, self._observations]
 
     def _keep(self, which: int, invariant: Invariant) -> int:
@@ -96,22 +101,26 @@ class InvariantTable:
         return any(getattr(before, name, None) != getattr(after, name, None) for name in watch)
 
     def invariants(self, record: int) -> list[Invariant]:
-        """Return the invariant objects whose attribute values were interned as the number `record`.
+        """Return the invariant objects in the state with the ID `record`.
 
-        The objects are shared, so callers must clone them before changing them.
+        An invariant keeps state in its attributes; `record` is the interned ID of the attributes of
+        all invariants together.  The objects are shared, so callers must clone them before changing
+        them.
         """
         numbers = self._records.values[record]
         return [self._promises[which][number] for which, number in enumerate(numbers)]
 
     def record(self, invariants: Sequence[Invariant]) -> int:
-        """Intern the combined state (attribute values) of `invariants`, and return its ID."""
+        """Intern the attribute values of all `invariants` together, and return the resulting ID."""
         return self._records.number(tuple(self._keep(k, p) for k, p in enumerate(invariants)))
 
     def observation(
         self, heard: Sequence[tuple[Any, ...]], before: Node | None, after: Node | None
     ) -> int | None:
-        """Intern what the invariants can observe of one step, and return its ID; return None if no
-        invariant observes the step.
+        """Return an interned ID for the events and state changes of one step that invariants
+        observe.
+
+        Return None if no invariant observes anything in this step.
 
         `heard` lists the events of the step, such as ("request", node, request).  `before` and
         `after` are the node's states around the step.  For the step that starts a node, `before` is
@@ -122,8 +131,8 @@ class InvariantTable:
         return self._observations.number((told, woken)) if told or woken else None
 
     def observe(self, record: int, observation: int, me: NodeId, value_ids: tuple[int, ...]) -> int:
-        """Run the stateful invariants on a step of node `me`; return the ID of their new combined
-        state.
+        """Evaluate the invariants on one step of node `me`; return the ID of the invariants' state
+        after the step.
 
         `record` is the ID of the invariants' state before the step.  `observation` is the ID of the
         step's events that invariants can see.  `value_ids` are the IDs of all node objects after

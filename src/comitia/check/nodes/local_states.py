@@ -96,15 +96,17 @@ class StepResult(NamedTuple):
     """The next local state before dead attributes are reset; None if stopped or illegal."""
 
     def is_silent(self, before: int) -> bool:
-        """Return whether the step leaves the local state `before` unchanged and has no output."""
+        """Return whether this step is a no-op: it has no output, and the node stays in the local
+        state with the ID `before`.
+        """
         return self.local == before and not (self.sent or self.ends or self.error)
 
 
 class NodeSpace:
     """The state space of a single node of a model.
 
-    It gives each local state an integer ID, and caches the result of each event in each local
-    state.
+    It gives each local state of the node an integer ID, and caches the result of handling each
+    event in each of those states.
     """
 
     def __init__(
@@ -118,7 +120,9 @@ class NodeSpace:
         crashes: int,
         codec: Codec | None = None,
     ) -> None:
-        """If `codec` is given, the search checks that it can encode every message that the node
+        """Create the state space of the node `id`; the function `make` builds a fresh node object.
+
+        If `codec` is given, the search checks that the codec can encode every message that the node
         sends.
         """
         self.id, self.make, self._within = id, make, within
@@ -271,7 +275,10 @@ class NodeSpace:
 
     @assigns_numbers
     def restored(self, local: int, crash: NodeEvent) -> Node:
-        """Return the node as it is restored from disk after `crash`; callers must not mutate it."""
+        """Return the node object that a restart after `crash` would load from disk.
+
+        `local` is the ID of the node's state before the crash.  Callers must not mutate the result.
+        """
         before, node = self._node(local), self.make()
         for name in node.stable:
             setattr(node, name, getattr(before, name))
@@ -294,8 +301,8 @@ class NodeSpace:
         return self._node(step.local if step.real is None else step.real)
 
     def halfway(self, local: int, event: NodeEvent) -> list[int]:
-        """Return the points at which a crash during `event` would leave partly written state on
-        disk.
+        """Return the points during `event` at which a crash would leave the node's state only
+        partly written to disk.
 
         A node may persist its attributes in several separate writes (`Node.apart`), and a crash can
         fall between them.  A point is given as the number of writes that complete before the crash.
@@ -365,9 +372,10 @@ class NodeSpace:
                 raise LawBroken(f"{type(node).__name__} {hook}s {said}")
 
     def _settle(self, node: Node, local: LocalState) -> int:
-        """Intern the local state of `node` after normalizing it, and return its ID.
+        """Reset the dead attributes in a copy of `node`, intern the resulting local state, and
+        return its ID.
 
-        Normalizing resets the attributes that will never be read again (`Model.dead`).
+        An attribute is dead if the model declares that it will never be read again (`Model.dead`).
         """
         number = self.locals.number(local)
         dead = next((self._dead[kind] for kind in type(node).__mro__ if kind in self._dead), None)
@@ -404,8 +412,9 @@ class NodeSpace:
     def events(self, seat: int, inbox: Inbox) -> list[tuple[NodeEvent, Box, int]]:
         """Return the events that the node can handle next: message deliveries, timers and requests.
 
-        `seat` is the interned ID of the node's local state and pending input.  Each item is (event,
-        inbox after the event, bit mask of the client requests that still wait).
+        `seat` is the interned ID of the node's local state and pending input.  Each item of the
+        result is a tuple: the event, the inbox after the event, and a bit mask of the client
+        requests that are still pending.
         """
         local_number, box, waiting, _ = self.seats.values[seat]
         local = self.locals.values[local_number]

@@ -23,9 +23,10 @@ from comitia.kernel.model import Script
 
 
 class LogInvariant(Invariant):
-    """The base class of the built-in log invariants.
+    """The base class of the built-in invariants of a replicated log.
 
-    They remember proposed values, which `rename` must permute when symmetry permutes the nodes.
+    These invariants remember values that clients have proposed.  When symmetry reduction permutes
+    the nodes, it calls `rename` to permute those values too.
     """
 
     def rename(self, new: Mapping[bytes, bytes]) -> None:
@@ -55,7 +56,7 @@ class Agreement(LogInvariant):
 
 
 class Refusal(LogInvariant):
-    """The invariant that a value that a client proposes is decided in at most one log slot.
+    """The invariant that each value proposed by a client is decided in at most one log slot.
 
     Clients propose each value only once.  Values that the nodes propose on their own are exempt.
     """
@@ -83,10 +84,11 @@ class Refusal(LogInvariant):
 def missing_log_invariants(
     invariants: Sequence[Invariant], clients: Sequence[Script]
 ) -> list[Invariant]:
-    """Return the built-in replicated-log invariants that a model needs in addition to
-    `invariants`.
+    """Return the built-in replicated-log invariants, such as agreement, that must be added to a
+    model's own `invariants`.
 
-    Which ones it needs depends on the requests in the client scripts `clients`.
+    The choice depends on the requests in the client scripts `clients`: the invariant on reads, for
+    example, is added only if a client reads.
     """
     asked = [request for script in clients for _, request in script]
     proposed = frozenset(request.value for request in asked if isinstance(request, Propose))

@@ -82,7 +82,9 @@ class MoveEffect(NamedTuple):
 class Memo(dict[int, Any]):
     """A dict that computes and caches missing entries on demand.
 
-    In a process that must not intern new values, a missing entry raises NumberingFrozenError.
+    While `Numbering.allowed` is false, as in the worker processes of a parallel search, a missing
+    entry raises NumberingFrozenError instead.  Computing it might assign IDs to new values, which
+    only the coordinating process may do.
     """
 
     def __init__(self, function: Callable[[int], Any]) -> None:
@@ -178,11 +180,10 @@ class NodeTable:
             self._warm[index] = known
 
     def forget_seats(self) -> None:
-        """Discard all interned `Seat`s (a node's local state plus its inbox), and their cached
-        transitions.
+        """Discard all interned `Seat` objects and their cached transitions.
 
-        The cached results of events in local states are kept, and so is the knowledge of which
-        messages are stale.
+        A `Seat` is a node's local state plus its inbox.  Caches that do not depend on the inbox are
+        kept: the result of each event in each local state, and which messages are stale.
         """
         count = range(len(self.ids))
         self.forgotten += 1
@@ -240,8 +241,8 @@ class NodeTable:
     def put(self, index: int, seat: int, bundle: int) -> int:
         """Add the `MessageBatch` with the ID `bundle` to the inbox of node `index`.
 
-        `seat` is the interned ID of the node's local state and inbox.  Return the ID after the
-        addition.
+        `seat` is the interned ID of the node's local state and inbox.  Return the ID of the same
+        local state with the new inbox.
         """
         _, envelopes, requests = self._bundles.values[bundle]
         space = self.spaces[index]
@@ -268,8 +269,8 @@ class NodeTable:
         return tuple(move for move in moves if move is not None)
 
     def _find_cuts(self, index: int, seat: int) -> list[NodeEvent]:
-        """Return the enabled events of node `index` that the search prunes because they would
-        exceed the model's bound (`Model.within`).
+        """Return the enabled events of node `index` that would exceed the model's bound
+        (`Model.within`).  The search skips these events.
 
         `seat` is the interned ID of the node's local state and inbox.
         """
@@ -279,10 +280,10 @@ class NodeTable:
         return [event for event, _, _ in events if not space.step(local, event).within]
 
     def _may_fall_idle(self, index: int, seat: int) -> bool:
-        """Return whether node `index` could end up with no event to handle.
+        """Return whether node `index` could be left with nothing to do.
 
-        That is the case if each of its enabled events is the delivery of a message that may be lost
-        or ignored.
+        That is the case if all its enabled events are message deliveries, and each of those
+        messages may be lost or ignored.
         """
         events = [move.event for move in self._moves[index][seat]]
         events += () if self.model.final else self._find_cuts(index, seat)
@@ -399,10 +400,11 @@ class NodeTable:
     def _messages(
         self, space: NodeSpace, event: NodeEvent | None, step: StepResult
     ) -> list[tuple[Any, ...]]:
-        """Return the arguments for the invariants' `on_messages` hook: the messages that a node
-        received and sent in `step`.
+        """Return the event for the invariants' `on_messages` hook, which lists the messages that a
+        node received and sent in `step`.
 
-        The result is a list with one event tuple.  It is empty if no invariant defines that hook.
+        The result is `[("messages", node ID, received, sent)]`, or `[]` if no invariant defines
+        that hook.
         """
         if not self.invariant_table.see_messages:
             return []
@@ -437,9 +439,9 @@ class NodeTable:
                 return kind == "timer"
 
     def _asked(self, step: StepResult, node: NodeId) -> int:
-        """Return a bit mask of the client requests for `node` that `step` enables.
+        """Return a bit mask of the requests that clients send to `node` as a result of `step`.
 
-        A client sends its next request once a step has completed its previous one.
+        A client sends its next request as soon as a step completes the client's previous request.
         """
         following = (self.scripts.after(end) for end in step.ends)
         return sum({1 << number for to, number in filter(None, following) if to == node})

@@ -15,7 +15,11 @@ MAX_OUTCOMES = 4_096
 
 
 class Envelope(NamedTuple):
-    """A message in flight; `snapshot` is the slot of the snapshot that is attached to it, or 0."""
+    """A message in flight, with its sender.
+
+    If a snapshot is attached to the message, `snapshot` is the last log slot that it covers;
+    otherwise 0.
+    """
 
     src: NodeId
     message: Message
@@ -23,7 +27,9 @@ class Envelope(NamedTuple):
 
 
 class Choice(NamedTuple):
-    """One random choice of a step."""
+    """A random choice that a node has made during a step: its `options`, and the index of the one
+    `taken`.
+    """
 
     options: tuple[Any, ...]
     taken: int
@@ -67,7 +73,9 @@ class OutputRecorder(Out):
     )
 
     def __init__(self, me: NodeId, timers: frozenset[Timer], applied: Slot, snapshot: Slot) -> None:
-        """`applied` is the last log slot that node `me` has applied, and `snapshot` the last slot
+        """Start recording the outputs of one step of node `me`, whose armed timers are `timers`.
+
+        `applied` is the last log slot that the node has applied, and `snapshot` is the last slot
         that its snapshot covers.
         """
         self.me, self.timers, self.applied, self.snapshot = me, timers, applied, snapshot

@@ -37,15 +37,18 @@ class RunPrefix(NamedTuple):
 
 
 class NoSuchStep(WrongModel):
-    """A line of a prologue matches no enabled step, or more than one."""
+    """One of a model's scripted first steps (`Model.prologue`) cannot be executed.
+
+    It matches no enabled step, matches more than one, or violates an invariant.
+    """
 
 
 def apply_prologue(
     world: World, openings: list[RunPrefix], lines: Iterable[ScriptedStep]
 ) -> list[RunPrefix]:
-    """Execute the scripted steps `lines` after each of the run prefixes `openings`.
+    """Extend each of the partial runs `openings` by the scripted steps `lines` (`Model.prologue`).
 
-    Return the extended prefixes, one for each distinct state that they reach.
+    Return the extended runs, one for each distinct final state.
     """
     for number, line in enumerate(lines, 1):
         after: dict[State, RunPrefix] = {}
@@ -67,8 +70,8 @@ def apply_prologue(
 
 
 def _is_silent(world: World, state: State, index: int, move: Move) -> bool:
-    """Return whether node `index` ignores the event of `move`: it changes no state and has no
-    output.
+    """Return whether the transition `move` is a no-op for node `index`: the node changes no state
+    and produces no output.
 
     If a scripted step of `Model.prologue` matches several moves, the caller prefers a move that the
     node does not ignore.

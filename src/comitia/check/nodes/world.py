@@ -84,15 +84,16 @@ class World(NodeTable):
         return self._end_is_doubtful() or (self.stale is not None and self.stale.wrong > 0)
 
     def _end_is_doubtful(self) -> bool:
-        """Return whether the deadlock verdict of this search pass is unreliable, because an
-        optimisation may have hidden a deadlock or produced a false one.
+        """Return whether the search must be repeated because one of its optimisations may have
+        hidden a deadlock, or produced a false one.
 
         `comitia.check.search.deadlocks` lists these optimisations.
         """
         return self._hid_an_end or (self.dead_end is not None and self._lacks_steps())
 
     def _lacks_steps(self) -> bool:
-        """Return whether the search has skipped steps that might let a run go on forever.
+        """Return whether the search's optimisations have skipped steps with which a run could have
+        continued.
 
         If so, a deadlock that the search has found may be an artefact of its optimisations.
         """
@@ -102,7 +103,8 @@ class World(NodeTable):
         """Return whether the search has skipped a step that could repeat forever.
 
         The search skips steps that change only attributes that are never read again (`Model.dead`).
-        Such a step can repeat forever if its event can, as a timer does.
+        Such a step could repeat forever if its event can recur: a timer, a client request, or a
+        delivery on a duplicating network.
         """
         repeats = {"timer", "request"}
         if self.model.network == Network.DUPLICATING:
@@ -112,9 +114,9 @@ class World(NodeTable):
     def may_hide_an_end(self, states: Iterable[State]) -> bool:
         """Return whether the search may have missed a deadlock.
 
-        The search treats lost and ignored messages as delayed, so a state with such a message in
-        flight never looks terminal.  The result is true if removing those messages would turn one
-        of the visited `states` into an unexpected terminal state.
+        The search treats lost and ignored messages as merely delayed.  A state with such a message
+        in flight can always deliver it, and so never looks deadlocked.  The result is true if one
+        of the visited `states` would be an unexpected terminal state without those messages.
         """
         if not self._only_late or self.model.ends or not (self.model.lossy or self._ignored):
             return False
@@ -132,9 +134,9 @@ class World(NodeTable):
     def doubt_ends(self, all_end: bool) -> None:
         """Request that the search be repeated without the optimisations that can hide a deadlock.
 
-        The call has no effect if all runs are finite (`all_end`) and the optimisations have skipped
-        no steps.  In that case the model simply terminates, and no terminal state counts as a
-        deadlock.
+        `all_end` says that the search found no infinite run.  If so, and if the optimisations have
+        skipped no steps, no repetition is needed: the model simply terminates, so none of its
+        terminal states counts as a deadlock.
         """
         self._hid_an_end = not all_end or self._lacks_steps()
 
@@ -168,29 +170,30 @@ class World(NodeTable):
         """Return the transition caches that `expand` reads, so that they can be copied to another
         process.
 
-        They are all flat dicts.  The two-level cache `puts` is not among them, and is copied
-        separately.
+        All of them are flat dicts.  The nested cache `self.puts` is not included, and must be
+        copied separately.
         """
         images = [] if self._symmetry is None else self._symmetry.tables()
         return [*self._moves, *self._fault_moves, *self._cuts, *self._value_ids, *images]
 
     def owners(self) -> list[object]:
-        """Return the objects that intern values, through methods decorated with `assigns_numbers`.
+        """Return the objects that give IDs to new values, in their methods marked
+        `@assigns_numbers`.
 
         The order is fixed, so that another process can identify each object by its index.
         """
         return [self, self.invariant_table, self._symmetry, *self.spaces]
 
     def numbers(self) -> list[Interner[Any]]:
-        """Return the tables that intern the model's messages, its nodes and the state of its
-        invariants.
+        """Return the interners that give integer IDs to the model's messages, node states and
+        invariant states.
         """
         local = [it for space in self.spaces for it in (space.node_values, space.locals)]
         return [self.envelopes, *local, *self.invariant_table.numbers()]
 
     @property
     def symmetric(self) -> bool:
-        """Return whether this world uses the symmetry of its model."""
+        """Return whether symmetry reduction is enabled for this state space."""
         return self._symmetry is not None
 
     def representative(self, state: State) -> State:
@@ -213,7 +216,9 @@ class World(NodeTable):
         return list(dict.fromkeys(self.representative(it.state) for it in self.openings()))
 
     def start(self) -> State:
-        """Return the first initial state, without symmetry reduction."""
+        """Return the first of the initial states, before symmetry reduction has permuted its
+        nodes.
+        """
         return self.openings()[0].state
 
     def opening(self) -> list[tuple[PrefixStep, State]]:
@@ -312,7 +317,7 @@ class World(NodeTable):
         )
 
     def _end(self, state: State) -> None:
-        """Check whether a run may end in `state`, in which only faults could still occur.
+        """Check whether a run may end in `state`, where no step other than a fault is enabled.
 
         If the model does not expect a run to end there, the state is recorded as a possible
         deadlock.  Raises Violation if the model has an `ends` predicate that is false in `state`.
@@ -347,7 +352,9 @@ class World(NodeTable):
         return state >> self._budget_shift == self.model.crashes * CRASH + self.model.stops * STOP
 
     def _images(self, nodes: dict[NodeId, Node]) -> list[dict[NodeId, Node]]:
-        """Return `nodes`, followed by their permutations under the model's symmetry."""
+        """Return a list of `nodes` and all its symmetric variants, in which interchangeable nodes
+        are permuted.
+        """
         return [nodes] if self._symmetry is None else [nodes, *self._symmetry.exchanged(nodes)]
 
     def steps(self, state: State) -> list[tuple[int, Move, State | None]]:
@@ -424,7 +431,9 @@ class World(NodeTable):
         return state + ((after - record) << self._record_shift)
 
     def inspect(self, state: State) -> None:
-        """Do nothing: a world checks its invariants during the steps, in `expand`."""
+        """Do nothing: `World` checks invariants on each transition, in `expand`, and not on each
+        state.
+        """
 
     def richer(self, state: State) -> Sequence[State]:
         """Return the states that equal `state` except for a larger budget of crashes or stops."""
@@ -468,12 +477,11 @@ class World(NodeTable):
 
 
 def _spare(model: Model, shift: int) -> Mapping[int, list[int]]:
-    """Return a lookup table for finding the states that equal a given state, but have a larger
-    fault budget.
+    """Return a table of the offsets that raise a packed state's fault budget.
 
-    A fault budget is the number of crashes and stops that may still occur, packed into an integer.
-    The table maps each budget to a list of offsets.  Adding an offset to a packed state gives the
-    same state with a larger budget.
+    The fault budget is the number of crashes and stops that may still occur.  It is a bit field in
+    the integer that encodes a state.  The table maps each budget to a list of offsets, one per
+    larger budget.  Adding an offset to a state changes only its budget.
     """
     budgets = [
         (crashes, stops) for crashes in range(model.crashes + 1) for stops in range(model.stops + 1)
@@ -491,7 +499,8 @@ def _spare(model: Model, shift: int) -> Mapping[int, list[int]]:
 def _fairness_action(node: NodeId, event: NodeEvent) -> object:
     """Return a key that identifies `event` at `node` as an action for weak fairness.
 
-    The key omits the node's random choices, so fairness forces the event to occur, but not a
-    particular outcome.  Crashes, stops and message losses are never forced, and return None.
+    The key omits the node's random choices.  Fairness therefore forces the event to occur, but does
+    not force a particular outcome.  The result is None for crashes, stops and message losses, which
+    fairness never forces.
     """
     return None if event.kind in ("crash", "stop", "lose") else (node, event[:2])

@@ -38,10 +38,10 @@ class DeadValueCheck:
     """
 
     def __init__(self, crashes: int) -> None:
-        """`crashes` is the maximum number of crashes in a run.
+        """Create a check that follows only runs with at most `crashes` crashes.
 
-        The check follows no run with more crashes.  Otherwise it would never finish for a node that
-        counts its restarts, since each crash would give a new state.
+        Without this limit, the check would never finish for a node that counts its restarts: each
+        crash would give a new state.
         """
         self._most, self._crashes = crashes, 0
         # For each twin: the local states that it represents, each with the fewest crashes needed.
@@ -50,12 +50,12 @@ class DeadValueCheck:
         self._waiting: list[tuple[int, int, NodeEvent]] = []
 
     def met(self, local: int, twin: int, crashes: int = 0) -> bool:
-        """Record that resetting the dead (never read) attributes of the local state `local` gives
-        the state `twin`.
+        """Record that the local state `local` becomes the state `twin` when its dead (never read)
+        attributes are reset.
 
-        The pair is stored with the number of crashes that it takes to reach `local`: those of the
-        current run plus `crashes`.  Return whether the pair is new, or now takes fewer crashes than
-        before.
+        The number of crashes needed to reach `local` is stored too: the crashes of the current run
+        plus `crashes`.  Return True if the pair of states is new, or is now reached with fewer
+        crashes.  A pair beyond the crash limit is ignored.
         """
         known, crashes = self._stands_for.setdefault(twin, {}), self._crashes + crashes
         if crashes >= known.get(local, self._most + 1):
@@ -65,30 +65,31 @@ class DeadValueCheck:
         return True
 
     def pairs(self) -> list[tuple[int, int, int]]:
-        """Return (original, normalized, crashes) for each local state of a node that the search
-        has normalized.
+        """Return a tuple (original state, state after the reset, crashes) for each local state
+        whose dead attributes the search has reset.
 
-        Normalizing resets the attributes that will never be read again.  `crashes` is the smallest
+        Dead attributes are those that the node will never read again.  `crashes` is the smallest
         number of crashes in any run that reaches the original state.
         """
         known = self._stands_for.items()
         return [(local, twin, n) for twin, locals in known for local, n in locals.items()]
 
     def made(self, twin: int, event: NodeEvent) -> None:
-        """Record that the search has executed `event` in `twin`, a local state whose unused
-        attributes (`Model.dead`) were reset.
+        """Record that the search has executed `event` in the local state `twin`.
 
-        This queues the same event for each original state from before the reset, so that the
-        results can be compared.
+        `twin` is a node's state with its unused attributes (`Model.dead`) reset, so it stands for
+        several original states.  The event is queued for each of those, to verify that it has the
+        same result there.
         """
         self._made.setdefault(twin, []).append(event)
         self._waiting += [(local, twin, event) for local in self._stands_for.get(twin, ())]
 
     def unproven(self) -> Iterator[tuple[int, int, NodeEvent]]:
-        """Yield the pending comparisons, as (original state, normalized state, event).
+        """Yield the comparisons that are still to be done, as (original state, reset state, event).
 
-        The caller must verify that the event has the same result in both local states.  Comparisons
-        that are queued meanwhile are yielded too.
+        The reset state is the original local state with its dead (never read) attributes reset.
+        The caller must verify that the event has the same result in both.  Comparisons that are
+        queued during the iteration are yielded too.
         """
         while self._waiting:
             local, twin, event = self._waiting.pop()
@@ -103,8 +104,9 @@ class DeadValueCheck:
         """Raise NotDead if the result of `event` depends on an attribute that the model declares
         dead (never read again).
 
-        `twin` is a local state of a node with the dead attributes reset, and `known` is the result
-        of `event` in it.  `step` is the result of the same event without the reset.
+        The function compares two results of `event`.  `known` is its result in `twin`, a node's
+        local state with the dead attributes reset.  `step` is its result in the original state,
+        without the reset.
         """
         if step._replace(real=known.real) == known or (step.error and known.error):
             return

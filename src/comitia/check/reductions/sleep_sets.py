@@ -42,7 +42,9 @@ SleepSet = frozenset[int]
 
 
 class ActionFootprint(NamedTuple):
-    """The facts that decide whether two steps are independent."""
+    """A summary of what one step reads and changes, from which partial-order reduction decides
+    whether two steps are independent.
+    """
 
     node: int
     event: object
@@ -63,7 +65,7 @@ class SleepSets(BreadthFirst):
     def __init__(
         self, world: World, limits: Limits | None = None, on_progress: OnProgress | None = None
     ) -> None:
-        """Raises ValueError if `world` uses symmetry reduction.
+        """Prepare a search of `world`.  Raises ValueError if `world` uses symmetry reduction.
 
         A sleep set refers to nodes by their IDs, so it would become wrong when symmetry reduction
         permutes the nodes.
@@ -173,5 +175,8 @@ def _loses(crash: ActionFootprint, other: ActionFootprint) -> bool:
 def with_sleep_sets(
     world: World, limits: Limits | None = None, on_progress: OnProgress | None = None
 ) -> Report:
-    """Explore `world` breadth first with partial-order reduction: all states, fewer transitions."""
+    """Search `world` breadth first with sleep sets, a partial-order reduction.
+
+    The search still visits every state, but skips redundant transitions.
+    """
     return SleepSets(world, limits, on_progress).run()

@@ -38,7 +38,10 @@ class StaleMessageFilter:
     """
 
     def __init__(self, has_effect: Callable[[int, int, int], bool]) -> None:
-        """`has_effect(node index, local state ID, message ID)` returns whether delivering the
+        """Create a filter that uses the function `has_effect` to recognize messages that a node
+        ignores.
+
+        `has_effect(node index, local state ID, message ID)` must return whether delivering the
         message to the node in that state changes anything.
         """
         self._has_effect = has_effect
@@ -54,8 +57,10 @@ class StaleMessageFilter:
         """The number of drops in this pass that have turned out to be wrong."""
 
     def trim(self, index: int, local: int, box: Box) -> Box:
-        """Return the inbox `box` without the messages that node `index` is assumed to ignore, in
-        its local state `local` and in all later ones.
+        """Remove the stale messages from `box`, the inbox of node `index`, and return the rest.
+
+        A message is considered stale if the node ignores it in the local state `local` and, as far
+        as is known, in all later states.
         """
         live = self._live.setdefault((index, local), set())
         for envelope in box:
@@ -72,8 +77,9 @@ class StaleMessageFilter:
         """Record that node `index` has a transition from the local state `local` to the local state
         `after`.
 
-        The filter drops only messages that the node will ignore in all later states.  So if a
-        message has an effect in `after`, it must not be dropped in `local` either.
+        The filter needs this because it may drop a message only if the node ignores the message in
+        all later states too.  A message that has an effect in `after` must therefore be kept in
+        `local`.
         """
         if local == after or (index, after) in self._after.setdefault((index, local), set()):
             return
@@ -113,10 +119,10 @@ class StaleMessageFilter:
                 waiting += self._after.get(local, ())
 
     def next_pass(self) -> bool:
-        """Prepare for repeating the search; return whether the previous search dropped a message
-        that did have an effect.
+        """Prepare for repeating the search, and return whether that is necessary.
 
-        The filter remembers which messages had an effect, and does not drop those again.
+        It is necessary if this filter has wrongly dropped a message: one that turned out to have an
+        effect.  The filter remembers such messages, and does not drop them again.
         """
         wrong, self.wrong = self.wrong, 0
         self._dropped.clear()

@@ -27,7 +27,9 @@ class NotSymmetric(WrongModel):
 
 
 class SymmetryGroup:
-    """The permutations of nodes that a model's symmetry allows, applied to packed states."""
+    """The permutations of a model's interchangeable nodes, with methods that apply them to encoded
+    states.
+    """
 
     def __init__(self, table: NodeTable, symmetry: Symmetry) -> None:
         self._table, self._renames = table, symmetry.renames
@@ -63,7 +65,9 @@ class SymmetryGroup:
             self._plans.append((moves, Memo(partial(self._record, self.changes[change]))))
 
     def tables(self) -> list[Memo]:
-        """Return the caches that the method `images` reads, for copying to another process."""
+        """Return the caches of permuted node states and invariant states, so that they can be
+        copied to another process.
+        """
         seats = [seats for moves, _ in self._plans for _, _, seats in moves]
         return seats + [records for _, records in self._plans]
 
@@ -84,8 +88,8 @@ class SymmetryGroup:
         """Check that no step reads an attribute that the model declares unused (`Model.dead`);
         raise NotDead if one does.
 
-        With symmetry reduction, the search visits only one of several symmetric states.  This
-        method extends the check to the others.
+        With symmetry reduction, the search visits only one state out of each set of symmetric
+        states.  This method also checks the states of the set that were not visited.
         """
         spaces, news = self._table.spaces, True
         while news:
@@ -183,8 +187,9 @@ class SymmetryGroup:
         return self._table.invariant_table.record(twins)
 
     def _values(self, new: Mapping[NodeId, NodeId]) -> Mapping[bytes, bytes]:
-        """Return a map from each value that clients propose to the value that replaces it when node
-        IDs are permuted by `new`.
+        """Return how permuting the node IDs by `new` renames the values that clients propose.
+
+        The result maps each old value to its new value.
         """
         proposals = [r for _, r in self._table.scripts.requests if isinstance(r, Propose)]
         return {r.value: self._changed(new, r).get("value", r.value) for r in proposals}

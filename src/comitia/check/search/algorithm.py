@@ -74,7 +74,9 @@ class Search(ABC):
 
     @abstractmethod
     def count(self) -> int:
-        """Return the number of distinct states that this pass has seen."""
+        """Return the number of distinct states visited since the search last started or
+        restarted.
+        """
 
     def see(self, state: State) -> None:
         """Mark the `sometimes` properties that hold in `state` as satisfied."""
@@ -87,7 +89,8 @@ class Search(ABC):
         """Report progress, and return whether the search has reached its limit of states, time or
         memory.
 
-        If so, `self.cut` describes that limit.  `waiting` is the size of the frontier.
+        If a limit was reached, `self.cut` is set to its description.  `waiting` is the number of
+        states that remain to be expanded.
         """
         limits, states = self.limits, self.count()
         seconds = time.monotonic() - self._began
@@ -104,8 +107,8 @@ class Search(ABC):
     def end(self) -> Report:
         """Return the report of a search that has found no safety violation.
 
-        A search that has visited all states still reports a failure if a `sometimes` (reachability)
-        property was true in none of them.
+        A search that has visited all states still reports a failure if no state satisfied one of
+        the reachability (`sometimes`) properties.
         """
         if self.cut:
             return self.report(Outcome.CUT)
@@ -130,8 +133,7 @@ class Search(ABC):
         return has_infinite_run(self.space, budget)
 
     def _doubt_ends(self) -> None:
-        """Mark the search for repetition if an optimisation of the state space may have hidden a
-        deadlock.
+        """Request a second search if an optimisation may have hidden a deadlock from this one.
 
         `comitia.check.search.deadlocks` lists these optimisations.
         """
@@ -142,7 +144,9 @@ class Search(ABC):
             world.doubt_ends(self.goes_on(None) is False)
 
     def verdict(self) -> Report:
-        """Return the final report of a pass, after checking deadlocks and liveness properties."""
+        """Check for deadlocks and liveness violations after the state space has been explored, and
+        return the final report.
+        """
         report = self.end()
         if report.outcome == Outcome.BROKEN:
             return report
@@ -178,8 +182,8 @@ class Search(ABC):
         return self.broken(self.way(end), Violation(DEADLOCK, reason))
 
     def note_end(self, path: list[State]) -> None:
-        """Save `path` for a deadlock report, if it leads to the search's first unexpected terminal
-        state.
+        """Save `path` for a deadlock report, if the search has just found its first terminal state
+        in which the model does not expect a run to end.
         """
         if self._way is None and self.space.dead_end is not None:
             self._way = list(path)
@@ -187,7 +191,7 @@ class Search(ABC):
     def way(self, state: State) -> list[State]:
         """Return the path from an initial state to `state`, for a deadlock report.
 
-        `state` must be the unexpected terminal state that the search has found (`space.dead_end`).
+        `state` must be `space.dead_end`, the possible deadlock that the search has found.
         """
         assert self._way is not None and self._way[-1] == state
         return self._way
@@ -208,7 +212,9 @@ class Search(ABC):
         return report
 
     def broken(self, path: list[State], violation: Violation) -> Report:
-        """Return the report of `violation`, with the counterexample through `path`."""
+        """Return a report that a property is violated; its counterexample follows the states
+        `path`.
+        """
         report = self.report(Outcome.BROKEN, violation)
         report.depth = len(path) + (violation.action is not None)
         report.counterexample = self.space.story(path, violation)
@@ -223,7 +229,7 @@ class Search(ABC):
         return notes
 
     def report(self, outcome: Outcome, violation: Violation | None = None) -> Report:
-        """Return the report of this pass."""
+        """Build a `Report` from `outcome`, any `violation`, and the search's current statistics."""
         states = self.count()
         return Report(
             outcome,

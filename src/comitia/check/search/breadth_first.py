@@ -57,7 +57,11 @@ class BreadthFirst(Search):
         return None
 
     def advance(self) -> Report | None:
-        """Expand the frontier by one level; return a report if a step violates a property."""
+        """Expand all states of the current breadth-first level, and make their new successors the
+        next level.
+
+        Return a report if a step violates a property, and otherwise None.
+        """
         following: list[State] = []
         try:
             for fresh in self.expand_level(self.level):
@@ -102,7 +106,7 @@ class BreadthFirst(Search):
         return fresh
 
     def made(self, successors: list[State]) -> int:
-        """Return the amount to add to the "states generated" statistic when a state has these
+        """Return how many states to count as generated when expanding one state has given
         `successors`.
 
         By default this is `len(successors)`.  The TLA+ checker overrides it to also count the
@@ -111,7 +115,9 @@ class BreadthFirst(Search):
         return len(successors)
 
     def surpassed(self, state: State) -> bool:
-        """Return whether a visited state subsumes `state`, so that it need not be explored."""
+        """Return whether the search can skip `state` because an already visited state allows all of
+        its runs (subsumes it).
+        """
         return not self.parents.keys().isdisjoint(self.space.richer(state))
 
     def reached(self) -> Collection[State]:

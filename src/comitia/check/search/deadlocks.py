@@ -34,7 +34,9 @@ Predicate = Callable[[Any], bool]
 
 
 class RunProperties(Protocol):
-    """The properties of runs that both a `Model` and a `System` can specify."""
+    """The fields that `Model` and `System` share: their reachability and liveness properties, and
+    the predicate for where a run may end.
+    """
 
     @property
     def sometimes(self) -> Mapping[str, Predicate]: ...
@@ -52,11 +54,10 @@ def has_liveness_properties(what: RunProperties) -> bool:
 
 
 def is_expected(what: RunProperties, state: Any) -> bool:
-    """Return whether `state`, which has no successors, is a legitimate end of a run of the model
-    `what`.
+    """Return whether the model `what` allows a run to end in `state`, which has no successors.
 
-    If the model has an `ends` predicate and that is false in `state`, raise Violation instead of
-    returning False.
+    If the model defines the predicate `ends`, this never returns False: it raises Violation if
+    `ends` is false in `state`.
     """
     if what.ends is None:
         # With liveness properties, the liveness check finds a run that ends too early.

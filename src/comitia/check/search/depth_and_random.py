@@ -76,10 +76,11 @@ class RandomWalks(Search):
         seed: int,
         on_progress: OnProgress | None = None,
     ) -> None:
-        """`limits.depth` is the length of a walk; without it, a walk ends where no step is enabled.
+        """Prepare random walks through `space`, with the random `seed`.
 
-        `limits.states`, which counts repetitions, or `limits.seconds` must be set to end the
-        search.
+        `limits.depth` is the maximum length of a walk; without it, a walk continues until no step
+        is enabled.  Either `limits.seconds` or `limits.states` must be set, to end the search.  A
+        state that is visited again counts towards `limits.states` again.
         """
         super().__init__(space, limits, on_progress)
         assert limits.states is not None or limits.seconds is not None, "walks need a limit"

@@ -22,11 +22,15 @@ Edges = list[tuple[object, State | None]]
 def find_fair_counterexample(
     space: Space, states: Collection[State], property: Any, since: Any = None
 ) -> tuple[list[State], int, list[State]] | None:
-    """Search for a fair run that never satisfies `property`; return None if no such run exists.
+    """Search for a fair run that violates a liveness property; return None if there is none.
+
+    Without `since`, a run is a violation if `property` never holds in it.  With `since`, it is a
+    violation if it reaches a state that satisfies `since`, and `property` holds neither there nor
+    later.
 
     The result is (path, due, loop).  The run follows `path` and then repeats `loop` forever; if
-    `loop` is empty, the run ends.  `property` is false in `path[due]` and in all later states.
-    `due` is 0 unless `since` is given; then `path[due]` is a state that satisfies `since`.
+    `loop` is empty, the run ends.  `property` is false from `path[due]` on.  `due` is 0 without
+    `since`; otherwise `path[due]` satisfies `since`.
 
     `states` are all reachable states.  A state with a step that exceeds the model's bound does not
     count as the end of a run.
@@ -53,8 +57,8 @@ def _escape(
     parents: dict[State, State | None],
     level: list[State],
 ) -> tuple[list[State], list[State]] | None:
-    """Search for a fair run on which `property` never holds, starting from any state in the list
-    `level`.
+    """Search for a liveness violation: a fair run in which `property` never holds.  The run may
+    start in any of the states `level`.
 
     Return (path, loop), where `loop` repeats forever or is empty if the run ends.  Return None if
     there is no such run.

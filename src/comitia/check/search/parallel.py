@@ -38,12 +38,12 @@ LEFT = -1
 
 
 class ForkPolicy:
-    """Decides whether to expand states in forked child processes, by timing the search with and
-    without them.
+    """Chooses between expanding states in this process and in forked child processes.
 
-    Which mode is faster depends on the model, the process's memory and the machine's load, and can
-    change during a search.  The slower mode is therefore tried again from time to time, on about
-    one in `PROBE_RATIO` states.  The interval between these trials doubles each time.
+    It times both modes, and mostly uses the faster one.  Which mode is faster depends on the model,
+    the process's memory and the machine's load, and can change during a search.  The slower mode is
+    therefore timed again occasionally, on about one in `PROBE_RATIO` states.  The interval between
+    these trials doubles each time.
     """
 
     def __init__(self) -> None:
@@ -69,7 +69,9 @@ class ForkPolicy:
         return faster, min(waiting, SLICE * jobs if faster else SLICE)
 
     def took(self, forks: bool, states: int, seconds: float) -> None:
-        """Record that expanding `states` states took `seconds`, with or without forking."""
+        """Record that expanding `states` states took `seconds`; `forks` says whether forked child
+        processes did the work.
+        """
         self._done += states
         if states >= MIN_FORK_STATES:
             self._seconds[forks] = seconds / states
@@ -91,7 +93,7 @@ class ParallelBreadthFirst(BreadthFirst):
         on_progress: OnProgress | None = None,
         jobs: int | None = None,
     ) -> None:
-        """`jobs`: the number of processes, by default the number of cores."""
+        """Prepare a search of `space` in `jobs` processes, by default one per core."""
         super().__init__(space, limits, on_progress)
         self.jobs = jobs or cores()
         self.pace = ForkPolicy()
@@ -113,7 +115,11 @@ class ParallelBreadthFirst(BreadthFirst):
                 self.look(len(level) - at)
 
     def _with_children(self, part: list[State]) -> Iterator[list[State]]:
-        """Expand `part` in one child process per job, and yield the new states in order."""
+        """Divide the states `part` among `self.jobs` forked child processes, which compute their
+        successors.
+
+        Yield the unvisited successors, in the order of a sequential search.
+        """
         size = -(-len(part) // self.jobs)
         slices = [part[start : start + size] for start in range(0, len(part), size)]
         children = [self._fork(each) for each in slices]

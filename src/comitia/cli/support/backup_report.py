@@ -23,7 +23,11 @@ def print_summary(summary: BackupSummary, output: str, **more: Any) -> None:
 
 
 def print_plan(cluster: NewCluster, old: str, *, lost: bool, err: bool = False) -> None:
-    """Print which cluster will be created from the data of `old`, and what clients will notice."""
+    """Print the plan for creating `cluster` from the data of the cluster named `old`.
+
+    The plan lists the new nodes, the effects on counters that clients see, and advice about the old
+    cluster.
+    """
     nodes = ", ".join(f"n{id}" for id in cluster.ids)
     name = f"{cluster.name} ({cluster.protocol.name})"
     lines = [
@@ -42,7 +46,11 @@ def print_next_steps(cluster: NewCluster) -> None:
 
 
 def _effect_on_numbers(protocol: Protocol) -> list[str]:
-    """Describe which counters skip ahead in the new cluster, and which may repeat old values."""
+    """Return lines of text that tell the user how a restore affects counters, such as fencing
+    tokens.
+
+    In the new cluster, some counters skip ahead, and others may repeat values of the old cluster.
+    """
     from comitia.frontends.registry import keeps_log, secondary_frontends
 
     if not keeps_log(protocol):

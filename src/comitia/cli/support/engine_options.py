@@ -1,4 +1,6 @@
-"""The option `--on`, which chooses the engine that runs the tasks of a campaign."""
+"""The option `--on`, which chooses where parallel tasks run: in local processes, on Dask or on
+Spark.
+"""
 
 from __future__ import annotations
 

@@ -29,7 +29,10 @@ digest_option = click.option(
 
 
 def source_options(command: F) -> F:
-    """Add the options of `import` and `compare`: the target cluster, and details of SOURCE."""
+    """Add the options that `comitia import` and `comitia compare` share to `command`.
+
+    They name the target cluster, and say how to read the source data.
+    """
     targets = click.option(
         "--target",
         "targets",
@@ -52,7 +55,9 @@ def source_options(command: F) -> F:
 
 
 def cluster_endpoints(addresses: Sequence[str]) -> ClusterEndpoints:
-    """Combine `addresses` with the directory that the option `--tls` names."""
+    """Return the connection settings for a cluster: its `addresses`, and the certificate directory
+    from the option `--tls`.
+    """
     return ClusterEndpoints(addresses, click.get_current_context().meta.get(TLS_PATH))
 
 

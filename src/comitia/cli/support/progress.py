@@ -43,7 +43,10 @@ class ProgressBar:
         self._progress: Progress | None = None
 
     def update(self, text: str, done: int | None = None) -> None:
-        """Show `text` with `done` finished steps, unless the last output was too recent."""
+        """Set the progress bar's label to `text`, and its number of finished steps to `done`.
+
+        Output is rate-limited, so the change may not be displayed.
+        """
         self._done = self._done if done is None else done
         if (now_s := time.monotonic()) < self._due_s:
             return
@@ -54,7 +57,10 @@ class ProgressBar:
             click.echo(text, err=True)
 
     def advance(self, text: str) -> None:
-        """Count one more step, and show `text`; a terminal always shows it at once."""
+        """Advance the progress bar by one step, and set its label to `text`.
+
+        On a terminal, the bar is redrawn at once; other output is rate-limited.
+        """
         if self._terminal:
             self._due_s = 0.0
         self.update(text, self._done + 1)

@@ -31,7 +31,9 @@ def _quorum(quorum: frozenset[int], names: Mapping[int, str]) -> str:
 
 
 def _nines(side: QuorumStats) -> str:
-    """Format an availability with all its leading nines and two more digits."""
+    """Format the availability in `side` with enough decimals to show what follows its leading
+    nines, such as 0.999873.
+    """
     down = 1 - side.availability
     if 0 < down < Fraction(1, 10**12):
         return f"1 - {float(down):.1e}"

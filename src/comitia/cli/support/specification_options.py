@@ -59,7 +59,10 @@ def specification_settings(
     invariants: tuple[str, ...],
     properties: tuple[str, ...],
 ) -> SavedBehaviour:
-    """Combine the path of a specification with its options.  Raises UsageError."""
+    """Collect the path of a TLA+ specification and its command-line options in one settings object.
+
+    Raises UsageError if a constant is not given as NAME=VALUE.
+    """
     from comitia.tla.step_navigation import SavedBehaviour
 
     values = {}

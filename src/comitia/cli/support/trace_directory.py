@@ -27,5 +27,8 @@ def default_trace_directory() -> Path:
 
 @functools.cache
 def _fresh(shared: Path) -> Path:
-    """Return a new directory in `shared`, for when another user owns the default one."""
+    """Create a trace directory with a random name inside `shared`, and return it.
+
+    This is the fallback if the default trace directory belongs to another user.
+    """
     return Path(tempfile.mkdtemp(prefix="comitia-traces-", dir=shared))

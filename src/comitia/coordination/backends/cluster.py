@@ -61,12 +61,15 @@ class ClusterSession:
         return self.requests
 
     def check(self) -> None:
-        """Raise Lost if the session has definitely ended, but not if a renewal is only overdue."""
+        """Raise Lost if the session is known to have ended.
+
+        A session whose lease renewal is merely overdue does not count as ended.
+        """
         if self.lease.end_reason:
             self.lease.check("the session")
 
     def fail(self) -> None:
-        """Raise Lost in every waiting request, because the session has ended."""
+        """Fail every waiting request with the exception Lost; called when the session has ended."""
         for waiter in self.waiting.values():
             if not waiter.done():
                 why = f"the session ended while this was waiting: {self.lease.end_reason}"
@@ -196,7 +199,10 @@ class ClusterBackend(LockBackend):
             return
 
     async def simulate_pause(self, seconds: float) -> None:
-        """For tests: act as if this program had been paused for `seconds`."""
+        """For tests: simulate that this program was paused for `seconds`.
+
+        If that exceeds the session's time to live, the session ends and loses its locks.
+        """
         session = self._current
         if session is not None and seconds > self._ttl_s:
             session.lease.end(f"it was not renewed for {seconds:g} s")
@@ -212,8 +218,8 @@ class ClusterBackend(LockBackend):
     async def _await_number(self, session: ClusterSession, request: int, above: int = 0) -> int:
         """Wait for the result of the request with the ID `request`, and return it.
 
-        The result is a number, such as the fencing token of a lock.  Results up to and including
-        `above` are ignored.
+        The result is a number, such as the fencing token of a lock.  The wait continues until that
+        number is greater than `above`.
         """
         if (number := session.numbers.get(request, 0)) > above:
             return number  # the number arrived before anybody here waited for it
@@ -232,7 +238,11 @@ class ClusterBackend(LockBackend):
             del session.waiting[request]
 
     async def _poll(self, session: ClusterSession) -> None:
-        """Long-poll the cluster and wake the waiting requests, for as long as there are any."""
+        """Long-poll the cluster for the results of the session's waiting requests, and wake their
+        callers.
+
+        The loop ends when no request waits any more, or when the session has ended.
+        """
         since = 0
         while session.waiting and not session.lease.end_reason:
             try:

@@ -19,7 +19,10 @@ class EmbeddedClient:
     """A `MemberClient` that sends lock commands to the embedded member of a replicated object."""
 
     def __init__(self, handle: object, timeout_s: float) -> None:
-        """Raises TypeError unless `comitia.open` has returned `handle`."""
+        """Create a client that uses the cluster member inside the replicated object `handle`.
+
+        Raises TypeError if `handle` is not an object from `comitia.open`.
+        """
         self._access, self._timeout_s = access_to(handle), timeout_s
 
     def __str__(self) -> str:
@@ -53,4 +56,4 @@ class EmbeddedClient:
         return reply
 
     async def close(self) -> None:
-        """Do nothing: the object stays open."""
+        """Do nothing: closing this client must not close the replicated object that it uses."""

@@ -41,7 +41,10 @@ INVALID, NOT_PERMITTED, NOT_AUTHENTICATED = 3, 7, 16
 
 
 class ErrorResponse(msgspec.Struct):
-    """The JSON body of an error from etcd; only some versions repeat `message` in `error`."""
+    """The JSON body of an error response from etcd.
+
+    Some etcd versions also put the text of the field `message` into the field `error`.
+    """
 
     message: str = ""
     error: str = ""
@@ -181,7 +184,10 @@ def _client(server: Endpoint, timeout_s: float) -> Etcd3Client:
 
 
 def _post(server: Endpoint, client: Etcd3Client, path: str, body: dict[str, Any]) -> Any:
-    """Send a request to one member and return its reply; log in and retry if it asks for that."""
+    """Send a request to one etcd member, and return its reply.
+
+    If the member requires authentication, log in and send the request again.
+    """
     try:
         return client.post(client.get_url(path), json=body)
     except Etcd3Exception as error:

@@ -25,7 +25,11 @@ class Holder(NamedTuple):
 
 
 class Place(NamedTuple):
-    """A lock, election, semaphore, group or barrier in use, as `session.places()` lists it."""
+    """The status of one lock, election, semaphore, group or barrier: its holders and its number of
+    waiters.
+
+    `session.places()` returns a list of these.
+    """
 
     kind: str
     name: str
@@ -35,7 +39,10 @@ class Place(NamedTuple):
 
 
 class Claim:
-    """One request for a lock, leadership, semaphore slot or membership, until it is released."""
+    """A program's request for a lock, leadership, semaphore slot or group membership.
+
+    The object represents the request while it waits and after it is granted, until it is released.
+    """
 
     def __init__(self, kind: PlaceKind, name: str, size: int = 1, value: str = "") -> None:
         self.kind, self.name = kind, name
@@ -56,7 +63,10 @@ class Claim:
 
     @property
     def place(self) -> str:
-        """The lock's name on the servers, prefixed with its kind so that kinds do not collide."""
+        """The name under which the servers store the lock, as `kind:name`.
+
+        The prefix keeps, say, a lock and an election with the same name apart.
+        """
         return f"{self.kind}:{self.name}"
 
     def __str__(self) -> str:
@@ -66,7 +76,8 @@ class Claim:
 class LockBackend:
     """The base class of clients for the servers that store locks.
 
-    All methods run in the session's event loop.  Optional features raise Unsupported by default.
+    All methods run in the session's event loop.  The methods for optional features raise
+    Unsupported unless a subclass overrides them.
     """
 
     name = "this backend"
@@ -97,7 +108,9 @@ class LockBackend:
         raise self._unsupported("list holders")
 
     async def wait_for_change(self, place: str, seen: Sequence[Holder] | None) -> list[Holder]:
-        """Wait until the holders of `place` differ from `seen`, and return them."""
+        """Wait until the holders of the lock, election or group `place` differ from the list
+        `seen`; return the new holders.
+        """
         while (found := await self.holders(place)) == seen:
             await asyncio.sleep(POLL_S)
         return found

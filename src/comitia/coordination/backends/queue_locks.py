@@ -65,7 +65,7 @@ class QueueSession(Protocol):
         """Return the holders and waiters in the queue of the lock `place`, oldest first."""
 
     def remove(self, place: str, name: str) -> None:
-        """Remove the entry called `name`, if there is one."""
+        """Remove the entry called `name` from the queue of the lock `place`, if it is there."""
 
     def end(self) -> None:
         """End the session, which deletes its entries."""
@@ -77,7 +77,9 @@ class QueueSession(Protocol):
 
 
 class LeasedSession:
-    """A session on the servers, and the lease that says how long the client may rely on it."""
+    """A ZooKeeper or etcd session, paired with the client-side lease that says how long the session
+    is certainly alive.
+    """
 
     def __init__(self, session: QueueSession, lease: Lease) -> None:
         self.session, self.lease = session, lease
@@ -95,12 +97,18 @@ class ThreadPool:
         self._slots = asyncio.Semaphore(MAX_IN_FLIGHT)
 
     async def call(self, work: Callable[[], R]) -> R:
-        """Run `work` in a thread and return its result; cancellation does not stop `work`."""
+        """Run the blocking function `work` in a thread, and return its result.
+
+        Cancelling the awaiting task does not stop `work`.
+        """
         async with self._slots:
             return await self.call_unlimited(work)
 
     async def call_unlimited(self, work: Callable[[], R]) -> R:
-        """Like `call`, but without the limit on calls in flight."""
+        """Run `work` in a thread, and return its result.
+
+        Unlike `call`, this ignores the pool's limit on concurrent calls.
+        """
         loop, ended = asyncio.get_running_loop(), asyncio.Event()
         thread = self._idle.pop() if self._idle else IOThread("comitia servers")
 
@@ -129,7 +137,11 @@ class ClaimState:
 
 
 class QueueBackend(LockBackend):
-    """A lock backend on top of a `QueueSession`, which it replaces whenever it ends."""
+    """A lock backend for ZooKeeper and etcd, which keeps a queue of holders and waiters for each
+    lock.
+
+    It uses one `QueueSession` at a time, and opens a new one when that session has ended.
+    """
 
     def __init__(self, name: str, connect: Callable[[], QueueSession], ttl_s: float) -> None:
         self.name, self._connect, self._ttl_s = name, connect, ttl_s
@@ -246,8 +258,9 @@ class QueueBackend(LockBackend):
 
 
 async def _end_session(session: QueueSession) -> None:
-    """End `session`, running the blocking call in a thread of its own.
+    """End `session`, using a dedicated thread for the blocking call.
 
-    This may happen during interpreter exit, when asyncio's default executor no longer accepts work.
+    asyncio's default executor cannot be used: this function may run during interpreter exit, when
+    that executor no longer accepts work.
     """
     await IOThread("session end").run_async(session.end)

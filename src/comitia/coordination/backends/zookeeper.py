@@ -46,9 +46,10 @@ ENDED = "ZooKeeper has ended this session: it was not renewed in time"
 
 
 class CreateContainer(Create2):  # type: ignore[misc]
-    """The request for a container node, which ZooKeeper deletes once its last child is gone.
+    """The ZooKeeper request that creates a container znode; kazoo does not offer it.
 
-    Otherwise one lock per invoice, say, would fill ZooKeeper. kazoo does not offer this request.
+    ZooKeeper deletes a container once its last child is gone.  With ordinary znodes, every lock
+    name ever used (one per invoice, say) would stay in ZooKeeper forever.
     """
 
     type = 19
@@ -94,7 +95,7 @@ class ShortTimeoutHandler(SequentialThreadingHandler):  # type: ignore[misc]
         self._min_timeout_s = self._timeout_s = timeout_s
 
     def create_connection(self, *args: Any, timeout: float, **kwargs: Any) -> Any:
-        """Connect to one server, with the short timeout."""
+        """Connect to one server, with `timeout` capped so that kazoo soon tries another server."""
         return super().create_connection(*args, timeout=min(timeout, self._min_timeout_s), **kwargs)
 
     def select(self, reading: Any, writing: Any, failing: Any, timeout: float) -> Any:

@@ -152,13 +152,19 @@ def command(path: Path | None, **flags: Any) -> None:
 
 
 class OutdatedDataError(click.ClickException):
-    """The node's data are an outdated copy; the exit code tells supervisors not to restart it."""
+    """The node's data directory is an outdated copy.
+
+    This error has its own exit code, which tells a supervisor not to restart the node.
+    """
 
     exit_code = OUTDATED
 
 
 def _corruption_errors() -> tuple[type[Exception], ...]:
-    """Return the exceptions that mean damaged data; they are imported only when needed."""
+    """Return the exception classes that indicate a corrupt log or snapshot.
+
+    This is a function so that their modules are imported only when needed.
+    """
     from comitia.node.storage.snapshots import SnapshotError
     from comitia.node.storage.wal_segment import CorruptLog
 

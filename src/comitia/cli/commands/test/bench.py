@@ -216,7 +216,9 @@ def check_together(context: click.Context, protocols: bool) -> None:
 
 @contextmanager
 def _needing_a_cluster() -> Iterator[None]:
-    """Turn a network error into a message that says how to start a cluster."""
+    """Convert a network error in the `with` block to a ClickException that explains how to start a
+    cluster.
+    """
     try:
         yield
     except (OSError, TimeoutError) as error:

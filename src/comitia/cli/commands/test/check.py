@@ -411,8 +411,9 @@ def _target(protocol: str, arguments: list[str], refines: str | None = None) -> 
 
 
 def _three_nodes(protocol: Protocol, nodes: int = 3, crashes: int = 1) -> Model:
-    """Return the default model, for a protocol that declares no models; its state space may be
-    infinite.
+    """Build a default model with `nodes` voters, for a protocol that declares no models of its own.
+
+    The state space of this model may be infinite.
     """
     from comitia.kernel import Model
 

@@ -280,7 +280,11 @@ def _summary(found: list[FileVerdict]) -> str:
 
 
 def _write_page(path: str, found: list[FileVerdict]) -> None:
-    """Write the HTML page of the first incorrect history, or else of the first that has a page."""
+    """Write the HTML report of one of the checked histories to `path`.
+
+    It prefers the first incorrect history.  If there is none, it takes the first history that has a
+    report.
+    """
     shown = min(found, key=lambda verdict: (verdict.ok is not False, not verdict.page))
     if not shown.page:
         click.echo(f"no picture: {shown.file} gave none in its time", err=True)

@@ -200,7 +200,9 @@ def _protocol(name: str, refines: str | None) -> Protocol:
 
 
 def _check(protocol: Protocol, settings: Settings) -> None:
-    """Raise UsageError if `settings` do not fit the protocol, or its nodes would do nothing."""
+    """Raise UsageError if the simulation `settings` are invalid for `protocol`, or if its nodes
+    would do nothing in a simulation.
+    """
     from comitia.kernel import Node
     from comitia.sim.run import build, run_to_end, serves
 
@@ -235,7 +237,9 @@ def _check(protocol: Protocol, settings: Settings) -> None:
 
 
 class _CampaignRunner:
-    """Runs seeds, and shows their progress and their results."""
+    """Runs the simulations of `comitia sim`, one per seed, and prints their progress and
+    results.
+    """
 
     def __init__(self, name: str, settings: Settings, span: range) -> None:
         from comitia.campaigns.seed_results import Results
@@ -265,7 +269,8 @@ class _CampaignRunner:
     ) -> int:
         """Simulate the seeds in parallel on the executor that `on` names, and print a summary.
 
-        Return the exit code that applies unless a seed has failed.
+        Return an exit code that says how the run itself ended, for example by Ctrl-C.  The caller
+        still has to check for failed seeds.
         """
         from comitia.campaigns import seeds
 
@@ -288,7 +293,10 @@ class _CampaignRunner:
         return self._run_and_report(run, options, out)
 
     def _run_and_report(self, run: Callable[[], None], options: str, out: str | None) -> int:
-        """Call `run`, then print the summary and, if seeds are left, the command that resumes."""
+        """Call `run` to simulate the seeds, and print a summary.
+
+        If some seeds remain unsimulated, also print the command line that resumes the run.
+        """
         from comitia.campaigns import CampaignError
         from comitia.kernel.error_origin import locate_error
 
@@ -325,8 +333,8 @@ class _CampaignRunner:
         return sum(map(len, self.results.done.gaps(self._span)))
 
     def _record(self, results: Results, line: ResultBatch) -> None:
-        """Store the cumulative `results`, and print the failed seeds in `line`, the newest batch
-        of results.
+        """Store `results`, the totals so far, and print the failures in `line`, the latest batch of
+        simulated seeds.
         """
         self.results = results
         if self._new.failed < MAX_PRINTED_FAILURES:
